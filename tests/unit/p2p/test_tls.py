@@ -304,12 +304,16 @@ def test_a_certificate_of_an_unknown_algorithm() -> None:
         tls.certificate_key(bent)
 
 
-def test_the_private_key_touches_a_disk_only_sealed(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.skipif(not hasattr(os, "memfd_create"), reason="this Python has no files in memory")
+def test_the_private_key_touches_no_disk_where_files_can_be_in_memory() -> None:
     with tls._key_file(private(CLIENT), b"") as (path, password):
         assert password is None
         assert path.startswith("/proc/self/fd/")
         assert os.readlink(path).startswith("/memfd:")
-    monkeypatch.delattr(os, "memfd_create")
+
+
+def test_the_private_key_touches_a_disk_only_sealed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(os, "memfd_create", raising=False)
     with tls._key_file(private(CLIENT), b"") as (path, password):
         assert password is not None
         assert b"ENCRYPTED" in Path(path).read_bytes()
