@@ -6,7 +6,8 @@ iteration, so no result can depend on the order of a store, and every answer has
 
 from __future__ import annotations
 
-from typing import Final, Protocol
+from collections.abc import Callable
+from typing import Any, Final, Protocol, TypeVar, TypeVarTuple
 
 from consilium.ledger.errors import InvariantBroken
 
@@ -15,6 +16,9 @@ STATE_VALUE_BYTES_MAX: Final = 64 * 1024
 
 _UNREAD: Final = b"unread"
 """Told from any value by what it is, not by what it says."""
+
+_Answer = TypeVar("_Answer")
+_Arguments = TypeVarTuple("_Arguments")
 
 Change = tuple[bytes, bytes | None]
 """A key and its new value, or None where it is deleted."""
@@ -56,7 +60,7 @@ class Overlay:
     makes a transaction atomic; reads stay, whoever asked.
     """
 
-    __slots__ = ("_base", "_before", "_undo", "_values")
+    __slots__ = ("_answers", "_base", "_before", "_grounds", "_undo", "_values")
 
     def __init__(self, base: StateReader) -> None:
         self._base = base
@@ -65,6 +69,10 @@ class Overlay:
         """What the base has under each key that was ever written."""
         self._undo: dict[bytes, bytes | None] = {}
         """What stood under each key that was written since the last `keep`."""
+        self._answers: dict[tuple[object, ...], Any] = {}
+        """To questions of `recall`."""
+        self._grounds: set[bytes] = set()
+        """The keys that were read for these answers."""
 
     def get(self, key: bytes) -> bytes | None:
         """The value under `key` as written here, else the base's."""
@@ -72,6 +80,20 @@ class Overlay:
         if value is _UNREAD:
             value = self._values[key] = self._base.get(key)
         return value
+
+    def recall(
+        self, question: Callable[[StateReader, *_Arguments], _Answer], *arguments: *_Arguments
+    ) -> _Answer:
+        """`question(self, *arguments)`, asked once for as long as nothing changes that it read.
+
+        The transactions of a block mostly come from few senders and concern few patients. A question follows from state
+        and arguments alone, and nobody changes its answer. What it raises is not remembered.
+        """
+        asked = (question, arguments)
+        answer: _Answer = self._answers.get(asked, _UNREAD)
+        if answer is _UNREAD:
+            answer = self._answers[asked] = question(_Noting(self, self._grounds), *arguments)
+        return answer
 
     def put(self, key: bytes, value: bytes) -> None:
         """Write a value. Contracts bound what they write: a value beyond the limit is this code's fault."""
@@ -90,6 +112,8 @@ class Overlay:
 
     def drop(self) -> None:
         """Take back what was written since the last `keep`."""
+        if not self._grounds.isdisjoint(self._undo):
+            self._forget()
         self._values.update(self._undo)
         self._undo = {}
 
@@ -116,3 +140,23 @@ class Overlay:
         self._before.setdefault(key, old)
         self._undo.setdefault(key, old)
         self._values[key] = value
+        if key in self._grounds:
+            self._forget()
+
+    def _forget(self) -> None:
+        self._answers.clear()
+        self._grounds.clear()
+
+
+class _Noting:
+    """A reader that notes which keys are read."""
+
+    __slots__ = ("_keys", "_state")
+
+    def __init__(self, state: StateReader, keys: set[bytes]) -> None:
+        self._state = state
+        self._keys = keys
+
+    def get(self, key: bytes) -> bytes | None:
+        self._keys.add(key)
+        return self._state.get(key)

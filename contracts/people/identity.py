@@ -258,7 +258,7 @@ def require_institution(state: StateReader, identity: bytes, status: Status) -> 
 
 def authorise(context: OperationContext) -> None:
     """Whether the transaction's key may speak for its sender. Raises Refused `identity.*`."""
-    problem = key_standing(context.state, context.sender, context.key, context.time_ms)
+    problem = context.state.recall(key_standing, context.sender, context.key, context.time_ms)
     if problem is not None:
         raise Refused(problem, context.sender.hex())
 

@@ -382,21 +382,14 @@ def anchor(body: AnchorRecord, author: bytes, context: OperationContext) -> Bund
     """Anchor a record of this author: whether the sender may speak for it is for the caller to ask. Returns how far its
     bundle is. Raises Refused `records.*`, `identity.*`, `erasure.erased`."""
     state = context.state
-    identity.require_role(state, author, identity.AUTHOR)
-    compartment = COMPARTMENTS.get(state, body.compartment)
-    if compartment is None:
-        raise Refused("records.unknown_compartment", body.compartment.hex())
-    if body.epoch != compartment.epoch:
-        raise Refused("records.epoch_ended", f"the current epoch is {compartment.epoch}, not {body.epoch}")
+    patient, was_erased = state.recall(_destination, author, body.compartment, body.epoch)
     if RECORDS.get(state, body.record) is not None:
         raise Refused("records.id_taken", body.record.hex())
-    if tombstones.patient_erased(state, compartment.patient) or tombstones.epoch_erased(
-        state, body.compartment, body.epoch
-    ):
+    if was_erased:
         raise Refused("erasure.erased", body.compartment.hex())
     if body.also:
-        _note_further(body, compartment.patient, author, context)
-    bundle = _with_position(body, compartment.patient, author, context)
+        _note_further(body, patient, author, context)
+    bundle = _with_position(body, patient, author, context)
     BUNDLES.put(state, bundle, author, body.bundle)
     record = Record(
         compartment=body.compartment,
@@ -411,12 +404,27 @@ def anchor(body: AnchorRecord, author: bytes, context: OperationContext) -> Bund
     )
     RECORDS.put(state, record, body.record)
     note_keepers(state, [author], body.compartment, epoch_bytes(body.epoch))
-    subjects = [compartment.patient, author]
+    subjects = [patient, author]
     told = Anchored(body.record, body.compartment, body.also, body.bundle, body.position, body.count)
     ANCHORED.emit(context, subjects, told)
     if bundle.complete:
         COMPLETED.emit(context, subjects, Completed(body.bundle, body.count))
     return bundle
+
+
+def _destination(state: StateReader, author: bytes, compartment: bytes, epoch: int) -> tuple[bytes, bool]:
+    """Where an author records: whose compartment it is, and whether it was erased. Raises Refused `records.*`,
+    `identity.*`."""
+    identity.require_role(state, author, identity.AUTHOR)
+    known = COMPARTMENTS.get(state, compartment)
+    if known is None:
+        raise Refused("records.unknown_compartment", compartment.hex())
+    if epoch != known.epoch:
+        raise Refused("records.epoch_ended", f"the current epoch is {known.epoch}, not {epoch}")
+    was_erased = tombstones.patient_erased(state, known.patient) or tombstones.epoch_erased(
+        state, compartment, epoch
+    )
+    return known.patient, was_erased
 
 
 def _note_further(body: AnchorRecord, patient: bytes, author: bytes, context: OperationContext) -> None:

@@ -16,17 +16,21 @@ from consilium.contracts.people import identity
 from consilium.contracts.records import records
 from consilium.contracts.writing import reasons, writing
 from consilium.ledger.execution import OperationContext
+from consilium.ledger.state import StateReader
 
 
 def _anchor(body: records.AnchorRecord, context: OperationContext) -> None:
     """A practitioner records for the employer. The reason is found when the bundle is complete."""
-    sender = identity.require(context.state, context.sender)
-    is_staff = sender.kind == identity.PRACTITIONER and sender.sponsor is not None
-    author = sender.sponsor if is_staff and sender.sponsor is not None else context.sender
+    author = context.state.recall(_author_for, context.sender)
     bundle = records.anchor(body, author, context)
     if bundle.complete:
         context.charge(weights.REASON)
         writing.record_reason(body.bundle, bundle.patient, author, context)
+
+
+def _author_for(state: StateReader, sender: bytes) -> bytes:
+    known = identity.require(state, sender)
+    return known.sponsor if known.kind == identity.PRACTITIONER and known.sponsor is not None else sender
 
 
 def _end_treatment(body: treatment.EndTreatment, context: OperationContext) -> None:

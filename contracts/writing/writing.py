@@ -177,7 +177,7 @@ def unfounded_of(state: StateReader, author: bytes, time_ms: int) -> Unfounded:
 def record_reason(bundle: bytes, patient: bytes, author: bytes, context: OperationContext) -> None:
     """Keep an author's reason with a bundle that has just become complete. Raises Refused `writing.stopped`."""
     state, time_ms = context.state, context.time_ms
-    reason = reasons.reason_of(state, author, patient, time_ms)
+    reason = state.recall(reasons.reason_of, author, patient, time_ms)
     practitioner = None if context.sender == author else context.sender
     WRITTEN.put(state, Written(reason.kind, reason.ground, practitioner, time_ms), author, bundle)
     if reason.kind == reasons.NONE:

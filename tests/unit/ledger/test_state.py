@@ -142,3 +142,36 @@ def test_deleting_what_is_not_there_changes_nothing() -> None:
     overlay.delete(b"c")
     overlay.put(b"a", b"1")
     assert overlay.changes() == []
+
+
+def pointed_at(state, key):
+    """Reads a key, and the one that its value names."""
+    pointer = state.get(key)
+    return pointer, None if pointer is None else state.get(pointer)
+
+
+@given(st.lists(st.tuples(st.sampled_from(["put", "delete", "keep", "drop", "ask"]), KEYS, KEYS)))
+def test_what_is_recalled_is_what_asking_anew_gives(steps) -> None:
+    overlay = Overlay(MemoryState({b"a": b"b", b"b": b"c"}))
+    for step, key, value in steps:
+        if step == "ask":
+            assert overlay.recall(pointed_at, key) == pointed_at(overlay, key)
+        else:
+            getattr(overlay, step)(*{"put": (key, value), "delete": (key,)}.get(step, ()))
+        assert overlay.recall(pointed_at, b"a") == pointed_at(overlay, b"a")
+
+
+def test_a_question_is_asked_again_only_when_what_it_read_changes() -> None:
+    overlay, asked = Overlay(MemoryState({b"a": b"b"})), []
+
+    def question(state, key):
+        asked.append(key)
+        return pointed_at(state, key)
+
+    overlay.recall(question, b"a")
+    overlay.put(b"c", b"elsewhere")
+    overlay.drop()
+    overlay.recall(question, b"a")
+    assert asked == [b"a"]
+    overlay.put(b"b", b"new")
+    assert overlay.recall(question, b"a") == (b"b", b"new")
