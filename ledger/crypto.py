@@ -13,11 +13,13 @@ Sources: FIPS 180-4 (SHA-256), RFC 8032 (Ed25519).
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable
-from typing import Final, NewType, Protocol, TypeAlias
+from collections.abc import Callable, Sequence
+from typing import Final, NewType, Protocol, TypeAlias, overload
 
 from nacl import bindings
 from nacl.exceptions import BadSignatureError
+
+from consilium.ledger import compiled
 
 Digest = NewType("Digest", bytes)
 """32 bytes: a tagged SHA-256."""
@@ -64,6 +66,25 @@ class Tag:
         """Hash the parts one after the other. Callers give fixed-width parts, or one self-delimiting part."""
         # Joining first is faster than feeding a copied state: the parts are short. And the name of a type is a call.
         return _sha256(b"".join((self._prefix, *parts))).digest()  # type: ignore[return-value]
+
+    def digest_of(self, part: bytes) -> bytes:
+        """As `digest`, of one part, for who asks by the thousand."""
+        if compiled.loops is not None:
+            return compiled.loops.digest(self._prefix, part)
+        return _sha256(self._prefix + part).digest()
+
+    @overload
+    def digests(self, parts: Sequence[bytes]) -> list[bytes]: ...
+
+    @overload
+    def digests(self, parts: Sequence[bytes | None]) -> list[bytes | None]: ...
+
+    def digests(self, parts: Sequence[bytes | None]) -> list[bytes] | list[bytes | None]:
+        """The digest of each part by itself; None stays None."""
+        prefix = self._prefix
+        if compiled.loops is not None:
+            return compiled.loops.digests(prefix, parts)
+        return [None if part is None else _sha256(prefix + part).digest() for part in parts]
 
     @property
     def prefix(self) -> bytes:

@@ -20,6 +20,7 @@ from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
+from consilium.ledger import compiled
 from consilium.ledger.codec import Bytes32, Uint, Wire
 from consilium.ledger.crypto import Digest
 
@@ -65,6 +66,8 @@ def node_hash(left: bytes, right: bytes) -> bytes:
 
 def merkle_root(leaves: Sequence[bytes]) -> Digest:
     """The RFC's MTH over the leaves' data: 32 bytes."""
+    if compiled.loops is not None:
+        return Digest(compiled.loops.merkle_root(leaves))
     return merkle_root_of_hashes([_sha256(b"\x00" + leaf).digest() for leaf in leaves])
 
 

@@ -164,7 +164,8 @@ def open_transaction(raw: bytes, chain_id: bytes) -> Opened:
             "transaction.wrong_chain",
             f"signed for chain {transaction.chain_id.hex()[:16]}…, this is {chain_id.hex()[:16]}…",
         )
-    return Opened(transaction, raw, _SIGNING_TAG.digest(_UNSIGNED_HEAD, raw[1:-_SIGNATURE_FIELD_BYTES]))
+    identifier = _SIGNING_TAG.digest_of(_UNSIGNED_HEAD + raw[1:-_SIGNATURE_FIELD_BYTES])
+    return Opened(transaction, raw, Digest(identifier))
 
 
 def verify_found(opened: Opened, good: bool) -> Verified[Transaction]:

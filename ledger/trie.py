@@ -5,16 +5,18 @@ map from places to hashes (`ledger.trie_nodes`), and an update is told twice: as
 keeps them, and as *moves*, what each place but the root's had and has now, for whoever wants to go back.
 
 Pure: nodes come from a `NodeReader`, and go out in a `TrieUpdate`. Nodes are worked on as bytes, since most of a node
-does not change when one of its children does.
+does not change when one of its children does. The pass has a compiled twin (`ledger.compiled`), which changes with it.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from hashlib import sha256
 from typing import Final, NamedTuple
 
+from consilium.ledger import compiled
 from consilium.ledger.crypto import Digest
 from consilium.ledger.trie_nodes import (
     BITMAP_AT,
@@ -96,18 +98,26 @@ def apply_sorted(
     reader: NodeReader, root: NodeRef | None, keys: list[bytes], values: list[bytes | None]
 ) -> TrieUpdate:
     """As `apply_hashes`, of ascending key hashes and their values' hashes."""
+    kind = NOTHING if root is None else BRANCH if root.branch else BUCKET
+    after, branches, buckets, moves = _passed(reader, kind, keys, values)
+    if after is not None:
+        root = None if after[1] == NOTHING else NodeRef(after[0], after[1] == BRANCH)
+    return TrieUpdate(root, root_hash_of(root), branches, buckets, moves)
+
+
+def _passed(
+    reader: NodeReader, kind: int, keys: list[bytes], values: list[bytes | None]
+) -> tuple[Child | None, compiled.Nodes, compiled.Nodes, dict[bytes, bytes]]:
+    """What stands at the root, which was of this kind, None where nothing changed; then branches, buckets and moves."""
+    if compiled.loops is not None:
+        with suppress(compiled.loops.Irregular):
+            return compiled.loops.apply_sorted(reader, kind, keys, values)
     if any(map(bytes.__ge__, keys, keys[1:])):
         raise ValueError("keys are not ascending, or one is changed twice in one update")
     work = _Pass(reader, keys, values)
-    after: Child | None = None
-    if root is None:
-        after = work.grow(ROOT_KEY, 0, 0, len(keys))
-    elif keys:
-        after = (work.branch if root.branch else work.bucket)(ROOT_KEY, 0, 0, len(keys))
-    new_root = root
-    if after is not None:
-        new_root = None if after is _GONE else NodeRef(after[0], after[1] == BRANCH)
-    return TrieUpdate(new_root, root_hash_of(new_root), work.branches, work.buckets, work.moves)
+    descend = work.grow if kind == NOTHING else work.branch if kind == BRANCH else work.bucket
+    after = descend(ROOT_KEY, 0, 0, len(keys)) if keys else None
+    return after, work.branches, work.buckets, work.moves
 
 
 class _Pass:

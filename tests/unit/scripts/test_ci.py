@@ -34,6 +34,7 @@ BESIDE = "../shared/released/check"
 """Beside the project, or not there."""
 PLAIN = {
     "scripts/setup": [],
+    "scripts/compiled": [],
     "scripts/check": [],
     "scripts/test": ["--all"],
     "scripts/pythons": [],

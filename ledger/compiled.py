@@ -1,0 +1,56 @@
+"""The compiled path: the loops of a block that are mostly hashing, as machine code, where its wheel is installed.
+
+Python says what is right. Each compiled function is the twin of one in `crypto`, `merkle` or `trie`, and gives the same
+bytes, so that nodes with and without the wheel agree and keep the same files. It neither decodes nor verifies, and it
+refuses nothing: what is not as a healthy node has it goes back to the twin (`Irregular`).
+
+The source is in `compiled/`; docs/adr/0081-hashing-loops-have-compiled-twins.md says why.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, Protocol
+
+INTERFACE: Final = 1
+"""A wheel that was built for another one is left alone."""
+
+Nodes = dict[bytes, bytes | None]
+
+
+class Loops(Protocol):
+    """The module `consilium_compiled`."""
+
+    INTERFACE: int
+    Irregular: type[Exception]
+
+    def digest(self, prefix: bytes, part: bytes, /) -> bytes:
+        """SHA-256 of both."""
+        ...
+
+    def digests(self, prefix: bytes, parts: Sequence[bytes | None], /) -> list[bytes | None]:
+        """As `Tag.digests`."""
+        ...
+
+    def merkle_root(self, leaves: Sequence[bytes], /) -> bytes:
+        """As `merkle.merkle_root`."""
+        ...
+
+    def apply_sorted(
+        self, reader: object, kind: int, keys: list[bytes], values: list[bytes | None], /
+    ) -> tuple[tuple[bytes, int] | None, Nodes, Nodes, dict[bytes, bytes]]:
+        """As `trie._passed`. Raises Irregular, and what the reader raises."""
+        ...
+
+
+def _installed() -> Loops | None:
+    try:
+        import consilium_compiled
+    except ImportError:
+        return None
+    found: Loops = consilium_compiled
+    return found if found.INTERFACE == INTERFACE else None
+
+
+loops: Loops | None = _installed()
+"""None where everything runs in Python."""

@@ -1,0 +1,21 @@
+"""Running a test with the compiled path, and without it."""
+
+from __future__ import annotations
+
+from contextlib import contextmanager
+
+import pytest
+
+from consilium.ledger import compiled
+
+needs_compiled = pytest.mark.skipif(
+    compiled.loops is None, reason="the compiled path is not installed: scripts/compiled builds it"
+)
+
+
+@contextmanager
+def in_python():
+    """Within it, this process is one without the wheel."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(compiled, "loops", None)
+        yield
