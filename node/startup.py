@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from typing import Final
 
@@ -28,6 +28,7 @@ from consilium.node.local.clock import node_clock
 from consilium.node.mempool.pool import Mempool, MempoolLimits, is_spent
 from consilium.node.stores.disk import OpenStores, Stores, open_envelopes, read_genesis
 from consilium.node.stores.promises import promise_owner, recall
+from consilium.storage.bucket_ring import BucketRing
 from consilium.storage.chain import ChainStore
 from consilium.storage.clock import ForwardClock, NodeClock, wall_ms
 from consilium.storage.files import load_node_key, load_token
@@ -74,6 +75,10 @@ def open_parts(config: Config, open_them: OpenStores, stack: ExitStack) -> Parts
     vault_disk, shares_disk = IsolatedStore(stores.vault), IsolatedStore(stores.shares, has_copies=False)
     clock = NodeClock(test_clock or wall_ms)
     promise, promised = recall(stores.promises, genesis.chain_id)
+    ring = stack.enter_context(closing(BucketRing(config.data_dir)))
+    chain = ChainStore(
+        stores.chain, genesis.chain_id, node_cache_bytes=config.storage.trie_cache_bytes, ring=ring
+    )
     return Parts(
         genesis=genesis,
         clock=clock,
@@ -82,10 +87,7 @@ def open_parts(config: Config, open_them: OpenStores, stack: ExitStack) -> Parts
         token=load_token(config.token_path),
         wallet=wallet,
         stores=stores,
-        executor=Executor(
-            ChainStore(stores.chain, genesis.chain_id, node_cache_bytes=config.storage.trie_cache_bytes),
-            applications.rulebook(),
-        ),
+        executor=Executor(chain, applications.rulebook()),
         promise=promise,
         promised=promised,
         vault_disk=vault_disk,

@@ -26,6 +26,7 @@ from consilium.ledger.trie import TrieUpdate, root_hash_of
 from consilium.ledger.trie_proof import TrieProof
 from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.storage import faults, pruning, schema
+from consilium.storage.bucket_ring import BucketRing
 from consilium.storage.events import (
     EVENT_INDEX_LAST,
     Place,
@@ -56,6 +57,7 @@ class ChainStore:
         proof_heights: int = schema.PROOF_HEIGHTS,
         node_cache_bytes: int = NODE_CACHE_BYTES,
         value_cache_bytes: int = VALUE_CACHE_BYTES,
+        ring: BucketRing | None = None,
     ) -> None:
         """Open a store that `create_chain` made.
 
@@ -64,6 +66,8 @@ class ChainStore:
         """
         self._store = store
         self.chain_id = chain_id
+        self._validators: ValidatorSet | None = None
+        """The set that was asked for last: each height asks, and it seldom changes."""
         schema.check_format(store, schema.STORE_FORMAT)
         try:
             self._state = StateStore(
@@ -71,6 +75,7 @@ class ChainStore:
                 proof_heights=proof_heights,
                 node_cache_bytes=node_cache_bytes,
                 value_cache_bytes=value_cache_bytes,
+                ring=ring,
             )
             self._tip = self._checked_tip()
         except InvariantBroken as broken:
@@ -218,10 +223,14 @@ class ChainStore:
 
     def validators(self, validators_hash: bytes) -> ValidatorSet:
         """A validator set that a header of this chain named. Raises InvariantBroken for another."""
+        known = self._validators
+        if known is not None and known.hash == validators_hash:
+            return known
         raw = self._store.get(schema.VALIDATORS + validators_hash)
         if raw is None:
             raise InvariantBroken(f"the validator set {validators_hash.hex()[:16]} is not in the store")
-        return ValidatorSet(_validators_decoder.decode(raw))
+        known = self._validators = ValidatorSet(_validators_decoder.decode(raw))
+        return known
 
     def set_changes(self, after: int, before: int) -> list[int]:
         """The heights strictly between whose headers hand over to another validator set, ascending."""

@@ -7,6 +7,8 @@ An event's place (height, index) is its cursor.
 
 from __future__ import annotations
 
+import struct
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -42,16 +44,18 @@ class Place:
 def event_writes(height: int, events: Sequence[Event]) -> list[Write]:
     """The rows of a height's events."""
     writes: list[Write] = []
-    encoded = [codec.encode(event) for event in events]
+    encoded = list(map(codec.encode, events))
     for first in range(0, len(encoded), EVENTS_PER_ROW):
         row = msgspec.msgpack.encode(encoded[first : first + EVENTS_PER_ROW])
         writes.append((schema.event_key(height, first), row))
-    about: dict[bytes, list[bytes]] = {}
+    about: defaultdict[bytes, dict[int, None]] = defaultdict(dict)
     for index, event in enumerate(events):
-        place = index.to_bytes(_INDEX_BYTES, "big")
-        for subject in dict.fromkeys(event.subjects):
-            about.setdefault(subject, []).append(place)
-    writes += [(schema.subject_key(subject, height), b"".join(found)) for subject, found in about.items()]
+        for subject in event.subjects:
+            about[subject][index] = None
+    writes += [
+        (schema.subject_key(subject, height), struct.pack(f">{len(indexes)}I", *indexes))
+        for subject, indexes in about.items()
+    ]
     return writes
 
 
@@ -86,10 +90,14 @@ def read_events_of_kinds(
         height, first = schema.height_in(key), int.from_bytes(key[9:13], "big")
         skipped = following.index - first if height == following.height else 0
         events = _row_decoder.decode(row)[max(0, skipped) :][:left]
-        for index, raw in enumerate(events, first + max(0, skipped)):
-            upto = Place(height, index)
-            if raw.startswith(begins):
-                found.append((upto, _event_in(raw)))
+        first += max(0, skipped)
+        found += [
+            (Place(height, index), _event_in(raw))
+            for index, raw in enumerate(events, first)
+            if raw.startswith(begins)
+        ]
+        if events:
+            upto = Place(height, first + len(events) - 1)
         left -= len(events)
         if left <= 0:
             break

@@ -12,32 +12,34 @@ import threading
 class Gate:
     """A context manager for each call; `closed` once nobody may enter."""
 
-    __slots__ = ("_changed", "_inside", "closed")
+    __slots__ = ("_inside", "_left", "closed")
 
     def __init__(self) -> None:
-        self._changed = threading.Condition(threading.Lock())
-        self._inside = 0
+        self._left = threading.Condition(threading.Lock())
+        self._inside: list[None] = []
+        """An entry for each call. A list changes atomically, and every row that is read passes here: a lock would cost
+        more than the row. Who enters is noted before looking at `closed`, so either sees that or is waited for."""
         self.closed = False
 
     def __enter__(self) -> None:
         """Raises GateClosed."""
-        with self._changed:
-            if self.closed:
-                raise GateClosed
-            self._inside += 1
+        self._inside.append(None)
+        if self.closed:
+            self.__exit__()
+            raise GateClosed
 
     def __exit__(self, *exception: object) -> None:
-        with self._changed:
-            self._inside -= 1
-            if self.closed:
-                self._changed.notify_all()
+        self._inside.pop()
+        if self.closed:
+            with self._left:
+                self._left.notify_all()
 
     def close(self) -> None:
         """Let nobody in any more, and return when nobody is inside. Not from inside: it would wait for itself."""
-        with self._changed:
+        with self._left:
             self.closed = True
             while self._inside:
-                self._changed.wait()
+                self._left.wait()
 
 
 class GateClosed(Exception):

@@ -5,6 +5,7 @@ What belongs to the state (its values, the trie's nodes, undo) is `storage.state
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
@@ -18,6 +19,8 @@ from consilium.storage.events import Place, event_writes
 from consilium.storage.kv import Write
 
 TIP_BYTES_MAX: Final = 256 + MOUNTAIN_RANGE_BYTES_MAX
+
+_PLACE: Final = struct.Struct(">QI")
 
 
 class Tip(codec.Wire, frozen=True):
@@ -75,8 +78,7 @@ def height_writes(
     for index, (digest, raw) in enumerate(zip(block.batches, batches, strict=True)):
         key = schema.batch_key(height, index)
         writes += [(key, raw), (schema.BATCH_PLACE + digest, key[1:])]
-    for index, transaction_id in enumerate(ids):
-        writes.append((schema.TRANSACTION + transaction_id, height_bytes + index.to_bytes(4, "big")))
+    writes += [(schema.TRANSACTION + one, _PLACE.pack(height, index)) for index, one in enumerate(ids)]
     writes += event_writes(height, outcome.events)
     writes += [(schema.history_key(position), node) for position, node in completed]
     return writes, tip

@@ -11,7 +11,8 @@ is cheaper here than a second look.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import struct
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 FILTER_BYTES_MIN: Final = 256 * 1024
@@ -23,6 +24,8 @@ EVERYTHING: Final = b"\xff" * 33
 """Above every hash of a key."""
 
 _BITS: Final = tuple(1 << bit for bit in range(8))
+_NUMBER: Final = struct.Struct(">24xQ")
+"""The end of a path says which bit is its own: its beginning is the same all over a range of the store."""
 
 
 class KnownKeys:
@@ -44,19 +47,31 @@ class KnownKeys:
 
     def lacks(self, path: bytes) -> bool:
         """Whether the state certainly has no such key."""
-        number, mask = int.from_bytes(path[24:], "big"), self._mask
+        (number,), mask = _NUMBER.unpack(path), self._mask
         # The mask is taken before the table: another thread may double it in between, and half of it will do.
         return not self._table[number & mask] & _BITS[number >> 61] and path < self.upto
 
-    def note(self, paths: Iterable[bytes]) -> None:
+    def may_have(self, paths: Sequence[bytes]) -> list[int]:
+        """The places of those paths of which `lacks` does not say so. For the thread that notes."""
+        table, mask, upto = self._table, self._mask, self.upto
+        return [
+            at
+            for at, (number,) in enumerate(_numbers(paths))
+            if table[number & mask] & _BITS[number >> 61] or paths[at] >= upto
+        ]
+
+    def note(self, paths: Sequence[bytes]) -> None:
         """These are stored now."""
         table, mask = self._table, self._mask
-        for path in paths:
-            number = int.from_bytes(path[24:], "big")
+        for (number,) in _numbers(paths):
             table[number & mask] |= _BITS[number >> 61]
-            self._count += 1
+        self._count += len(paths)
         while self._count > self._room and len(self._table) < self._bytes_max:
             # Whatever the further bit of an index is, the key is found: both halves have it.
             self._table = self._table + self._table
             self._mask = len(self._table) - 1
             self._room *= 2
+
+
+def _numbers(paths: Sequence[bytes]) -> Iterator[tuple[int]]:
+    return _NUMBER.iter_unpack(b"".join(paths))

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from hashlib import sha256
 from typing import Final, NamedTuple, TypeVar
 
 import msgspec
@@ -24,6 +23,7 @@ from consilium.ledger.trie import TrieUpdate
 from consilium.ledger.trie_nodes import NodeRef
 from consilium.ledger.trie_proof import KEY_TAG, VALUE_TAG, TrieProof
 from consilium.storage import schema
+from consilium.storage.bucket_ring import BucketRing
 from consilium.storage.cache import GenerationCache
 from consilium.storage.known import EVERYTHING, KnownKeys
 from consilium.storage.kv import KeyValue, KeyValueReader, Write
@@ -31,9 +31,8 @@ from consilium.storage.snapshot import StateSnapshot
 from consilium.storage.trie import Later, Moves, TrieAt, TrieStore, Undo, Waiting, last_height, read_moves
 
 NODE_CACHE_BYTES: Final = 256 * 1024 * 1024
-"""Where nobody asks for another size: the trie over two million keys."""
+"""Where nobody asks for another size: the branches over twenty million keys, and the buckets over one."""
 VALUE_CACHE_BYTES: Final = 64 * 1024 * 1024
-HASHES_MEMORISED_MAX: Final = 50_000
 HEIGHTS_CACHED_MAX: Final = 16
 """So many heights' undo and moves are kept decoded for readers of the past: some 1 MB each of a large block."""
 LEARNT_PER_COMMIT: Final = 2_048
@@ -41,7 +40,6 @@ LEARNT_PER_COMMIT: Final = 2_048
 
 _MISSING: Final = b"missing"
 _LENGTHS: Final = tuple(bytes((length,)) for length in range(256))
-_VALUE_HEAD: Final = VALUE_TAG.prefix
 _undo_decoder = msgspec.msgpack.Decoder(dict[bytes, bytes | None])
 _T = TypeVar("_T")
 
@@ -64,15 +62,15 @@ class StateStore:
         proof_heights: int = schema.PROOF_HEIGHTS,
         node_cache_bytes: int = NODE_CACHE_BYTES,
         value_cache_bytes: int = VALUE_CACHE_BYTES,
+        ring: BucketRing | None = None,
     ) -> None:
         self._store = store
         self._proof_heights = proof_heights
-        self._trie = TrieStore(store, proof_heights, node_cache_bytes)
+        self._trie = TrieStore(store, proof_heights, node_cache_bytes, ring)
         self._values = GenerationCache(value_cache_bytes)
         self._known = KnownKeys()
         if self._trie.root is None:  # nothing was here before
             self._known.upto = EVERYTHING
-        self._hashes: dict[bytes, bytes] = {}
         self._epoch = 0
         self._block = _Sorted((), [], [])
         self._new: list[bytes] = []
@@ -92,12 +90,13 @@ class StateStore:
 
     def get(self, key: bytes) -> bytes | None:
         """The value under `key` after the tip."""
-        path = self._hash(key)
+        path = KEY_TAG.digest_of(key)
+        return None if self._known.lacks(path) else self._stored(path, key)
+
+    def _stored(self, path: bytes, key: bytes) -> bytes | None:
         value = self._values.young.get(path, _MISSING)
         if value is not _MISSING:
             return value
-        if self._known.lacks(path):
-            return None
         with self._lock:  # which a commit takes too: what it puts is not overwritten by what stood before
             epoch = self._epoch
             value = self._values.get(path, _MISSING)
@@ -112,31 +111,23 @@ class StateStore:
     def prepare(self, changes: Sequence[Change]) -> TrieUpdate:
         """What a block's changes do to the trie. Writes nothing, and may be asked ahead of a decision."""
         _, paths, ordered = self._sorted(changes)
-        head = _VALUE_HEAD
-        values = [None if value is None else sha256(head + value).digest() for _, value in ordered]
+        values = VALUE_TAG.digests([value for _, value in ordered])
         return trie.apply_sorted(self._trie, self._trie.root, paths, values)
 
     def writes(self, height: int, changes: Sequence[Change], update: TrieUpdate) -> list[Write]:
         """All that a height writes and deletes of the state, to be part of its batch."""
         _, paths, ordered = self._sorted(changes)
-        state, cached, lacks = schema.STATE, self._values.young.get, self._known.lacks
-        before = [cached(path, _MISSING) for path in paths]
-        for at, value in enumerate(before):
-            if value is _MISSING:
-                before[at] = None if lacks(paths[at]) else self.get(ordered[at][0])
-        self._new = [path for path, value in zip(paths, before, strict=True) if value is None]
+        state, before = schema.STATE, dict[bytes, bytes | None].fromkeys(paths)
+        for at in self._known.may_have(paths):
+            before[paths[at]] = self._stored(paths[at], ordered[at][0])
+        self._new = [path for path, value in before.items() if value is None]
         writes: list[Write] = [
             (state + path, None if value is None else b"".join((_LENGTHS[len(key)], key, value)))
             for path, (key, value) in zip(paths, ordered, strict=True)
         ]
         writes += self._trie.writes(height, update)
         if height > 0:  # nothing comes before genesis
-            writes.append(
-                (
-                    schema.at_height(schema.UNDO, height),
-                    msgspec.msgpack.encode(dict(zip(paths, before, strict=True))),
-                )
-            )
+            writes.append((schema.at_height(schema.UNDO, height), msgspec.msgpack.encode(before)))
         oldest = height - self._proof_heights
         if oldest > 0:  # what only heights below it need
             writes.append((schema.at_height(schema.MOVES, oldest), None))
@@ -186,7 +177,7 @@ class StateStore:
         """
         waiting = self._trie.waiting
         with self._store.snapshot() as snapshot:
-            root, path = self.root_at(height, snapshot), self._hash(key)
+            root, path = self.root_at(height, snapshot), KEY_TAG.digest_of(key)
             proof = trie.prove_hash(self.trie_at(height, snapshot, waiting, path), root, path)
             return self._value_at(key, height, snapshot), proof
 
@@ -229,7 +220,7 @@ class StateStore:
         self._known.upto = paths[-1] if len(paths) == LEARNT_PER_COMMIT else EVERYTHING
 
     def _value_at(self, key: bytes, height: int, snapshot: KeyValueReader) -> bytes | None:
-        path = self._hash(key)
+        path = KEY_TAG.digest_of(key)
         for later in range(height + 1, last_height(snapshot) + 1):
             undo = self._undo_of(later, snapshot)
             if path in undo.values:
@@ -245,21 +236,12 @@ class StateStore:
     def _sorted(self, changes: Sequence[Change]) -> _Sorted:
         block = self._block
         if block.changes is not changes:
-            known, hashed = self._hashes.get, self._hash
-            by_path = {known(change[0]) or hashed(change[0]): change for change in changes}
+            by_path = dict(zip(KEY_TAG.digests([key for key, _ in changes]), changes, strict=True))
             paths = sorted(by_path)
             if len(paths) != len(changes):
                 raise ValueError("a key is changed twice in one block")
             block = self._block = _Sorted(changes, paths, [by_path[path] for path in paths])
         return block
-
-    def _hash(self, key: bytes) -> bytes:
-        path = self._hashes.get(key)
-        if path is None:
-            if len(self._hashes) >= HASHES_MEMORISED_MAX:  # readers ask while no block is decided, too
-                self._hashes = {}
-            path = self._hashes[key] = KEY_TAG.digest(key)
-        return path
 
 
 class StateAt:

@@ -6,9 +6,9 @@ comes, at the latest BRANCH_HEIGHTS_MAX heights later, and after a start they ar
 since. Backwards the same moves lead to the trie as of an earlier height. A bucket need not be kept at all: the state's
 rows are in the trie's order, so a bucket is read off a short range of them.
 
-Reading it off takes five times as long as reading a row, and a state that the cache does not hold has it read for
-nearly each key that changes. So once the cache has forgotten something, changed buckets are written too. Such a row
-is a cache like the other: its parent's branch has its hash, and where that differs the row is old, and not believed.
+Reading it off takes a look into each level of the store, and a state that the cache does not hold has it read for
+nearly each key that changes. So once the cache has forgotten something, changed buckets go to a ring on the disk too
+(`storage.bucket_ring`). Its parent's branch has a bucket's hash, and what differs from that is not believed.
 
 Memory: two caches, and the branches that wait (WAITING_BRANCHES_MAX).
 """
@@ -19,17 +19,18 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Mapping, Sequence
 from hashlib import sha256
 from types import MappingProxyType
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 import msgspec
 
 from consilium.ledger import trie_nodes
 from consilium.ledger.errors import InvariantBroken
 from consilium.ledger.trie import TrieUpdate
-from consilium.ledger.trie_nodes import BRANCH_HEAD, BUCKET_HEAD, NodeRef
+from consilium.ledger.trie_nodes import BRANCH_HEAD, NodeRef
 from consilium.ledger.trie_parts import bucket_of
-from consilium.ledger.trie_proof import DEPTH_MAX, value_hash
+from consilium.ledger.trie_proof import DEPTH_MAX, VALUE_TAG
 from consilium.storage import schema
+from consilium.storage.bucket_ring import BucketRing
 from consilium.storage.cache import NodeCache
 from consilium.storage.kv import KeyValue, KeyValueReader, Write
 
@@ -37,9 +38,11 @@ WAITING_BRANCHES_MAX: Final = 32_768
 """Some 20 MB of branches that are not written yet; beyond that all are."""
 TURNS: Final = 8
 """Branches are written in so many groups, one after the other: looking through all that wait is not free."""
-BRANCHES_OF_CACHE: Final = 4
+BRANCHES_OF_CACHE: Final = 2
 """One part of so many of the cache is for branches: a key has 2 to 38 bytes in them, by how full buckets are, and 70 in
-its bucket. A branch that is missing is asked for by every bucket below it."""
+its bucket. But a branch that is missing comes from the store, and a bucket from the ring."""
+OLD_BUCKETS_PER_COMMIT: Final = 512
+"""So many rows of `schema.BUCKET` go with each height, until there are none."""
 BRANCH_BYTES: Final = 600
 BUCKET_BYTES: Final = 1_000
 """Of a node on average, with Python's own: a full bucket has half as many more."""
@@ -74,9 +77,12 @@ class Later(NamedTuple):
 class TrieStore:
     """The trie's part of the chain's store. One thread applies blocks; any may read with `at`."""
 
-    def __init__(self, store: KeyValue, proof_heights: int, cache_bytes: int) -> None:
+    def __init__(
+        self, store: KeyValue, proof_heights: int, cache_bytes: int, ring: BucketRing | None
+    ) -> None:
         """Takes up the branches that were not written. Raises InvariantBroken where they do not fit the roots."""
         self._store = store
+        self._ring = ring
         heights = min(schema.BRANCH_HEIGHTS_MAX, proof_heights)
         self._stride = max(1, heights // TURNS)
         self._turns = heights // self._stride
@@ -85,8 +91,8 @@ class TrieStore:
         height = last_height(store)
         row = store.get(schema.at_height(schema.ROOT, height)) if height >= 0 else b""
         self.root = schema.root_of(row or b"")
-        self._keeps_buckets = any(True for _ in store.iterate(schema.BUCKET, limit=1))
-        """Some may be in the store, and what changes is written."""
+        self._old_buckets: bytes | None = schema.BUCKET
+        """From which key on the store may have such rows."""
         self.waiting = Waiting(height, self._recovered(height))
         self._next = self.waiting
 
@@ -105,21 +111,20 @@ class TrieStore:
 
     def bucket(self, key: bytes) -> bytes:
         """The bucket at a place. Raises InvariantBroken."""
-        node = self._buckets.young.get(key) or self._buckets.get(key)
+        node = self._buckets.young.get(key) or self._buckets.get(key) or self._kept_bucket(key)
         if node is None:
-            node = self._kept_bucket(key) or _bucket_in(self._store, key, {})
+            node = _bucket_in(self._store, key, {})
             self._buckets.put_all({key: node})
         return node
 
     def _kept_bucket(self, key: bytes) -> bytes | None:
         """The bucket as it was written last, unless it has changed since."""
-        row = self._store.get(schema.BUCKET + key) if self._keeps_buckets else None
-        if row is None or self.root is None:
+        node = None if self._ring is None else self._ring.get(key)
+        if node is None or self.root is None:
             return None
         expected = self.root.hash
         if key != trie_nodes.ROOT_KEY:
             expected = trie_nodes.child_hash(self.branch(trie_nodes.parent_key(key)), trie_nodes.slot_of(key))
-        node = BUCKET_HEAD + row
         return node if sha256(node).digest() == expected else None
 
     def writes(self, height: int, update: TrieUpdate) -> list[Write]:
@@ -138,11 +143,11 @@ class TrieStore:
         ]
         self._next = Waiting(height, waiting)
         writes.append((schema.at_height(schema.ROOT, height), schema.root_row(update.root)))
-        if self._keeps_buckets:
-            head, bucket = len(BUCKET_HEAD), schema.BUCKET
-            writes += [
-                (bucket + key, node if node is None else node[head:]) for key, node in update.buckets.items()
-            ]
+        if self._old_buckets is not None:
+            rows = self._store.iterate(schema.BUCKET, start=self._old_buckets, limit=OLD_BUCKETS_PER_COMMIT)
+            old = [key for key, _ in rows]
+            writes += [(key, None) for key in old]
+            self._old_buckets = old[-1] if old else None
         if height > 0:  # nothing comes before genesis
             writes.append((schema.at_height(schema.MOVES, height), msgspec.msgpack.encode(update.moves)))
         return writes
@@ -152,8 +157,9 @@ class TrieStore:
         self.root = update.root
         self.waiting = self._next
         _install(self._branches, update.branches)
-        _install(self._buckets, update.buckets)
-        self._keeps_buckets = self._keeps_buckets or self._buckets.has_forgotten
+        standing = _install(self._buckets, update.buckets)
+        if self._ring is not None and standing and self._buckets.has_forgotten:
+            self._ring.put_all(standing)
 
     def _recovered(self, tip: int) -> dict[bytes, bytes | None]:
         """The branches that the last heights changed, whether they were written or not."""
@@ -264,12 +270,18 @@ def _along(path: bytes | None, moves: Moves) -> Moves:
     return found
 
 
-def _install(cache: NodeCache, nodes: dict[bytes, bytes | None]) -> None:
+def _install(cache: NodeCache, nodes: dict[bytes, bytes | None]) -> dict[bytes, bytes]:
+    """Returns those that stand."""
     gone = [key for key, node in nodes.items() if node is None] if None in nodes.values() else []
     for key in gone:
         cache.drop(key)
-    stand = {key: node for key, node in nodes.items() if node is not None} if gone else nodes
-    cache.put_all(stand)  # type: ignore[arg-type]  # the others are gone
+    standing = (
+        {key: node for key, node in nodes.items() if node is not None}
+        if gone
+        else cast(dict[bytes, bytes], nodes)
+    )
+    cache.put_all(standing)
+    return standing
 
 
 def _set(children: dict[int, NodeRef], slot: int, ref: NodeRef | None) -> None:
@@ -300,14 +312,14 @@ def _bucket_in(source: KeyValueReader, key: bytes, before: Mapping[bytes, bytes 
     """The bucket over the state's rows at a place, with some values as they were before."""
     low, high = _bounds(key)
     beyond = schema.STATE + high
-    hashes: dict[bytes, bytes] = {}
+    values: dict[bytes, bytes] = {}
     for stored, row in source.iterate(schema.STATE + low[: key[0] >> 1], start=schema.STATE + low):
         if stored > beyond:
             break
         path = stored[1:]
         if path not in before:
-            hashes[path] = value_hash(row[1 + row[0] :])
-    hashes.update({path: value_hash(value) for path, value in before.items() if value is not None})
-    if not hashes:
+            values[path] = row[1 + row[0] :]
+    values.update({path: value for path, value in before.items() if value is not None})
+    if not values:
         raise InvariantBroken(f"the state trie's bucket {key.hex()} has no rows in the store")
-    return bucket_of(sorted(hashes.items()))
+    return bucket_of(sorted(zip(values, VALUE_TAG.digests(list(values.values())), strict=True)))

@@ -30,6 +30,14 @@ def test_what_was_noted_is_never_lacking(rounds: list[set[int]], bytes_max: int)
         assert not any(known.lacks(path(number)) for number in noted)
 
 
+@given(st.sets(st.integers(0, 200)), st.binary(max_size=33))
+def test_many_are_answered_as_each_would_be(noted: set[int], upto: bytes) -> None:
+    known, asked = KnownKeys(bytes_min=16), [path(number) for number in range(200)]
+    known.note([path(number) for number in noted])
+    known.upto = upto
+    assert known.may_have(asked) == [at for at, one in enumerate(asked) if not known.lacks(one)]
+
+
 def test_it_knows_little_else_while_it_may_grow() -> None:
     known = KnownKeys(bytes_min=1_024)
     known.upto = EVERYTHING

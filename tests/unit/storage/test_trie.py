@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from contextlib import closing
 
 import msgspec
 import pytest
@@ -14,8 +15,11 @@ from consilium.ledger.trie import prove_hash, root_hash_of
 from consilium.ledger.trie_parts import build
 from consilium.storage import schema
 from consilium.storage import trie as trie_module
+from consilium.storage.bucket_ring import RING_BYTES_MAX, BucketRing
 from consilium.storage.kv import MemoryKV
 from consilium.storage.state import NODE_CACHE_BYTES, StateStore
+from consilium.storage.trie import OLD_BUCKETS_PER_COMMIT
+from tests.compiled_path import in_python, needs_compiled
 
 HEIGHTS = 90
 
@@ -23,7 +27,10 @@ HEIGHTS = 90
 class History:
     """A state under random changes, large enough for two levels of branches; with what every height held."""
 
-    def __init__(self, seed: int, proof_heights: int = 512, cache_bytes: int = NODE_CACHE_BYTES) -> None:
+    def __init__(
+        self, seed: int, proof_heights: int = 512, cache_bytes: int = NODE_CACHE_BYTES, ring=None
+    ) -> None:
+        self.ring = ring
         self.store = MemoryKV()
         self.cache_bytes = cache_bytes
         self.proof_heights = proof_heights
@@ -33,7 +40,10 @@ class History:
 
     def opened(self, store: MemoryKV | None = None) -> StateStore:
         return StateStore(
-            store or self.store, proof_heights=self.proof_heights, node_cache_bytes=self.cache_bytes
+            store or self.store,
+            proof_heights=self.proof_heights,
+            node_cache_bytes=self.cache_bytes,
+            ring=self.ring,
         )
 
     def add(self, count: int, deleted: float = 0.3, reopen: bool = False) -> None:
@@ -67,8 +77,10 @@ class History:
         return build(pairs, b"")[0].hash if pairs else trie_proof.EMPTY_STATE_ROOT
 
 
-def history(seed: int = 1, proof_heights: int = 512, cache_bytes: int = NODE_CACHE_BYTES) -> History:
-    made = History(seed, proof_heights, cache_bytes)
+def history(
+    seed: int = 1, proof_heights: int = 512, cache_bytes: int = NODE_CACHE_BYTES, ring=None
+) -> History:
+    made = History(seed, proof_heights, cache_bytes, ring)
     made.add(800, deleted=0)
     for number in range(HEIGHTS - 1):
         # Now and then most of it goes, so that branches collapse, and comes again.
@@ -220,18 +232,24 @@ SMALL_CACHE_BYTES = 60_000
 """Holds some of the buckets of a history, and not all."""
 
 
-def kept_buckets(made: History) -> dict[bytes, bytes]:
-    return {key[1:]: row for key, row in made.store.iterate(schema.BUCKET)}
+@pytest.fixture
+def ring(tmp_path):
+    with closing(BucketRing(tmp_path)) as made:
+        yield made
 
 
-def test_no_bucket_is_written_while_the_cache_holds_all() -> None:
-    assert kept_buckets(history()) == {}
+def test_no_bucket_is_written_while_the_cache_holds_all(ring) -> None:
+    history(ring=ring)
+    assert ring._file is None
 
 
-def test_a_state_beyond_the_cache_has_the_same_roots_and_proofs() -> None:
+@pytest.mark.parametrize("ring_bytes", [0, 50_000, RING_BYTES_MAX])
+def test_a_state_beyond_the_cache_has_the_same_roots_and_proofs(tmp_path, ring_bytes) -> None:
     """`History.add` holds every root against the twin's."""
-    made = history(cache_bytes=SMALL_CACHE_BYTES)
-    assert kept_buckets(made)
+    with closing(BucketRing(tmp_path, ring_bytes)) as ring:
+        made = history(cache_bytes=SMALL_CACHE_BYTES, ring=ring)
+        assert ring._file is not None
+    assert not list(made.store.iterate(schema.BUCKET))
     for height in (1, 20, 25, 50, HEIGHTS - 1):
         for number in range(0, 900, 91):
             key = b"key %d" % number
@@ -240,9 +258,12 @@ def test_a_state_beyond_the_cache_has_the_same_roots_and_proofs() -> None:
             assert trie_proof.verify_state(made.root(height), key, value, proof)
 
 
-def test_a_bucket_that_was_written_is_read_and_not_put_together(monkeypatch: pytest.MonkeyPatch) -> None:
-    made = history(cache_bytes=SMALL_CACHE_BYTES)
-    made.add(800, deleted=0)  # every bucket is written now
+def test_a_bucket_that_was_written_is_read_and_not_put_together(
+    ring, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    made = history(cache_bytes=SMALL_CACHE_BYTES, ring=ring)
+    for _ in range(2):
+        made.add(800, deleted=0)  # every bucket is written now
     scanned: list[bytes] = []
     scan = trie_module._bucket_in
 
@@ -253,22 +274,41 @@ def test_a_bucket_that_was_written_is_read_and_not_put_together(monkeypatch: pyt
     monkeypatch.setattr(trie_module, "_bucket_in", counted)
     made.add(300, reopen=True)
     assert len(scanned) < 10  # a few keys were never drawn
-    for key in kept_buckets(made):
-        made.store.write([(schema.BUCKET + key, None)], sync=False)
+    ring.close()
     made.add(300, reopen=True)
     assert len(scanned) > 30
 
 
-def test_old_and_damaged_buckets_are_not_believed() -> None:
-    made = history(cache_bytes=SMALL_CACHE_BYTES)
+def test_old_and_damaged_buckets_are_not_believed(ring) -> None:
+    made = history(cache_bytes=SMALL_CACHE_BYTES, ring=ring)
     made.add(800, deleted=0)
-    old = kept_buckets(made)
+    places = {trie_nodes.node_key(depth, path) for path, _ in made.pairs(-1) for depth in (1, 2)}
+    old = {key: node for key in sorted(places) if (node := ring.get(key))}
+    assert len(old) > 100
     for number in range(12):
         made.add(200, reopen=number % 3 == 0)
-        # What is in the store is from before, or nonsense: as after a version that does not write buckets.
-        damaged = {
-            key: made.draw.choice([row, row[:-1], bytes(len(row)), b"", old.get(bytes(reversed(key)), b"x")])
-            for key, row in old.items()
-        }
-        made.store.write([(schema.BUCKET + key, row) for key, row in damaged.items()], sync=False)
+        others = list(old.values())
+        ring.put_all(
+            {
+                key: made.draw.choice([node, node[:-1], bytes(len(node)), b"", made.draw.choice(others)])
+                for key, node in old.items()
+            }
+        )
     assert made.state.root == made.opened().root
+
+
+def test_buckets_that_the_first_release_wrote_go_a_few_with_each_height() -> None:
+    made = history()
+    rows = [(schema.BUCKET + number.to_bytes(3), b"old") for number in range(OLD_BUCKETS_PER_COMMIT + 5)]
+    made.store.write(rows, sync=True)
+    made.add(3, reopen=True)
+    assert len(list(made.store.iterate(schema.BUCKET))) == 5
+    made.add(3)
+    assert not list(made.store.iterate(schema.BUCKET))
+
+
+@needs_compiled
+def test_nodes_with_and_without_the_compiled_path_keep_the_same_rows() -> None:
+    with in_python():
+        plain = history()
+    assert list(history().store.iterate(b"")) == list(plain.store.iterate(b""))

@@ -1,0 +1,78 @@
+"""Buckets of the state trie that memory has no room for: appended to a file that begins again where it ends.
+
+A block changes a bucket of up to 1.5 KB for nearly each key. LevelDB would write such rows some twenty times on their
+way down, and to read a bucket off the state's rows takes a look into each of its levels. Here a block's buckets are one
+write, and a bucket is one read.
+
+It is a cache, and promises nothing: what it gives may be old, overwritten, another place's or damaged, so whoever asks
+holds it against the hash in the bucket's parent. The file has no name, is never synced, and ends with the process.
+Where the disk refuses it, there is no cache.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import tempfile
+from array import array
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import IO, Final
+
+RING_BYTES_MAX: Final = 4 * 1024**3
+"""Six times the buckets of ten million keys: one in 400 is overwritten before it changes again."""
+FREE_PARTS: Final = 10
+"""The file takes one of so many parts of the disk's free space, at most."""
+PLACES: Final = 4_194_301
+"""Entries of the index, eight bytes each. A prime, so that places which differ in any nibble spread over all."""
+LENGTH_BITS: Final = 11
+"""An entry is a bucket's offset, then its length in so many bits."""
+
+
+class BucketRing:
+    """See the module. For one thread. Takes neither memory nor disk until something is put; to be closed."""
+
+    def __init__(self, folder: Path, bytes_max: int = RING_BYTES_MAX) -> None:
+        self._folder = folder
+        self._bytes_max = bytes_max
+        self._file: IO[bytes] | None = None
+        self._index = array("Q")
+        self._end = 0
+
+    def get(self, place: bytes) -> bytes | None:
+        """What may be the bucket at a place."""
+        if self._file is None or not (entry := self._index[int.from_bytes(place) % PLACES]):
+            return None
+        try:
+            return os.pread(self._file.fileno(), entry & (1 << LENGTH_BITS) - 1, entry >> LENGTH_BITS)
+        except OSError:
+            return None
+
+    def put_all(self, buckets: Mapping[bytes, bytes]) -> None:
+        """Remember buckets by their places, in the stead of the oldest."""
+        joined = b"".join(buckets.values())
+        with suppress(OSError):
+            file = self._file or self._begin()
+            if len(joined) > self._bytes_max:
+                return
+            at = self._end if self._end + len(joined) <= self._bytes_max else 0
+            os.pwrite(file.fileno(), joined, at)
+            index = self._index
+            for place, bucket in buckets.items():
+                index[int.from_bytes(place) % PLACES] = at << LENGTH_BITS | len(bucket)
+                at += len(bucket)
+            self._end = at
+
+    def close(self) -> None:
+        """Give the disk its space back."""
+        if self._file is not None:
+            self._file.close()
+        self._file, self._index = None, array("Q")
+
+    def _begin(self) -> IO[bytes]:
+        self._bytes_max = min(self._bytes_max, shutil.disk_usage(self._folder).free // FREE_PARTS)
+        file = tempfile.TemporaryFile(buffering=0, dir=self._folder)  # noqa: SIM115 - until `close`
+        self._index = array("Q", [0]) * PLACES
+        self._file = file
+        return file

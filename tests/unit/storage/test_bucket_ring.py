@@ -1,0 +1,52 @@
+"""The ring of buckets: bounded, nameless, and never a reason to fail."""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+from contextlib import closing
+from types import SimpleNamespace
+
+from consilium.ledger.trie_nodes import FULL_BYTES
+from consilium.storage.bucket_ring import FREE_PARTS, BucketRing
+
+
+def size(ring: BucketRing) -> int:
+    return os.fstat(ring._file.fileno()).st_size
+
+
+def test_the_newest_bucket_of_a_place_comes_back_and_no_file_is_seen(tmp_path) -> None:
+    with closing(BucketRing(tmp_path)) as ring:
+        assert ring.get(b"\x01\x10") is None
+        ring.put_all({b"\x01\x10": b"first", b"\x02\x10": b"x" * FULL_BYTES})
+        ring.put_all({b"\x01\x10": b"second"})
+        found = [ring.get(place) for place in (b"\x01\x10", b"\x02\x10", b"\x01\x20")]
+        assert found == [b"second", b"x" * FULL_BYTES, None]
+        assert not list(tmp_path.iterdir())
+
+
+def test_it_begins_again_at_a_share_of_the_free_space(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(shutil, "disk_usage", lambda folder: SimpleNamespace(free=1_000 * FREE_PARTS))
+    with closing(BucketRing(tmp_path)) as ring:
+        for number in range(50):
+            ring.put_all({bytes([2, number]): bytes([number]) * 300})
+            assert ring.get(bytes([2, number])) == bytes([number]) * 300
+        ring.put_all({b"\x00": bytes(1_001)})
+        assert size(ring) == 900
+
+
+def test_a_disk_that_refuses_leaves_it_without_the_bucket(tmp_path, monkeypatch) -> None:
+    def refuse(*_):
+        raise OSError(errno.ENOSPC, "full")
+
+    with closing(BucketRing(tmp_path / "gone")) as ring:
+        ring.put_all({b"\x00": b"bucket"})
+        assert ring.get(b"\x00") is None
+    with closing(BucketRing(tmp_path)) as ring:
+        ring.put_all({b"\x00": b"bucket"})
+        monkeypatch.setattr(os, "pwrite", refuse)
+        ring.put_all({b"\x01\x00": b"another"})
+        assert (ring.get(b"\x00"), ring.get(b"\x01\x00")) == (b"bucket", None)
+        monkeypatch.setattr(os, "pread", refuse)
+        assert ring.get(b"\x00") is None
