@@ -185,7 +185,7 @@ class StorageSection(Section, frozen=True):
         Meta(
             ge=1024 * 1024,
             le=2**40,
-            description="For the state trie's nodes. Some 150 bytes for each key hold them all.",
+            description="For the state trie's nodes. What does not fit is read from the disk.",
         ),
     ] = 512 * 1024 * 1024
 
@@ -262,7 +262,12 @@ class MempoolSection(Section, frozen=True):
         int, Meta(ge=1024 * 1024, le=2**32, description="How many bytes they may have together.")
     ] = 64 * 1024 * 1024
     batch_delay_ms: Annotated[
-        int, Meta(ge=0, le=10_000, description="How long, after a batch, the next one waits to fill up.")
+        int,
+        Meta(
+            ge=0,
+            le=10_000,
+            description="How long, after a batch, the next one waits to fill up; longer under load.",
+        ),
     ] = 5
 
 

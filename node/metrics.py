@@ -362,9 +362,9 @@ class Metrics:
         self._mempool.set(transactions)
         self._mempool_bytes.set(bytes_held)
 
-    def refused(self, code: str) -> None:
-        """A refusal with a code of the catalogue."""
-        self._child(self._refused, code).inc()
+    def refused(self, code: str, count: int = 1) -> None:
+        """Refusals with a code of the catalogue."""
+        self._child(self._refused, code).inc(count)
 
     def peers(self, connected: int) -> None:
         """Peers connected now."""

@@ -44,8 +44,8 @@ is at fault and nothing is kept, so neither score nor share would ever end it.""
 SPENT_REST_S_MAX: Final = 0.25
 INLINE_PROPOSAL_BATCHES: Final = 64
 """A proposal that names no more, and needs no justification, is checked where it arrives: one signature."""
-INLINE_BATCH_BYTES: Final = 4 * 1024
-"""A batch that is no longer is opened where it arrives: a thread and back takes longer than its author's signature."""
+INLINE_BATCH_BYTES: Final = 128 * 1024
+"""A batch that is no longer is opened where it arrives, within a millisecond: a thread and back takes as long as most."""
 
 
 def _is_light(message: Message) -> bool:

@@ -62,6 +62,10 @@ STEPS_PER_TURN: Final = 32
 """After so many inputs in one go, everybody else on the event loop has a turn."""
 SEAL_DELAY_S: Final = 0.004
 """After a batch the next one waits so long for more transactions. A first one is sealed at once."""
+SEAL_SHARE: Final = 0.4
+SEAL_DELAY_S_MAX: Final = 0.1
+"""Under load it waits for that share of what the last commit took, up to so long: it would wait for its block anyway,
+and a batch costs every validator as much as three transactions."""
 SEALS_AT_ONCE_MAX: Final = 8
 """Of our own batches: sealing hashes up to a megabyte on the event loop."""
 
@@ -100,6 +104,7 @@ class Driver:
         self._timers: dict[TimerKind, asyncio.TimerHandle] = {}
         self._sealing: asyncio.TimerHandle | None = None
         self._sealed_s = 0.0
+        self._commit_took_s = 0.0
         self._proposal_delay = ProposalDelay()
         self._building: asyncio.TimerHandle | None = None
         self._batch_fetcher = BatchFetcher(mempool, outlet, self._batches_held)
@@ -118,7 +123,8 @@ class Driver:
         """Transactions were admitted: seal them soon."""
         if self._sealing is None:
             loop = asyncio.get_running_loop()
-            self._sealing = loop.call_at(max(loop.time(), self._sealed_s + self._seal_delay_s), self._seal)
+            delay_s = max(self._seal_delay_s, min(SEAL_DELAY_S_MAX, SEAL_SHARE * self._commit_took_s))
+            self._sealing = loop.call_at(max(loop.time(), self._sealed_s + delay_s), self._seal)
 
     def batch_arrived(self) -> None:
         """A batch was added to the mempool: a proposal may have waited for it."""
@@ -229,8 +235,10 @@ class Driver:
     # Effects
 
     async def _commit(self, decisions: Sequence[VerifiedDecision]) -> None:
-        before = self._executor.contracts
+        before, loop = self._executor.contracts, asyncio.get_running_loop()
+        began_s = loop.time()
         commits = await in_thread(self._executor.commit_all, decisions)
+        self._commit_took_s = loop.time() - began_s
         for one, done in zip(decisions, commits, strict=False):
             header, pool = one.block.header, self._mempool
             postponed = done.outcome.postponed
@@ -246,7 +254,7 @@ class Driver:
         if self._building is not None:
             self._building.cancel()
             self._building = None
-        self._proposal_delay.committed(asyncio.get_running_loop().time())
+        self._proposal_delay.committed(loop.time())
         self._work_told = self._mempool.has_work
         await self._step(Advanced(self._executor.context, self._work_told, decisions[-1].certificate))
         self._look_for_censorship(decisions[0].block.height)

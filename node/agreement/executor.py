@@ -85,6 +85,8 @@ class Executor:
         self.missing: Refused | None = None
         """Why the next block cannot be executed: this program lacks rules that the network runs from then on."""
         self._heights = self._follow(store.tip)
+        self._authorised: tuple[Tip, set[tuple[bytes, bytes]]] = store.tip, set()
+        """Senders with their keys that were found to be authorised on a tip."""
 
     @property
     def contracts(self) -> Contracts:
@@ -179,17 +181,22 @@ class Executor:
         Asked at admission, so that a stranger's transactions are turned away instead of filling blocks with refusals.
         Execution asks again: what counts is the state that the block finds.
         """
-        value = transaction.value
+        value, (tip, authorised) = transaction.value, self._authorised
+        if tip is not self.store.tip:
+            tip, authorised = self._authorised = self.store.tip, set()
+        if (value.sender, value.key) in authorised:
+            return
         context = OperationContext(
             state=Overlay(self.store.state),
             height=self.context.height,
-            time_ms=self.store.tip.time_ms,
+            time_ms=tip.time_ms,
             chain_id=self.context.chain_id,
             sender=value.sender,
             key=value.key,
             transaction=transaction.id,
         )
         self._contracts.authorise(context)
+        authorised.add((value.sender, value.key))
 
     def validators_at(self, height: int) -> ValidatorSet | None:
         """Who votes at the height that is being decided, or at the next; None for any other height."""

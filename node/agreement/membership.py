@@ -82,4 +82,4 @@ def may_change_members(commit: Commit) -> bool:
     header = commit.block.header
     if header.validators_hash != header.next_validators_hash:
         return True
-    return any(event.kind.startswith(GOVERNANCE) for event in commit.outcome.events)
+    return any(kind.startswith(GOVERNANCE) for kind in {event.kind for event in commit.outcome.events})

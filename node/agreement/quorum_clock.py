@@ -42,7 +42,7 @@ class QuorumClock:
     def now_ms(self) -> int:
         """Milliseconds since 1970."""
         own_ms, found = self._host_ms(), self._middle
-        return own_ms if found is None else corrected(own_ms, *map(self._read, found))
+        return own_ms if found is None else corrected(own_ms, *self._read(found))
 
     @property
     def is_known(self) -> bool:
@@ -69,15 +69,16 @@ class QuorumClock:
             found = middle(one.ahead_ms + test_ms - one.test_ms for one in counted)
             self._middle = _Reading(found[0], test_ms), _Reading(found[1], test_ms)
         now_ms, before = self._host_ms(), self.apart
-        self.apart = apart([now_ms - self._read(one) for one in others], len(validators))
+        self.apart = apart([now_ms - time_ms for time_ms in self._read(others)], len(validators))
         if self.apart is not None and (before is None or before.clocks != self.apart.clocks):
             _log.warning("clock.apart", note=str(self.apart), ahead_ms=self.apart.ahead_ms)
         elif self.apart is None and before is not None:
             _log.info("clock.agrees")
 
-    def _read(self, clock: _Reading) -> int:
-        """What a clock says by now."""
-        return clock.ahead_ms + self._monotonic_ms() + self._test_ahead_ms() - clock.test_ms
+    def _read(self, clocks: Collection[_Reading]) -> list[int]:
+        """What clocks say by now."""
+        now_ms = self._monotonic_ms() + self._test_ahead_ms()
+        return [clock.ahead_ms + now_ms - clock.test_ms for clock in clocks]
 
     def _monotonic_ms(self) -> int:
         return int(self._monotonic_s() * 1000)

@@ -94,13 +94,17 @@ class _Holders(NamedTuple):
     erased: bool
 
 
+def _custodians(state: StateReader, compartment: bytes, epoch: int) -> list[bytes]:
+    known = records.EPOCHS.get(state, compartment, records.epoch_bytes(epoch))
+    return known.custodians if known is not None else []
+
+
 def _holders(identifier: bytes, state: StateReader) -> _Holders | None:
     """Where a record's envelope belongs: with its author, and the custodians of its compartment."""
     record = records.RECORDS.get(state, identifier)
     if record is None:
         return None
-    epoch = records.EPOCHS.get(state, record.compartment, records.epoch_bytes(record.epoch))
-    custodians = epoch.custodians if epoch is not None else []
+    custodians = _custodians(state, record.compartment, record.epoch)
     erased = records.is_erased(state, record)
     return _Holders(record.envelope, frozenset([record.author, *custodians]), erased)
 
@@ -266,7 +270,8 @@ class Replicator:
         page, upto = self._chain.events_of_kinds(followed, EVENTS_PAGE, FOLLOWED)
         if upto == followed:
             return False
-        state = Overlay(self._chain.state)  # what a page asks for is about few patients
+        tip = self._chain.state
+        state = Overlay(tip)  # what a page asks for is about few patients
         anchored: list[tuple[bytes, bytes]] = []
         own: dict[bytes, bytes] = {}
         for _, event in page:
@@ -274,7 +279,7 @@ class Replicator:
                 self._eraser.apply(codec.decode(event.data, forgetting.Erased, EVENT_BYTES_MAX))
                 continue
             identifier = _anchored_in.decode(event.data).record
-            raw = state.get(records.RECORDS.key(identifier))
+            raw = tip.get(keys.RECORD + identifier)
             record = None if raw is None else _record_in.decode(raw)
             if record is not None and record.envelope != tombstones.BLANK:
                 anchored.append((record.envelope, identifier))
@@ -285,13 +290,12 @@ class Replicator:
             self._look(digest, identifier, state, whole=False)
         return True
 
-    def _belongs_here(self, record: records.Record, state: StateReader) -> bool:
+    def _belongs_here(self, record: records.Record, state: Overlay) -> bool:
         """What is anchored elsewhere is looked at by the sweep alone: most of a network's records are no concern of one
         institution's, and every node follows all of them."""
         if record.author == self._institution:
             return True
-        epoch = records.EPOCHS.get(state, record.compartment, records.epoch_bytes(record.epoch))
-        return epoch is not None and self._institution in epoch.custodians
+        return self._institution in state.recall(_custodians, record.compartment, record.epoch)
 
     def _sweep(self) -> None:
         """Look again at some of what is anchored: all of it, over many rounds."""

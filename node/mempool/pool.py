@@ -284,7 +284,7 @@ class Mempool:
         oldest = self._oldest()
         for digest in batches:
             self._drop_batch(digest)
-        for identifier in transactions:
+        for identifier in filter(self._pending.__contains__, transactions):
             self._drop_pending(identifier)
         for digest, held in list(self._batches.items()):
             if held.is_guest or is_spent(held.batch, tip_time_ms, seen):

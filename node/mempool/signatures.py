@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import itertools
 import os
 import socket
 import subprocess
@@ -154,13 +153,20 @@ class _Turns:
     def __init__(self) -> None:
         self._spent_bytes = 0
 
-    async def take(self, raw: bytes) -> None:
-        """Wait until there is room for a raw transaction."""
-        while self._spent_bytes >= OPENED_PER_TURN_BYTES:  # noqa: ASYNC110 - a turn of the loop is what it waits for
-            await asyncio.sleep(0)
-        if not self._spent_bytes:
-            asyncio.get_running_loop().call_soon(self._end)
-        self._spent_bytes += len(raw) + OPENED_EACH_BYTES
+    async def opened(self, raws: Sequence[bytes], chain_id: bytes) -> list[Opened | Refused]:
+        """Raw transactions, each decoded when there is room for it, or why it is refused."""
+        found: list[Opened | Refused] = []
+        for raw in raws:
+            while self._spent_bytes >= OPENED_PER_TURN_BYTES:  # noqa: ASYNC110 - it waits for a turn of the loop
+                await asyncio.sleep(0)
+            if not self._spent_bytes:
+                asyncio.get_running_loop().call_soon(self._end)
+            self._spent_bytes += len(raw) + OPENED_EACH_BYTES
+            try:
+                found.append(open_transaction(raw, chain_id))
+            except Refused as refusal:
+                found.append(refusal)
+        return found
 
     def _end(self) -> None:
         self._spent_bytes = 0
@@ -219,31 +225,32 @@ class Checker:
             return verify_all(raws, chain_id)
         if not self._alive:
             return await checked(verify_all, raws, chain_id)
-        opened: list[Opened | Refused] = []
-        for raw in raws:
-            await turns.take(raw)
-            opened.append(_opened(raw, chain_id))
+        opened = await turns.opened(raws, chain_id)
         claims = [one.claim for one in opened if isinstance(one, Opened)]
         pieces = [b"".join(claims[at : at + CLAIMS_MAX]) for at in range(0, len(claims), CLAIMS_MAX)]
-        good = itertools.chain.from_iterable(
-            await asyncio.gather(*(self._check(piece, queue) for piece in pieces))
-        )
+        good = iter(await self._check(pieces, queue))
         return [one if isinstance(one, Refused) else _found(one, bool(next(good))) for one in opened]
 
-    async def _check(self, claims: bytes, queue: deque[_Piece]) -> bytes:
-        if self._alive:
-            piece = _Piece(claims, asyncio.get_running_loop().create_future())
-            queue.append(piece)
-            self._hand_out()
-            try:
-                return await piece.answer
-            except _Lost:
-                pass
-            except asyncio.CancelledError:
+    async def _check(self, claims: Sequence[bytes], queue: deque[_Piece]) -> bytes:
+        """A byte for each claim of these pieces."""
+        if not self._alive:
+            return await checked(verify_claims, b"".join(claims))
+        pieces = [_Piece(one, asyncio.get_running_loop().create_future()) for one in claims]
+        queue.extend(pieces)
+        self._hand_out()
+        try:
+            answers = await asyncio.gather(*(piece.answer for piece in pieces), return_exceptions=True)
+        except asyncio.CancelledError:
+            for piece in pieces:
                 with contextlib.suppress(ValueError):  # it is asked already
                     queue.remove(piece)
-                raise
-        return await checked(verify_claims, claims)
+            raise
+        return b"".join(
+            [
+                answer if isinstance(answer, bytes) else await checked(verify_claims, piece.claims)
+                for piece, answer in zip(pieces, answers, strict=True)
+            ]
+        )
 
     def _hand_out(self) -> None:
         """Ask whoever has least to do, while somebody has room."""
@@ -332,13 +339,6 @@ def _running(stream: int) -> Iterator[None]:
             yield
         finally:
             process.kill()
-
-
-def _opened(raw: bytes, chain_id: bytes) -> Opened | Refused:
-    try:
-        return open_transaction(raw, chain_id)
-    except Refused as refusal:
-        return refusal
 
 
 def _found(opened: Opened, good: bool) -> Verified[Transaction] | Refused:

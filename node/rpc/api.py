@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import NamedTuple, Any, Protocol
 
 from consilium.client.readings import OwnRequest, ProvedReading
 from consilium.client.rpc.answers import (
@@ -33,8 +33,7 @@ from consilium.node.rooms.api import RoomDesk
 from consilium.storage.envelopes import ENVELOPE_BYTES_MAX
 
 
-@dataclass(frozen=True, slots=True)
-class Settled:
+class Settled(NamedTuple):
     """What became of one transaction that was handed in to be waited for. `committed` is None where it was refused at
     the door, or is still undecided when the time is up."""
 

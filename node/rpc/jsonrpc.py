@@ -43,6 +43,7 @@ QUOTED_CHARS_MAX: Final = 80
 _MEMBERS: Final = frozenset({"jsonrpc", "method", "params", "id"})
 # An unterminated string runs to the end (`\\?\Z`): without that, each of its quotes would start a scan anew.
 _STRUCTURE: Final = re.compile(rb'"(?:[^"\\]++|\\.)*+(?:"|\\?\Z)|([\[{])|([\]}])|[,:]', re.DOTALL)
+_NO_MARKS: Final = bytes(byte for byte in range(256) if byte not in b'"[]{},:')
 _SURROGATE: Final = re.compile(rb"\\u[dD][89a-fA-F]")
 
 _PHRASES: Final = {
@@ -168,7 +169,7 @@ def _read(raw: bytes) -> Any:
     _bound(raw)
     try:
         value = json.loads(raw.decode("utf-8"), object_pairs_hook=_object, parse_constant=_constant)
-        if _SURROGATE.search(raw):
+        if b"\\" in raw and _SURROGATE.search(raw):
             json.dumps(value, ensure_ascii=False).encode("utf-8")
     except json.JSONDecodeError as error:
         detail = (
@@ -185,6 +186,9 @@ def _read(raw: bytes) -> Any:
 
 
 def _bound(raw: bytes) -> None:
+    marks = raw.translate(None, _NO_MARKS)
+    if len(marks) <= TOKENS_MAX and marks.count(b"[") + marks.count(b"{") <= DEPTH_MAX:
+        return  # within the limits wherever its strings end, as most messages are
     depth = 0
     for count, match in enumerate(_STRUCTURE.finditer(raw)):
         kind = match.lastindex

@@ -7,6 +7,7 @@ them together.
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import Any, Final
 
 import msgspec
@@ -258,9 +259,14 @@ def _submission(answer: Submission) -> values.SubmissionValue:
     identifier = None if answer.id is None else Hex32(answer.id)
     if answer.code is None:
         return values.SubmissionValue(identifier, accepted=True)
-    error = refusal_data(Refused(answer.code, answer.detail))
-    error = msgspec.structs.replace(error, retry_after_ms=answer.retry_after_ms)
-    return values.SubmissionValue(identifier, accepted=False, error=error)
+    return values.SubmissionValue(
+        identifier, False, _error(answer.code, answer.detail, answer.retry_after_ms)
+    )
+
+
+@lru_cache(maxsize=1)  # a full pool says the same of thousands
+def _error(code: str, detail: str, retry_after_ms: int | None) -> values.ErrorData:
+    return msgspec.structs.replace(refusal_data(Refused(code, detail)), retry_after_ms=retry_after_ms)
 
 
 def _settled(answer: Settled) -> values.SettledValue:

@@ -75,8 +75,10 @@ class Submissions:
         finally:
             self._checking -= len(taken)
         answers = [self._admit(one) for one in verified]
-        for _ in transactions[room:]:
-            answers.append(self._turned_away(None, Refused("mempool.full", "it was not looked at")))
+        if beyond := len(transactions) - len(taken):
+            answers += [
+                self._turned_away(None, Refused("mempool.full", "it was not looked at"), beyond)
+            ] * beyond
         if any(answer.code is None for answer in answers):
             self._driver.work_arrived()
         return answers
@@ -98,8 +100,8 @@ class Submissions:
             self._admitted.popitem(last=False)
         return Submission(identifier, None, "")
 
-    def _turned_away(self, identifier: bytes | None, refusal: Refused) -> Submission:
-        self._refused(refusal.code)
+    def _turned_away(self, identifier: bytes | None, refusal: Refused, count: int = 1) -> Submission:
+        self._refused(refusal.code, count)
         retry = self._mempool.retry_after_ms if refusal.code == "mempool.full" else None
         return Submission(identifier, refusal.code, refusal.detail or refusal.entry.cause, retry)
 

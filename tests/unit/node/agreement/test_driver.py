@@ -128,6 +128,19 @@ async def test_many_transactions_are_sealed_a_few_batches_at_a_time(
     assert len(node.outlet.sent(Kind.BATCH)) == 4
 
 
+@pytest.mark.parametrize(
+    ("took_s", "waits_s"),
+    [(0, drivers.SEAL_DELAY_S), (0.1, 0.1 * drivers.SEAL_SHARE), (60, drivers.SEAL_DELAY_S_MAX)],
+)
+async def test_a_batch_fills_for_longer_where_commits_take_long(solo: Harness, took_s, waits_s) -> None:
+    driver = HostedNode(solo).driver
+    driver._seal_delay_s = drivers.SEAL_DELAY_S
+    driver._commit_took_s, driver._sealed_s = took_s, asyncio.get_running_loop().time() + 3_600
+    driver.work_arrived()
+    assert driver._sealing.when() - driver._sealed_s == pytest.approx(waits_s)
+    driver._sealing.cancel()
+
+
 async def test_what_a_block_has_no_weight_for_goes_into_later_ones(
     solo: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -350,13 +350,13 @@ async def test_many_at_a_time_are_decoded_as_slowly_as_one(monkeypatch: pytest.M
     """However many ask, and however short what they hand in, everybody else on the event loop has a turn soon."""
     opened: list[bytes] = []
     monkeypatch.setattr(signatures, "OPENED_PER_TURN_BYTES", 10 * signatures.OPENED_EACH_BYTES)
-    real = signatures._opened
+    real = signatures.open_transaction
 
-    def counted(raw: bytes, chain_id: bytes) -> Opened | Refused:
+    def counted(raw: bytes, chain_id: bytes) -> Opened:
         opened.append(raw)
         return real(raw, chain_id)
 
-    monkeypatch.setattr(signatures, "_opened", counted)
+    monkeypatch.setattr(signatures, "open_transaction", counted)
     verified = [one for one in await Checker().transactions(GOOD[:3], CHAIN) if not isinstance(one, Refused)]
     sealed = seal_batch(KEY, CHAIN, 1, verified)
     batch, digest = open_batch(sealed.raw, CHAIN)

@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from consilium.contracts.access.consent import RevokeConsent
+from consilium.contracts.people import identity
 from consilium.contracts.registry import operation
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import VALIDITY_MAX_MS
@@ -68,6 +69,29 @@ async def test_strangers_are_turned_away_at_the_door(four: Harness) -> None:
         (forged.id, "identity.key_not_authorised"),
     ]
     assert node.mempool.pending_count == 0
+
+
+async def test_a_key_that_was_let_in_speaks_for_nobody_else_and_not_after_its_end(
+    four: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node, who = HostedNode(four), four.wallets[0]
+    forged = four.transaction(who, sender=four.wallets[1].identity)
+    answers = await node.submissions.submit([four.transaction(who).raw, forged.raw])
+    assert [answer.code for answer in answers] == [None, "identity.key_not_authorised"]
+    node.driver._sealing.cancel()
+    commit(node, four.transaction(who))
+    monkeypatch.setattr(identity, "key_standing", lambda *_: "identity.session_over")
+    (later,) = await node.submissions.submit([four.transaction(who).raw])
+    assert later.code == "identity.session_over"
+
+
+async def test_each_of_a_flood_is_answered_and_counted(four: Harness) -> None:
+    node, counted = HostedNode(four, limits=MempoolLimits(pending_transactions_max=1)), []
+    node.submissions._refused = lambda code, count: counted.append((code, count))
+    answers = await node.submissions.submit([four.transaction(four.wallets[0]).raw, *[b"unread"] * 9])
+    assert [answer.code for answer in answers] == [None, *["mempool.full"] * 9]
+    assert counted == [("mempool.full", 9)]
+    node.driver._sealing.cancel()
 
 
 async def test_a_full_pool_says_when_to_come_back(four: Harness) -> None:
