@@ -23,17 +23,21 @@ from scripts.benchmark import (  # noqa: E402
     fhir,
     files,
     observers,
+    overload,
+    peers,
     portal,
     report,
     rounds,
     rpc,
     state,
+    steady,
     steps,
     sync,
     written,
 )
 
 COUNTED = (
+    "times",
     "nodes",
     "rounds",
     "clients",
@@ -61,9 +65,20 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     commands = parser.add_subparsers(
         dest="command",
         required=True,
-        metavar="cluster|steps|rpc|access|fhir|files|portal|sync|observers|devices|state",
+        metavar="cluster|peers|overload|steady|steps|rpc|access|fhir|files|portal|sync|observers|devices|state",
     )
-    _cluster(commands.add_parser("cluster", help="a cluster under load: throughput, latency, CPU, memory"))
+    rounds.add_options(
+        commands.add_parser("cluster", help="a cluster under load: throughput, latency, CPU, memory")
+    )
+    _peers(commands.add_parser("peers", help="this project and CometBFT in turns, by CPU time a transaction"))
+    _overload(
+        commands.add_parser("overload", help="several times the peak is offered: how much is committed")
+    )
+    _steady(
+        commands.add_parser(
+            "steady", help="an hour at half the peak: rate, latency and memory as state grows"
+        )
+    )
     _steps(commands.add_parser("steps", help="CPU time of each step of a transaction's life at a node"))
     _rpc(commands.add_parser("rpc", help="reading: status, state with proof, receipts, decisions"))
     _access(commands.add_parser("access", help="from a request to plaintext: decisions, releases, the log"))
@@ -88,29 +103,35 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     return options
 
 
-def _cluster(parser: argparse.ArgumentParser) -> None:
+def _peers(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("--nodes", type=int, default=4, help="validators (default 4)")
-    add("--rounds", type=int, default=5, help="rounds that are measured (default 5)")
-    add("--seconds", type=float, default=10.0, help="each round's window (default 10)")
-    add("--warm-up", type=float, default=3.0, help="load before each window, in seconds (default 3)")
-    add("--clients", type=int, default=32, help="WebSocket clients, over all live nodes (default 32)")
-    add("--batch", type=int, default=64, help="transactions in one call (default 64)")
-    add("--rate", type=float, default=0.0, help="open loop: transactions per second offered; 0: closed loop")
-    add("--operations", type=int, default=1, help="operations in a transaction (default 1)")
-    add("--submit-to", type=int, help="hand everything in at this node (default: all, in turn)")
-    add("--pool", type=int, default=0, help="transactions signed for a round (default: what it should need)")
-    add("--dead", type=int, default=0, help="nodes that are killed before the first round")
+    add("--rounds", type=int, default=3, help="each has both systems (default 3)")
+    add("--seconds", type=float, default=10.0, help="each window; a round has four (default 10)")
+    add("--clients", type=int, default=32, help="for throughput and CPU time (default 32)")
+    add("--batch", type=int, default=64, help="transactions in one of their calls (default 64)")
     add(
-        "--kill",
-        choices=("none", "node", "primary"),
-        default="none",
-        help="kill a node in the middle of each round",
+        "--state",
+        choices=("plain", "iavl"),
+        default="plain",
+        help="the peer's state; iavl can be proved, as ours can",
     )
-    add("--delay-ms", type=float, default=0.0, help="every second round: delay between validators, each way")
-    add("--view-timeout-ms", type=int, default=0, help="another patience with a primary than the default")
-    add("--plot", type=Path, metavar="FILE.png", help="draw throughput and latency (needs matplotlib)")
-    parser.set_defaults(relay=False)  # main says whether delay takes a relay here
+
+
+def _overload(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add("--rounds", type=int, default=3, help="each has the peak and the overload (default 3)")
+    add("--seconds", type=float, default=10.0, help="each window (default 10)")
+    add("--times", type=int, default=5, help="so many times the peak is offered (default 5)")
+    add("--batch", type=int, default=64, help="transactions in one call (default 64)")
+
+
+def _steady(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add("--rounds", type=int, default=12, help="windows, without a pause between them (default 12)")
+    add("--seconds", type=float, default=300.0, help="each window (default 300)")
+    add("--rate", type=float, default=0.0, help="transactions per second offered (default: half the peak)")
+    add("--batch", type=int, default=16, help="transactions in one call (default 16)")
+    add("--prefilled", type=int, default=0, metavar="KEYS", help="keys that the state has at the start")
 
 
 def _steps(parser: argparse.ArgumentParser) -> None:
@@ -197,6 +218,16 @@ def main() -> int:
         found = asyncio.run(rounds.run(options, progress))
         if options.plot is not None:
             report.plot(found, options.plot)
+    elif options.command == "peers":
+        reason = peers.missing()
+        if reason is not None:
+            print(json.dumps({"left_out": reason}) if options.json else f"left out: {reason}")
+            return 0
+        found = asyncio.run(peers.run(options, progress))
+    elif options.command == "overload":
+        found = asyncio.run(overload.run(options, progress))
+    elif options.command == "steady":
+        found = asyncio.run(steady.run(options, progress))
     elif options.command == "sync":
         found = asyncio.run(sync.run(options, progress))
     elif options.command == "observers":

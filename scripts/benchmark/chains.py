@@ -31,6 +31,7 @@ from consilium.node.agreement.executor import (
     Commit,
     Executor,
 )
+from consilium.node.founding.network import first_rules
 from consilium.storage.chain import ChainStore, create_chain
 from consilium.storage.kv import KeyValue
 from consilium.storage.leveldb import LevelKV
@@ -55,7 +56,10 @@ class LoneChain:
             "bench",
             start_ms,
             [Validator(self.key.public, self.wallet.identity)],
-            [operation("identity.found", _founding(one)) for one in (self.wallet, self.other)],
+            [
+                *(operation("identity.found", _founding(one)) for one in (self.wallet, self.other)),
+                *first_rules(),
+            ],
         )
         self.chain_id = self.genesis.chain_id
         store: KeyValue = LevelKV(folder, create=True)

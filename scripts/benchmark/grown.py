@@ -32,9 +32,12 @@ from consilium.storage.chain import ChainStore
 from consilium.storage.files import load_node_key
 from consilium.storage.leveldb import LevelKV
 from consilium.storage.promise import PromiseStore
+from consilium.storage.state import NODE_CACHE_BYTES
 
 KEYS_PER_BLOCK: Final = 20_000
 VALUE_BYTES: Final = 120
+CACHE_KEY_BYTES: Final = 500
+"""With so much cache for a key, nothing is read back while the state is written."""
 PREFIX: Final = b"\xff"
 """No contract's keys begin with it."""
 
@@ -55,7 +58,10 @@ def grow(cluster: LocalCluster, keys: int, progress: Callable[[str], None]) -> N
     folder = first.data_dir / CHAIN_FOLDER
     kv = LevelKV(folder)
     try:
-        executor = Executor(ChainStore(kv, cluster.genesis.chain_id), applications.rulebook())
+        store = ChainStore(
+            kv, cluster.genesis.chain_id, node_cache_bytes=max(NODE_CACHE_BYTES, keys * CACHE_KEY_BYTES)
+        )
+        executor = Executor(store, applications.rulebook())
         signing = {key.public: key for key in (load_node_key(n.config().key_path) for n in cluster.nodes)}
         blocks = -(-keys // KEYS_PER_BLOCK) + 1
         # Past, so that block time goes on from here; and out of the window of repetition.

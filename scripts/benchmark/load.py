@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import json
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -74,11 +74,12 @@ class Client:
     """One client on one WebSocket, with its own prepared calls."""
 
     def __init__(
-        self, session: aiohttp.ClientSession, url: str, requests: Sequence[Request], tally: Tally
+        self, session: aiohttp.ClientSession, url: str, requests: Iterable[Request], tally: Tally
     ) -> None:
         self._session = session
         self._url = url
-        self._requests = list(reversed(requests))
+        self._requests = iter(requests)
+        self._next = next(self._requests, None)
         self._tally = tally
         self._number = 0
         self._waiting: dict[int, tuple[float, int]] = {}
@@ -86,16 +87,16 @@ class Client:
     @property
     def exhausted(self) -> bool:
         """Whether all prepared calls were used."""
-        return not self._requests
+        return self._next is None
 
     async def closed(self, stop: asyncio.Event) -> None:
         """One call after the other until `stop`, across lost connections."""
-        while not stop.is_set() and self._requests:
+        while not stop.is_set() and not self.exhausted:
             asked = False
             try:
                 async with self._connect() as socket:
-                    while not stop.is_set() and self._requests:
-                        request = self._requests.pop()
+                    while not stop.is_set() and not self.exhausted:
+                        request = self._take()
                         due_s, asked = time.perf_counter(), True
                         await socket.send_str(self._frame(request))
                         message = await socket.receive()
@@ -122,11 +123,11 @@ class Client:
     async def _open(self, stop: asyncio.Event, every_s: float, due_s: float) -> None:
         async with self._connect() as socket:
             reader = asyncio.create_task(self._read(socket))
-            while not stop.is_set() and self._requests:
+            while not stop.is_set() and not self.exhausted:
                 wait_s = due_s - time.perf_counter()
                 if wait_s > 0:
                     await asyncio.sleep(wait_s)
-                request = self._requests.pop()
+                request = self._take()
                 text = self._frame(request)
                 self._waiting[self._number] = (due_s, request.count)
                 await socket.send_str(text)
@@ -135,6 +136,12 @@ class Client:
                 await asyncio.wait([reader], timeout=RECONNECT_S)
             reader.cancel()
             await asyncio.gather(reader, return_exceptions=True)
+
+    def _take(self) -> Request:
+        request, self._next = self._next, next(self._requests, None)
+        if request is None:
+            raise IndexError("all prepared calls were used")
+        return request
 
     def _connect(self) -> aiohttp.client._WSRequestContextManager:
         return self._session.ws_connect(

@@ -39,6 +39,8 @@ def show(title: str, found: dict[str, Any]) -> None:
     console = Console()
     whole = Measurement.get(console, console.options.update(max_width=WIDTH_MAX), table).maximum
     Console(width=max(console.width, whole)).print(table)
+    if "summary" in found:
+        print(found["summary"])
     if "delayed_to_plain" in found:
         print(
             f"delayed_to_plain {shown(found['delayed_to_plain'])}: ratio_to_ceiling with delay, by that without"

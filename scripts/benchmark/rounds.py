@@ -15,6 +15,7 @@ import statistics
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any, Final
 
 import aiohttp
@@ -280,6 +281,7 @@ def figures(
             "p50": scaled(probe.quantile(execute, 0.5)),
             "p99": scaled(probe.quantile(execute, 0.99)),
         },
+        "view_changes": max(ended.grown(begun, "consilium_view_changes_total").values()),
         "blocks_per_s": len(counts) / seconds,
         "transactions_per_block": committed / len(counts) if counts else 0.0,
         "wire_bytes_per_transaction": {
@@ -367,3 +369,38 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
             return await Bench(cluster, options, progress, relay).run()
     finally:
         await asyncio.to_thread(relay.close)
+
+
+async def one_round(progress: Progress, **changed: float) -> dict[str, Any]:
+    """The figures of one round on a new cluster, with these options other than usual."""
+    parser = argparse.ArgumentParser()
+    add_options(parser)
+    parser.set_defaults(rounds=1, **changed)
+    found: dict[str, Any] = (await run(parser.parse_args([]), progress))["rounds"][0]
+    return found
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    """Those of the command."""
+    add = parser.add_argument
+    add("--nodes", type=int, default=4, help="validators (default 4)")
+    add("--rounds", type=int, default=5, help="rounds that are measured (default 5)")
+    add("--seconds", type=float, default=10.0, help="each round's window (default 10)")
+    add("--warm-up", type=float, default=3.0, help="load before each window, in seconds (default 3)")
+    add("--clients", type=int, default=32, help="WebSocket clients, over all live nodes (default 32)")
+    add("--batch", type=int, default=64, help="transactions in one call (default 64)")
+    add("--rate", type=float, default=0.0, help="open loop: transactions per second offered; 0: closed loop")
+    add("--operations", type=int, default=1, help="operations in a transaction (default 1)")
+    add("--submit-to", type=int, help="hand everything in at this node (default: all, in turn)")
+    add("--pool", type=int, default=0, help="transactions signed for a round (default: what it should need)")
+    add("--dead", type=int, default=0, help="nodes that are killed before the first round")
+    add(
+        "--kill",
+        choices=("none", "node", "primary"),
+        default="none",
+        help="kill a node in the middle of each round",
+    )
+    add("--delay-ms", type=float, default=0.0, help="every second round: delay between validators, each way")
+    add("--view-timeout-ms", type=int, default=0, help="another patience with a primary than the default")
+    add("--plot", type=Path, metavar="FILE.png", help="draw throughput and latency (needs matplotlib)")
+    parser.set_defaults(relay=False)  # main says whether delay takes a relay here

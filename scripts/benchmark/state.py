@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from consilium.ledger.state import Change
+from consilium.storage.bucket_ring import BucketRing
 from consilium.storage.leveldb import LevelKV
 from consilium.storage.state import StateStore
 
@@ -61,13 +62,15 @@ class Bench:
 
     def __init__(self, folder: Path, seed: int) -> None:
         self._kv = LevelKV(folder, create=True)
-        self._state = StateStore(self._kv)
+        self._ring = BucketRing(folder)
+        self._state = StateStore(self._kv, ring=self._ring)
         self._chance = random.Random(seed)
         self._height = 0
         self.keys = 0
 
     def close(self) -> None:
         """Close the store."""
+        self._ring.close()
         self._kv.close()
 
     def grow(self, keys: int) -> None:

@@ -8,6 +8,7 @@ complete what they look for.
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import os
 from collections.abc import Sequence
@@ -78,27 +79,26 @@ def bundle_of(
 
 async def settle_in(cluster: LocalCluster, patients: int = PATIENTS_PER_INSTITUTION) -> list[Institution]:
     """Enrol patients of every institution and open their compartments."""
-    found = []
-    for index in range(cluster.size):
-        session = cluster.session(index)
-        own = []
-        for _ in range(patients):
-            patient = Wallet.create("patient")
-            await recording.enrol(session, "patient", patient)
-            patients_own = cluster.session(index, patient)
-            await recording.open_compartments(patients_own, patient, session.identity, lambda wallet: None)
-            compartment, _, _ = await recording.general_compartment(session, patient.identity)
-            own.append(compartment)
-        header = HeaderFields("Observation", "bench", "application/fhir+json")
-        imported = await recording.import_records(
-            session, patient.identity, [recording.Payload(b"{}", header)]
-        )
-        await session.rpc.wait(imported.transactions[-1], certified=True)
-        record = await session.state(records.RECORDS, imported.records[0])
-        if record is None:
-            raise RuntimeError("a record that was just anchored is not there")
-        found.append(Institution(session.wallet, record.envelope, tuple(own)))
-    return found
+    return await asyncio.gather(*(_settled(cluster, index, patients) for index in range(cluster.size)))
+
+
+async def _settled(cluster: LocalCluster, index: int, patients: int) -> Institution:
+    session = cluster.session(index)
+    own = []
+    for _ in range(patients):
+        patient = Wallet.create("patient")
+        await recording.enrol(session, "patient", patient)
+        patients_own = cluster.session(index, patient)
+        await recording.open_compartments(patients_own, patient, session.identity, lambda wallet: None)
+        compartment, _, _ = await recording.general_compartment(session, patient.identity)
+        own.append(compartment)
+    header = HeaderFields("Observation", "bench", "application/fhir+json")
+    imported = await recording.import_records(session, patient.identity, [recording.Payload(b"{}", header)])
+    await session.rpc.wait(imported.transactions[-1], certified=True)
+    record = await session.state(records.RECORDS, imported.records[0])
+    if record is None:
+        raise RuntimeError("a record that was just anchored is not there")
+    return Institution(session.wallet, record.envelope, tuple(own))
 
 
 class Signer:

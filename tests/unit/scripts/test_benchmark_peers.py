@@ -1,0 +1,95 @@
+"""The comparison with a peer, on a peer that only prints; and the figures of overload and of a long run."""
+
+from __future__ import annotations
+
+import json
+import sys
+
+import pytest
+
+from scripts import _bench
+from scripts.benchmark import overload, peers, probe, rounds, steady
+from scripts.benchmark.load import Answered, Tally
+
+DRIVER = f"""#!{sys.executable}
+import json, os, sys
+assert os.environ["SIGNATURES"] == "once" and os.environ["STATE"] == "plain"
+slow = os.environ["BATCH"] == "64" and sys.argv[2] == "32"
+latency = dict(p50=900 if slow else 80, p99=1_000 if slow else 150)
+print(json.dumps(dict(committed_tps=2_000 if slow else 50, cpu_s_per_tx=0.0008 if slow else 0.01, latency_ms=latency)))
+"""
+
+
+@pytest.fixture
+def driver(tmp_path, monkeypatch):
+    monkeypatch.setattr(peers, "PEERS", tmp_path)
+    monkeypatch.setattr(peers, "_go", lambda: str(tmp_path))
+    path = tmp_path / peers.PEER / "run"
+    path.parent.mkdir()
+    path.write_text(DRIVER)
+    path.chmod(0o700)
+    return path
+
+
+def round_of(tps, node_us, p50_ms=1_000):
+    return {
+        "committed_tps": tps,
+        "cpu_us_per_transaction": {
+            "nodes": dict.fromkeys("abcd", node_us),
+            "node_mean": node_us,
+            "load_generator": 5,
+        },
+        "latency_ms": {"p50": p50_ms, "p99": 2 * p50_ms},
+        "private_mib": {"a": 100},
+        "refused": {},
+    }
+
+
+def test_it_is_left_out_with_the_reason_where_peer_or_go_is_absent(driver, monkeypatch, capsys) -> None:
+    assert peers.missing() is None
+    monkeypatch.setattr(peers, "_go", lambda: None)
+    monkeypatch.setattr(sys, "argv", ["bench", "peers", "--json"])
+    assert _bench.main() == 0
+    assert "Go is neither" in json.loads(capsys.readouterr().out)["left_out"]
+    driver.unlink()
+    assert "CONSILIUM_PEERS" in peers.missing()
+
+
+async def test_cpu_is_of_all_nodes_under_load_and_latency_of_few_clients(driver, monkeypatch) -> None:
+    async def one_round(progress, *, clients, **_):
+        return round_of(3_000, 150) if clients == 32 else round_of(100, 3_000, p50_ms=20)
+
+    monkeypatch.setattr(rounds, "one_round", one_round)
+    found = await peers.run(_bench.parse(["peers"]), lambda text: None)
+    assert len(found["rounds"]) == 3
+    assert (found["median"]["cpu_to_peer"], found["median"]["p50_to_peer"]) == pytest.approx((0.75, 0.25))
+    assert "0.75 of CometBFT's CPU time" in found["summary"]
+
+
+async def test_a_peer_that_fails_is_quoted(driver) -> None:
+    driver.write_text(f"#!{sys.executable}\nraise SystemExit('no free ports')\n")
+    with pytest.raises(RuntimeError, match="no free ports"):
+        await peers.run(_bench.parse(["peers"]), lambda text: None)
+
+
+async def test_overload_offers_a_multiple_of_the_peak_of_its_own_round(monkeypatch) -> None:
+    async def one_round(progress, *, rate=0, **_):
+        return round_of(rate / 10 if rate else 2_000, 150)
+
+    monkeypatch.setattr(rounds, "one_round", one_round)
+    found = await overload.run(_bench.parse(["overload", "--times", "4"]), lambda text: None)
+    assert (found["median"]["offered_tps"], found["median"]["goodput_to_peak"]) == (8_000, 0.4)
+
+
+def test_a_window_counts_only_what_took_effect() -> None:
+    begun = probe.Glance(10.0, {0: 1.0, 1: 2.0}, {}, {}, {}, 0.0)
+    ended = probe.Glance(12.0, {0: 1.1, 1: 2.3}, {}, {0: 2**20, 1: 2**21}, {}, 0.0)
+    tally = Tally([Answered(10.0, 10.5, 110, 0), Answered(11.0, 11.001, 0, 16)], failed=10)
+    assert steady.figures(begun, ended, tally, 1_000) == {
+        "keys": 1_300,
+        "committed_tps": 50,
+        "not_committed": 26,
+        "latency_ms": {"p50": 500, "p99": 500},
+        "node_cpu_us": pytest.approx(2_000),
+        "private_mib": 2,
+    }
