@@ -173,10 +173,11 @@ def _portal(parser: argparse.ArgumentParser) -> None:
 
 def _access(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
+    add("--waits", action="store_true", help="only what people wait for: a chart, an import, `records read`")
     add("--patients", type=int, default=40, help="in the ward (default 40; a full round: 200)")
     add("--records", type=int, default=100, help="of each patient (default 100; a full round: 500)")
     add("--denied", type=float, default=0.05, help="share of patients who permit nothing (default 0.05)")
-    add("--repeats", type=int, default=10, help="readings of one chart (default 10)")
+    add("--repeats", type=int, default=10, help="of each reading and command (default 10)")
     add("--seconds", type=float, default=10.0, help="of asking for decisions (default 10)")
     add("--clients", type=int, default=32, help="who ask at the same time (default 32)")
     add("--long-chart", type=int, default=10_000, help="records of who grants one consent (default 10,000)")

@@ -1,5 +1,6 @@
 """`scripts/bench access`: asking, deciding, releasing, opening, on a real cluster of four.
 
+- *waits*: a chart, an import and `records read`, as people wait for them (`waits`);
 - *decisions*: requests of one compartment, many at a time, until they are certified;
 - *ward round*: a clinician's institution reads the charts of many patients, one after the other, some of whom deny it;
 - *chart*: one clinician reads the records of one patient, again and again;
@@ -59,7 +60,7 @@ from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.receipt import verify_receipt
 from consilium.node.testing import LocalCluster
-from scripts.benchmark import ceiling
+from scripts.benchmark import ceiling, waits
 from scripts.benchmark.probe import glance
 from scripts.benchmark.report import given
 from scripts.benchmark.rounds import at
@@ -94,6 +95,9 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
     async with LocalCluster(4) as cluster, aiohttp.ClientSession() as http:
         meter = _Meter(cluster, http)
         found: dict[str, Any] = {"verifies_per_s": ceiling.measure().verifies_per_s}
+        found["waits"] = await waits.measure(cluster, http, options.repeats, progress)
+        if options.waits:
+            return {"options": given(options), "median": found}
         progress(f"{options.patients} patients, {options.records} records each")
         found["setup"] = await meter.of(lambda: _admit_all(cluster, options))
         charts = meter.result
