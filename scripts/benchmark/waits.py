@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import resource
 import statistics
 import sys
@@ -160,8 +161,15 @@ async def _read(cluster: LocalCluster, record: str, out: Path) -> None:
 
 async def _command(*arguments: str | Path) -> Any:
     """What a command answers, once it has ended."""
+    # An installed package has its bytecode. An edited working copy writes it in the run that does not count.
+    environment = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
     process = await asyncio.create_subprocess_exec(
-        PROGRAM, *arguments, "--json", stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE
+        PROGRAM,
+        *arguments,
+        "--json",
+        stdin=asyncio.subprocess.DEVNULL,
+        stdout=asyncio.subprocess.PIPE,
+        env=environment,
     )
     try:
         async with asyncio.timeout(COMMAND_TIMEOUT_S):

@@ -1,0 +1,22 @@
+"""A wait is told beside what the machine did around it."""
+
+from __future__ import annotations
+
+import pytest
+
+from scripts import _bench
+from scripts.benchmark import waits
+from scripts.benchmark.ceiling import Ceiling
+
+
+def test_a_machine_that_is_half_as_fast_gives_the_same_ratios() -> None:
+    fast = waits.figures([0.4, 0.5, 0.9], 0.9, 1.5, [Ceiling(2, 49_000, 39, 1), Ceiling(2, 51_000, 41, 1)])
+    slow = waits.figures([0.8, 1.0, 1.8], 1.8, 3.0, [Ceiling(2, 25_000, 80, 1)])
+    assert (fast["p50_ms"], fast["client_cpu_ms"], fast["nodes_cpu_ms"]) == pytest.approx((500, 300, 500))
+    for found in (fast, slow):
+        assert (found["p50_in_checks"], found["cpu_in_checks"]) == pytest.approx((25_000, 20_000))
+
+
+def test_the_waits_are_measured_alone_only_where_that_is_said() -> None:
+    assert not _bench.parse(["access"]).waits
+    assert _bench.parse(["access", "--waits"]).waits
