@@ -80,7 +80,7 @@ def make_partial(parcel: ShareParcel, head: EnvelopeHead, context: Context) -> P
     _same_compartment(parcel.key, context)
     wrapping.verify_wrap(head, wrapping.Recipient.COMPARTMENT, parcel.key.point, context)
     ephemeral, scalar = head.wrap.point, parcel.share.scalar
-    public = group.multiply_base(scalar)
+    public = sharing.verification_key(parcel.key.commitments, parcel.share.index)
     power = group.multiply(scalar, ephemeral)
     proof = group.prove_equality(scalar, public, ephemeral, power, _binding(context, parcel.share.index))
     return Partial(parcel.share.index, power, proof)

@@ -12,7 +12,7 @@ Secret Sharing", FOCS 1987.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from functools import lru_cache
+from functools import lru_cache, reduce
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -23,6 +23,7 @@ from consilium.client.sealing import (
 )
 from consilium.ledger import codec
 from consilium.ledger.codec import Bytes16, Bytes32, Uint
+from consilium.ledger.crypto import NEUTRAL_POINT
 from consilium.ledger.errors import Refused
 
 CUSTODIANS_MAX: Final = 16
@@ -170,15 +171,17 @@ def lagrange_at_zero(indexes: tuple[int, ...]) -> tuple[bytes, ...]:
 
 
 def combine(powers: Mapping[int, bytes]) -> bytes:
-    """`c · E` from `s_i · E` by index. The caller has checked each of them, and that there are k."""
+    """`c · E` from `s_i · E` by index. The caller has checked that there are k, and the proof of each, which no point
+    outside the group passes. Raises Refused `sealing.bad_point`."""
     indexes = tuple(sorted(powers))
     if not indexes:
         raise ValueError("there is nothing to combine")
-    total: bytes | None = None
-    for index, weight in zip(indexes, lagrange_at_zero(indexes), strict=True):
-        term = powers[index] if len(indexes) == 1 else group.multiply(weight, powers[index])
-        total = term if total is None else group.add(total, term)
-    if total is None or not group.is_point(total):
+    if len(indexes) == 1:
+        return powers[indexes[0]]
+    weighted = zip(lagrange_at_zero(indexes), indexes, strict=True)
+    total = reduce(group.add, (group.multiply(weight, powers[index]) for weight, index in weighted))
+    # multiplying refuses what is not of the group, and of a sum within it only the identity is no point
+    if total == NEUTRAL_POINT:
         raise Refused("sealing.bad_point", "the partials combine to no point of the group")
     return total
 

@@ -136,3 +136,15 @@ def test_a_share_of_the_wrong_polynomial_makes_no_sound_partial(shared) -> None:
     false = sharing.ShareParcel(1, shared.key, sharing.Share(1, group.random_scalar()))
     partial = release.make_partial(false, shared.head, shared.context)
     assert not release.partial_is_sound(partial, shared.head, shared.context, shared.key)
+
+
+def test_a_partial_outside_the_group_is_unsound_even_with_a_proof_made_for_it(single, outsiders) -> None:
+    """A single partial is the shared secret as it is: its proof is all that keeps it within the group."""
+    share, base = single.parcels[0].share, single.head.wrap.point
+    power, binding = group.multiply(share.scalar, base), release._binding(single.context, share.index)
+    of_order_two = (2**255 - 20).to_bytes(32, "little")
+    # Half of all challenges would let the point of order two vanish.
+    for point in (*outsiders, *[group.add(power, of_order_two)] * 16):
+        proof = group.prove_equality(share.scalar, single.key.point, base, point, binding)
+        partial = Partial(share.index, point, proof)
+        assert not release.partial_is_sound(partial, single.head, single.context, single.key)

@@ -94,6 +94,15 @@ def test_fewer_than_k_give_something_else() -> None:
             assert sharing.combine(powers) != wanted
 
 
+def test_what_lies_outside_the_group_or_cancels_out_combines_to_nothing(outsiders: tuple[bytes, ...]) -> None:
+    point = group.multiply_base(group.random_scalar())
+    cancelling = group.add(point, point)  # the weights of 1 and 2 are 2 and -1
+    for second in (*outsiders, cancelling):
+        with pytest.raises(Refused) as refused:
+            sharing.combine({1: point, 2: second})
+        assert refused.value.code == "sealing.bad_point"
+
+
 def test_a_false_share_does_not_match() -> None:
     secret = sharing.make_compartment(2, 3)
     first, second = secret.shares[:2]
