@@ -9,6 +9,7 @@ other back: it is named, with the reason.
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -66,8 +67,8 @@ LARGE: Final = "vault.oversized"
 
 LATE_S: Final = 0.5
 """Behind others that answered, before the ledger is asked which records there are, to do without whoever is late."""
-OPENING_THREADS: Final = 4
-"""Of one reading."""
+OPENING_THREADS: Final = min(4, os.cpu_count() or 1)
+"""Of one reading. More than there are cores only take the interpreter from each other."""
 RECORDS_PER_THREAD_MIN: Final = 16
 
 
@@ -146,9 +147,8 @@ class _Wanted(NamedTuple):
 class _Known:
     """What the ledger says of records and compartments, asked once for a reading."""
 
-    def __init__(self, session: Session, opening: Callable[[], None]) -> None:
+    def __init__(self, session: Session) -> None:
         self.session = session
-        self.opening = opening
         self._records: dict[bytes, records.Record | None] = {}
         self._keys: dict[tuple[bytes, int], CompartmentKey] = {}
         self._allowed: list[bytes] | None = None
@@ -256,11 +256,11 @@ async def collect(
 ) -> Fetched:
     """As `fetch`, and what cannot be opened is withheld by name, be it everything.
 
-    So is an envelope that is longer than `envelope_bytes_max`, with the code LARGE. `opening` is called each time that
-    released records are about to be opened. Raises Refused where every
-    custodian refuses the whole, and as `fetch` for the rest.
+    So is an envelope that is longer than `envelope_bytes_max`, with the code LARGE. `opening` is called once, as soon
+    as a custodian has released a record. Raises Refused where every custodian refuses the whole, and as `fetch` for the
+    rest.
     """
-    known = _Known(session, opening)
+    known = _Known(session)
     names_all = all(one.records is not None for one in asked.decision.verdicts if one.allow)
     answers: dict[int, Answer | Refused] = {}
     tried = 0
@@ -276,12 +276,18 @@ async def collect(
         while custody.waiting:
             late_s = None if len(answers) == tried else 0.0 if names_all else LATE_S
             if (heard := await custody.next(late_s)) is not None:
+                if _has_records(heard[1]) and not any(map(_has_records, answers.values())):
+                    opening()
                 answers[heard[0]] = heard[1]
                 continue
             tried = len(answers)
             if (found := await _early(known, asked, _in_order(answers))) is not None:
                 return found
     return await _read(known, asked, _in_order(answers))
+
+
+def _has_records(answer: Answer | Refused) -> bool:
+    return isinstance(answer, Answer) and bool(answer.partials)
 
 
 def _in_order(answers: Mapping[int, Answer | Refused]) -> list[Answer | Refused]:
@@ -334,8 +340,6 @@ async def _read(known: _Known, asked: Asked, answers: Sequence[Answer | Refused]
             withheld.append(Withheld(verdict, identifier, missing))
             continue
         wanted.append(_Wanted(identifier, record, key, envelopes[0], given))
-    if wanted:
-        known.opening()
     opened = await _open_in_threads(session.chain_id, wanted)
     authors = {one.identifier: one.record.author for one in wanted}
     vouched = await _vouched(

@@ -437,6 +437,28 @@ async def test_a_frozen_custodian_that_is_not_needed_is_not_waited_for(
     assert frozen.given_up == 4
 
 
+async def test_the_first_release_is_told_once_while_others_are_still_waited_for(care: Ward) -> None:
+    imported, asked = await asked_for(care, 3)
+    told, calls = asyncio.Event(), []
+
+    class Late:
+        async def release(self, *given: Any) -> rpc.Released:
+            await told.wait()
+            return await care.rpc.release(*given)
+
+    def opening() -> None:
+        calls.append(None)
+        told.set()
+
+    custodians: list[Any] = [Holding(care.rpc, asked, imported.records[:1]), Late()]
+    async with asyncio.timeout(releases.SILENCE_S):
+        found = await access.collect(care.south, asked, *custodians, opening=opening)
+    assert (len(found), len(calls)) == (3, 1)
+    nothing: Any = Holding(care.rpc, asked, imported.records)
+    assert not await access.collect(care.south, asked, nothing, opening=opening)
+    assert len(calls) == 1
+
+
 async def test_of_whole_compartments_a_late_custodian_is_waited_for_where_records_are_missing(
     care: Ward, monkeypatch: pytest.MonkeyPatch
 ) -> None:
