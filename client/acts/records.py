@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from consilium.client import part2
+from consilium.client.ahead import in_threads
 from consilium.client.handing import Vaults, deposit, hand_over
 from consilium.client.rpc import Committed, RpcClient
 from consilium.client.sealing.envelope import (
@@ -214,14 +216,17 @@ async def deliver_shares(
     """
     parcels: dict[bytes, list[bytes]] = {}
     epochs: list[records.Epoch] = []
+    keys: dict[bytes, bytes] = {}
     for identifier in (await _opened(session, session.identity)).compartments:
         number, epoch = await current_epoch(session, identifier)
         secret = patient.compartment_secret(identifier, number)
         if secret is None:
             continue
-        holders = [await session.identity_of(one) for one in epoch.custodians]
+        for one in epoch.custodians:
+            if one not in keys:  # most compartments have the same custodians
+                keys[one] = (await session.identity_of(one)).encryption_key
         key = CompartmentKey(session.chain_id, identifier, number, secret.commitments)
-        sealed = seal_parcels(secret, key, tuple(one.encryption_key for one in holders))
+        sealed = seal_parcels(secret, key, tuple(keys[one] for one in epoch.custodians))
         epochs.append(epoch)
         for custodian, parcel in zip(epoch.custodians, sealed, strict=True):
             if custodian in to:
@@ -288,24 +293,8 @@ async def import_records(
         )
     places = await _places(session, patient, payloads, class_map, unsorted=unsorted)
     bundle = bundle or new_id()
-    own = session.wallet.encryption_public
-    author = await author_of(session)
-    others = Vaults(vaults)
-    sealed: list[tuple[bytes, SealedRecord]] = []
     total = 2 * len(payloads)
-    for group in _grouped(payloads):
-        part = await asyncio.to_thread(_seal_group, session, author, group, places)
-        await session.rpc.put_envelopes([record.envelope for _, record in part])
-        shared = [
-            record.envelope
-            for (_, record), payload in zip(part, group, strict=True)
-            if places[payload.classes].custodians != (own,)
-        ]
-        if shared:
-            await others.put(shared)
-        # The envelopes are stored: what is left to say of them is short, whatever the bundle's size.
-        sealed.extend((identifier, record._replace(envelope=b"")) for identifier, record in part)
-        progress(len(sealed), total)
+    sealed = await _stored(session, payloads, places, Vaults(vaults), lambda done: progress(done, total))
     operations = [
         operation(
             "records.anchor",
@@ -458,6 +447,41 @@ def _grouped(payloads: Sequence[Payload]) -> list[list[Payload]]:
         groups[-1].append(payload)
         room -= len(payload.raw)
     return groups
+
+
+async def _stored(
+    session: Session,
+    payloads: Sequence[Payload],
+    places: Mapping[tuple[int, ...], Place],
+    others: Vaults,
+    progress: Callable[[int], None],
+) -> list[tuple[bytes, SealedRecord]]:
+    """Seal and store: each record's id, with what is left to say of it, which is short whatever the bundle's size.
+
+    While a group is stored, the next ones are sealed. What `others` keep too is a few records of each group, and every
+    call is a synced write at each of them: so it is gathered until it fills a call.
+    """
+    own = session.wallet.encryption_public
+    author = await author_of(session)
+    sealed: list[tuple[bytes, SealedRecord]] = []
+    shared: list[bytes] = []
+    sealing = in_threads(lambda group: _seal_group(session, author, group, places), _grouped(payloads))
+    async with aclosing(sealing):
+        async for group, part in sealing:
+            await session.rpc.put_envelopes([record.envelope for _, record in part])
+            shared += [
+                record.envelope
+                for (_, record), payload in zip(part, group, strict=True)
+                if places[payload.classes].custodians != (own,)
+            ]
+            if len(shared) >= ENVELOPES_PER_CALL_MAX or sum(map(len, shared)) >= ENVELOPE_CALL_BYTES:
+                await others.put(shared)
+                shared = []
+            sealed.extend((identifier, record._replace(envelope=b"")) for identifier, record in part)
+            progress(len(sealed))
+    if shared:
+        await others.put(shared)
+    return sealed
 
 
 def _transactions(operations: list[Operation], *, heavy: bool) -> list[list[Operation]]:

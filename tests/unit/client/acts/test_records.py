@@ -16,6 +16,7 @@ from consilium.client.rpc import RpcClient
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.classes import (
     CLASSES,
+    GENERAL,
     HIV,
     PSYCHIATRY,
 )
@@ -122,6 +123,19 @@ async def test_every_class_is_opened_with_a_secret_that_the_patient_keeps(care: 
     assert secret is not None
     assert epoch.point == secret.point
     assert care.custodian.compartments == len(CLASSES)
+
+
+async def test_each_custodian_is_looked_up_once_for_all_shares(
+    admitted: Ward, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    patient, asked = admitted.patient, []
+    identity_of = patient.identity_of
+    monkeypatch.setattr(patient, "identity_of", lambda one: asked.append(one) or identity_of(one))
+    assert (
+        await recording.deliver_shares(patient, admitted.petra, {admitted.north.identity: admitted.rpc}) == ()
+    )
+    assert admitted.north.identity in asked
+    assert len(asked) == len(set(asked))
 
 
 async def test_nothing_is_published_that_the_patient_could_lose(care: Ward) -> None:
@@ -244,6 +258,32 @@ async def test_envelopes_are_durable_before_anything_names_them(admitted: Ward) 
     assert calls.index("put_envelopes") < calls.index("submit")
     vault: Any = admitted.service._custody.vault
     assert vault._store.unsynced_writes == 0
+
+
+async def test_other_vaults_get_theirs_in_full_calls_and_all_before_any_anchor(
+    admitted: Ward, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(recording, "ENVELOPES_PER_CALL_MAX", 3)
+    given_at_once: list[int] = []
+
+    class Other:
+        async def put_envelopes(self, envelopes: list[bytes]) -> None:
+            assert "submit" not in admitted.rpc.calls
+            given_at_once.append(len(envelopes))
+
+    place = await recording.place_for(admitted.north, admitted.petra.identity)
+    shared = place._replace(custodians=(*place.custodians, admitted.south.wallet.encryption_public))
+
+    async def places(*given: Any, unsorted: bool) -> dict[tuple[int, ...], recording.Place]:
+        return {(GENERAL,): place, (HIV,): shared}
+
+    monkeypatch.setattr(recording, "_places", places)
+    mixed = [*payloads(2), Payload(b"x", HEADER, (HIV,))] * 5
+    admitted.rpc.calls.clear()
+    await recording.import_records(
+        admitted.north, admitted.petra.identity, mixed, vaults=[cast(RpcClient, Other())]
+    )
+    assert given_at_once == [3, 2]
 
 
 async def test_a_vault_that_refuses_stops_the_import(admitted: Ward) -> None:
