@@ -110,6 +110,22 @@ class Accounts(Protocol):
         ...
 
 
+class _OpenWallets:
+    """Opening takes a tenth of a second by design, and an import asks for each wallet several times."""
+
+    def __init__(self, passphrase: str) -> None:
+        self._passphrase = passphrase
+        self._opened = lru_cache(OPENED_MAX)(lambda path, mark: wallets.load(path, passphrase))
+
+    def at(self, path: Path) -> Wallet:
+        """The wallet as its file has it now. Raises Refused `wallet.*`."""
+        try:
+            mark = files.mark(path)
+        except OSError:  # opening says why
+            return wallets.load(path, self._passphrase)
+        return self._opened(path, mark)
+
+
 class FolderAccounts:
     """A folder with a wallet for each patient. A name begins with the account's id, as commands show it, and ends with
     digits of the patient's opaque key; the released program (499cb9f) named wallets by the whole key alone.
@@ -123,8 +139,7 @@ class FolderAccounts:
         self._passphrase = passphrase
         self._cost = cost
         self._only: Path | None = None
-        self._opened = lru_cache(OPENED_MAX)(lambda path, inode, changed_ns: wallets.load(path, passphrase))
-        """Opening takes a tenth of a second by design, and an import asks for each wallet twice."""
+        self._opened = _OpenWallets(passphrase)
 
     @classmethod
     def open(cls, folder: Path, passphrase: str | None) -> FolderAccounts:
@@ -148,8 +163,7 @@ class FolderAccounts:
         with files.alone(self._folder):  # two imports at a time make one wallet
             path = self.path(key)
             if path.exists():
-                now = path.stat()
-                return self._opened(path, now.st_ino, now.st_mtime_ns)
+                return self._opened.at(path)
             wallet = Wallet.create("patient", identity.PATIENT)
             path = self._folder / f"{wallet.identity.hex()}-{key[:KEY_DIGITS]}.wallet"
             wallets.save(wallet, path, self._passphrase, self._cost)
@@ -190,11 +204,12 @@ class SingleAccount:
     def __init__(self, path: Path, passphrase: str) -> None:
         self._path = path
         self._passphrase = passphrase
-        self.identity = wallets.load(path, passphrase).identity
+        self._opened = _OpenWallets(passphrase)
+        self.identity = self._opened.at(path).identity
 
     def patient(self, key: PatientKey) -> Wallet:
         """The wallet."""
-        return wallets.load(self._path, self._passphrase)
+        return self._opened.at(self._path)
 
     def known(self, key: PatientKey) -> bytes | None:
         """The identity of the wallet."""

@@ -127,6 +127,24 @@ def test_one_wallet_is_one_patient(tmp_path: Path) -> None:
         bundles.SingleAccount(path, "another passphrase")
 
 
+def test_an_own_wallet_is_opened_once_for_each_state_of_its_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path, opened, load = tmp_path / "ada.wallet", [], wallets.load
+    wallet = Wallet.create("Ada", "patient")
+    wallets.save(wallet, path, "a passphrase", network.LOCAL_COST)
+    monkeypatch.setattr(wallets, "load", lambda *given: opened.append(given) or load(*given))
+    account = bundles.SingleAccount(path, "a passphrase")
+    assert account.patient(KEY) is account.patient(KEY)
+    assert len(opened) == 1
+    later = wallet.keeping(KeptCompartment(bytes(16), 0, make_compartment(1, 1)))
+    wallets.save(later, path, "a passphrase", network.LOCAL_COST, replace=True)
+    assert account.patient(KEY).compartments == later.compartments
+    path.unlink()
+    with pytest.raises(Refused, match=r"wallet\.missing"):
+        account.patient(KEY)
+
+
 # --- taking in ------------------------------------------------------------------------------------------------------
 
 
