@@ -49,7 +49,7 @@ from consilium.node.cli.nodes import Target, node_config, target, wallet_passphr
 from consilium.node.cli.staff import note_name
 from consilium.node.hardening import NEW_VARIABLE
 from consilium.node.keys.replacing import replace_signing_key
-from consilium.node.keys.wallet import wallet_path
+from consilium.node.local.folders import wallet_path
 from consilium.storage.files import SECRET_MODE, write_atomically
 
 app = group()

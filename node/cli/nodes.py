@@ -23,9 +23,9 @@ from consilium.ledger.genesis import Genesis
 from consilium.node.config import Config
 from consilium.node.founding import network
 from consilium.node.hardening import INSTITUTION_VARIABLE
-from consilium.node.keys.wallet import wallet_path
 from consilium.node.local.addresses import own_tls, rpc_url
 from consilium.node.local.folders import node_config as node_config
+from consilium.node.local.folders import wallet_path
 from consilium.storage import files
 from consilium.storage.clock import named_clock
 

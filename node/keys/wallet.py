@@ -11,7 +11,6 @@ import asyncio
 import contextlib
 import os
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any, Final
 
 import structlog
@@ -19,8 +18,8 @@ import structlog
 from consilium.client.wallet import HeldWallet, Wallet, load
 from consilium.ledger.errors import Refused
 from consilium.node.config import Config
-from consilium.node.founding.network import WALLET_FILE
 from consilium.node.hardening import INSTITUTION_VARIABLE
+from consilium.node.local.folders import wallet_path
 from consilium.storage.files import Mark, mark, read_secret
 
 LOOK_EVERY_S: Final = 2.0
@@ -81,11 +80,6 @@ class InstitutionWallet(HeldWallet):
         self._taken, self._left, self.problem = marks, None, ""
         if self.signing.public != before:
             _log.info("node.wallet_taken", key=self.signing.public.hex())
-
-
-def wallet_path(config: Config) -> Path:
-    """Where the wallet of a node's institution is."""
-    return config.folder / (config.custodian.wallet_file or WALLET_FILE)
 
 
 def open_wallet(config: Config) -> Wallet:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from consilium.ledger.errors import Refused
 from consilium.node.config import Config, load_config
-from consilium.node.founding.network import CARD_FILE, CONFIG_FILE
+from consilium.node.founding.network import CARD_FILE, CONFIG_FILE, WALLET_FILE
 
 
 def node_config(folder: Path) -> Config:
@@ -20,6 +20,11 @@ def node_config(folder: Path) -> Config:
                 "cli.bad_value", f"{folder} is a cluster; name one of its nodes, such as {folder / 'node-0'}"
             )
     return load_config(folder / CONFIG_FILE)
+
+
+def wallet_path(config: Config) -> Path:
+    """Where the wallet of a node's institution is."""
+    return config.folder / (config.custodian.wallet_file or WALLET_FILE)
 
 
 def require_node(folder: Path) -> None:

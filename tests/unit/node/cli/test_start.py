@@ -1,4 +1,4 @@
-"""Ctrl-C before a command has begun."""
+"""Before a command has begun: Ctrl-C, and what it does not wait for."""
 
 from __future__ import annotations
 
@@ -23,3 +23,12 @@ start.run()
 def test_it_ends_without_a_word() -> None:
     done = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout, done.stderr) == (-signal.SIGINT, "", "")
+
+
+def test_reading_and_importing_load_nothing_that_only_a_running_node_needs() -> None:
+    modules = ", ".join(
+        f"consilium.node.cli.{name}" for name in ("records", "reading", "importing", "taking")
+    )
+    program = f"import sys, {modules}; print(*sys.modules)"
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
+    assert not {"aiohttp.web", "consilium.node.keys.wallet", "plyvel", "pydantic"} & {*done.stdout.split()}
