@@ -49,6 +49,7 @@ from consilium.contracts.network import documents
 from consilium.contracts.people import carried, credentials, identity
 from consilium.contracts.people.attestation import Attestation, institution_of, require_attested
 from consilium.ledger import codec
+from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import StateReader
@@ -88,6 +89,8 @@ RELIED_MS: Final = 400 * DAY_MS
 CLEARED_MAX: Final = 64
 DROP_WEIGHT: Final = 100
 """Taking hours out of the lists of their day."""
+
+_VISIT: Final = Tag("consilium/visit/id/1")
 
 REGION: Final = fields.Why(
     "where the patient is during the visit, as a country or one of its parts: permits differ"
@@ -422,7 +425,7 @@ OWED: Final = FactKind("visit.owed")
 KEPT: Final = FactKind("visit.kept")
 """About a visit: a claim can rest on it."""
 ATTENDED: Final = FactKind("visit.attended")
-"""About a visit, which is about its slip's key (`earning.about_key`): whoever has it earns by it."""
+"""About a slip's key (`earning.about_key`): whoever has it earns by it."""
 
 LETTER: Final = LetterKind(
     VISITS, digest="text", readers=("clinic", "key"), until="until_ms", kept_ms=KEPT_MS
@@ -435,8 +438,10 @@ ROOM: Final = RoomKind(VISITS, sides=("key", "desk"), opens="opens_ms", until="c
 
 
 def visit_of(key: bytes) -> bytes:
-    """The id of the visit that is booked with a slip of this key (16 bytes): one slip, one visit."""
-    return about_key(key)
+    """The id of the visit that is booked with a slip of this key (16 bytes): one slip, one visit.
+
+    It differs from `about_key`: whoever has a key can use up any fact about that, and a fee or claim needs its own."""
+    return bytes(_VISIT.digest(key)[:ID_BYTES])
 
 
 def day_key(time_ms: int) -> bytes:
@@ -598,7 +603,7 @@ def _book(body: Book, context: OperationContext) -> None:
     carried.require(
         body.act, "visit.book", msgspec.structs.replace(body, act=None), body.key, context, once=False
     )
-    _require_new(visit, context)
+    _require_new(visit, body.key, context)
     if body.place >= len(offer.places) or offer.places[body.place] is not None or offer.withdrawn:
         raise TAKEN(f"place {body.place}")
     from_ms = offer.from_ms + body.place * offer.minutes * MINUTE_MS
@@ -633,10 +638,11 @@ def _book(body: Book, context: OperationContext) -> None:
     _keep(visit, booked, context)
 
 
-def _require_new(visit: bytes, context: OperationContext) -> None:
+def _require_new(visit: bytes, key: bytes, context: OperationContext) -> None:
     """A slip serves once. Facts outlive their visit: a second one could not be made."""
+    facts = ((OWED, visit), (KEPT, visit), (ATTENDED, about_key(key)))
     is_known = VISITS.get(context.state, visit) is not None or any(
-        fact.stands(context.state, context.time_ms, context.sender, visit) for fact in (OWED, KEPT, ATTENDED)
+        fact.stands(context.state, context.time_ms, context.sender, about) for fact, about in facts
     )
     if is_known:
         raise SLIP_USED(visit.hex())
@@ -850,8 +856,8 @@ def _finish(
         if offer.fee:
             OWED.make(context, identifier, pledged_until_ms(visit.until_ms), CLOSED)
         if state == "kept":
-            for fact in (KEPT, ATTENDED):
-                fact.make(context, identifier, context.time_ms + RELIED_MS, CLOSED)
+            for fact, about in ((KEPT, identifier), (ATTENDED, about_key(visit.key))):
+                fact.make(context, about, context.time_ms + RELIED_MS, CLOSED)
     _keep(identifier, msgspec.structs.replace(visit, state=state, settled=is_own), context)
 
 

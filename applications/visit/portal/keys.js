@@ -26,7 +26,7 @@ export function slipOf(secret) {
   return {
     secret,
     key,
-    visit: toHex(tagged("consilium/earning/key/1", fromHex(key.signingKey)).subarray(0, 16)),
+    visit: toHex(tagged("consilium/visit/id/1", fromHex(key.signingKey)).subarray(0, 16)),
     letterKey: tagged("consilium/visit/letter-key/1", secret),
     code: `${WORD}-${writeCode(SLIP, secret)}`,
   };

@@ -21,6 +21,7 @@ END_MS = cases.until_ms()
 FEE = 25_00
 PLEDGED_UNTIL_MS = contract.pledged_until_ms(END_MS)
 BOTH = ("patient", "clinician")
+EARNS_BY = about_key(cases.SLIP.key.public)
 
 
 def awaited() -> money.Awaited:
@@ -81,9 +82,11 @@ def state(world: World) -> str:
 
 
 def facts(world: World) -> set[str]:
-    known = (contract.OWED, contract.KEPT, contract.ATTENDED)
+    known = ((contract.OWED, VISIT), (contract.KEPT, VISIT), (contract.ATTENDED, EARNS_BY))
     return {
-        one.name.partition(".")[2] for one in known if one.stands(world.state, world.time_ms, SOUTH.id, VISIT)
+        one.name.partition(".")[2]
+        for one, about in known
+        if one.stands(world.state, world.time_ms, SOUTH.id, about)
     }
 
 
@@ -301,8 +304,12 @@ def test_a_slip_serves_once_even_when_its_visit_is_gone(world: World) -> None:
     assert world.refused(SOUTH, cases.booking(world, label="later")) == "visit.slip_used"
 
 
-def test_whoever_has_the_slip_earns_by_it(world: World) -> None:
-    assert about_key(cases.SLIP.key.public) == VISIT
+def test_whoever_has_the_slip_earns_by_it_and_uses_up_neither_fee_nor_claim(world: World) -> None:
+    at(joined(world, *BOTH), 20)
+    world.ok(SOUTH, cases.ending(world), cases.confirming(world))
+    known = (contract.OWED, contract.KEPT, contract.ATTENDED)
+    reached = [one for one in known if one.stands(world.state, world.time_ms, SOUTH.id, EARNS_BY)]
+    assert reached == [contract.ATTENDED]
 
 
 def test_a_fee_that_waits_too_short_or_for_another(world: World) -> None:
