@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from typing import Final
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+from zoneinfo import ZoneInfo, available_timezones
 
 from consilium.ledger.errors import Refused
 
@@ -20,9 +20,12 @@ EXAMPLES: Final = "tomorrow 9:30, 2026-12-28 14:00, 28.12.2026 14:00, 2026-12-28
 _MONTHS: Final = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 _CLOCK: Final = re.compile(
     r"(?:^|[\sT,])(?P<hour>\d{1,2})(?:[:.h](?P<minute>\d{2})(?::\d{2}(?:\.\d+)?)?)?\s*(?P<half>[ap]\.?m\.?(?![a-z]))?"
-    r"(?:\s*(?P<zone>Z|UTC|GMT|[+-]\d{2}:?\d{2}|[A-Z][A-Za-z_]+/[A-Za-z_/+-]+))?$",
+    r"(?:\s*(?P<zone>Z|UTC|GMT|(?:UTC|GMT)[+-]\d{1,2}(?::?\d{2})?|[+-]\d{2}:?\d{2}|[A-Z][A-Z_]+/[A-Z_/+-]+)"
+    r"|\s+(?P<short>[A-Z]{2,4}T))?$",
     re.IGNORECASE,
 )
+_OFFSET: Final = re.compile(r"(?:UTC|GMT)?([+-])(\d{1,2}):?(\d{2})?", re.IGNORECASE)
+_AT: Final = re.compile(r"(?:^|\s)at$", re.IGNORECASE)
 _WEEKDAYS: Final = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 _WEEKDAY: Final = re.compile(r"^(mon|tue|wed|thu|fri|sat|sun)[a-z]*\.?,?\s+", re.IGNORECASE)
 _AS_WRITTEN: Final = re.compile(r"\s*(?:[A-Z]{2,5}\s*)?\(?UTC([+-]\d{2}:\d{2})\)?$")
@@ -45,7 +48,7 @@ def read(text: str, now_ms: int) -> int:
     if found["minute"] is None and found["half"] is None:
         raise _unclear(text, "write the minutes too")
     zone = _zone(found["zone"], text)
-    today, named = _here(now_ms).astimezone(zone).date(), said[: found.start()].strip(" ,")
+    today, named = _here(now_ms).astimezone(zone).date(), _AT.sub("", said[: found.start()]).strip(" ,")
     day = _day(named, today, text) if named or weekday is None else _next(weekday[1], today)
     if weekday is not None and not _is(weekday[1], day):
         raise _unclear(text, f"{day} is a {_WEEKDAYS[day.weekday()].capitalize()}")
@@ -60,7 +63,10 @@ def read(text: str, now_ms: int) -> int:
         raise _unclear(text, f"there is no {hour}:{minute:02}") from None
     if weekday is not None and not named and plain <= _here(now_ms).astimezone(zone).replace(tzinfo=None):
         plain += timedelta(weeks=1)  # today's is over
-    return _moment(plain, zone, text)
+    try:
+        return _moment(plain, zone, text, found["short"])
+    except (OverflowError, ValueError):
+        raise _unclear(text, f"look at the year {day.year}") from None
 
 
 def written(time_ms: int) -> str:
@@ -98,12 +104,15 @@ def _zone(said: str | None, text: str) -> tzinfo | None:
         return None
     if said.upper() in ("Z", "UTC", "GMT"):
         return UTC
-    if said[0] in "+-":
-        return datetime.strptime(said.replace(":", ""), "%z").tzinfo
-    try:
-        return ZoneInfo(said)
-    except (ZoneInfoNotFoundError, ValueError, OSError):
-        raise _unclear(text, f"no zone is called {said}") from None
+    if offset := _OFFSET.fullmatch(said):
+        try:
+            return datetime.strptime(f"{offset[1]}{offset[2]:0>2}{offset[3] or '00'}", "%z").tzinfo
+        except ValueError:
+            raise _unclear(text, f"no zone has the offset {said}") from None
+    for name in available_timezones():
+        if name.lower() == said.lower():
+            return ZoneInfo(name)
+    raise _unclear(text, f"no zone is called {said}")
 
 
 def _day(said: str, today: date, text: str) -> date:
@@ -147,11 +156,17 @@ def _month(name: str) -> int:
     return _MONTHS.index(name[:3].lower()) + 1
 
 
-def _moment(plain: datetime, zone: tzinfo | None, text: str) -> int:
-    """The moment at which clocks show it. Where they are changed it may be two, or none."""
+def _moment(plain: datetime, zone: tzinfo | None, text: str, short: str | None) -> int:
+    """The moment at which clocks show it. Where they are changed it may be two, or none. `short` is a zone's
+    abbreviation: only the reader's own is understood, since several zones share one."""
     first, second = (plain.replace(tzinfo=zone, fold=fold).astimezone(UTC) for fold in (0, 1))
     if first.astimezone(zone).replace(tzinfo=None) != plain:
         raise _unclear(text, "the clocks skip that hour")
+    if short is not None:
+        named = [one for one in (first, second) if one.astimezone().tzname() == short.upper()]
+        if not named:
+            raise _unclear(text, f"{short} is not your zone then: name its offset or place, as Europe/Berlin")
+        first, second = named[0], named[-1]
     if first != second:
         raise _unclear(text, "the clocks show it twice: add the offset, such as +02:00 or +01:00")
     return (first - datetime(1970, 1, 1, tzinfo=UTC)) // timedelta(milliseconds=1)

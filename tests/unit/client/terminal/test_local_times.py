@@ -46,6 +46,13 @@ def in_berlin(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         "2026-12-28T09:30+01:00",
         "2026-12-28 03:30 America/New_York",
         "2026-12-28 3:30AM -0500",
+        "2026-12-28 03:30 america/new_york",
+        "tomorrow at 9:30",
+        "Monday at 9:30 am",
+        "tomorrow 9:30 CET",
+        "tomorrow 9:30am cet",
+        "tomorrow 9:30 UTC+1",
+        "28 Dec 14:00 GMT+5:30",
     ],
 )
 def test_one_moment_in_many_spellings(text: str) -> None:
@@ -65,6 +72,9 @@ def test_one_moment_in_many_spellings(text: str) -> None:
         ("2026-10-25 02:30", "the clocks show it twice"),
         ("2026-12-28 9:30 Europe/Atlantis", "no zone is called"),
         ("Thu 28 Dec 2026 9:30", "2026-12-28 is a Monday"),
+        ("tomorrow 9:30 EST", "EST is not your zone"),
+        ("tomorrow 9:30 +25:00", "no zone has the offset"),
+        ("9999-12-31 23:59 -05:00", "look at the year 9999"),
         ("29.2. 9:30", "there is no 29.2"),
         ("x" * 5_000, "a time of day is missing"),
     ],
@@ -91,6 +101,7 @@ def test_a_day_without_its_year_is_the_next_one() -> None:
 def test_an_hour_that_comes_twice_is_told_apart_by_its_offset() -> None:
     first, second = (local_times.read(f"2026-10-25 02:30 +0{at}:00", NOW_MS) for at in (2, 1))
     assert second - first == 3_600_000
+    assert [local_times.read(f"2026-10-25 02:30 {one}", NOW_MS) for one in ("CEST", "CET")] == [first, second]
 
 
 def test_what_people_read_names_their_zone() -> None:
