@@ -209,6 +209,13 @@ class Bind(Protocol):
         """Said again, with further places or a later end. Within `client.jointly.as_one` it submits exactly once."""
 
 
+class EarnedBy(Protocol):
+    """`earned_by`: which of an application's facts are about a thing's own key, so that a programme can reward them."""
+
+    def __call__(self) -> Sequence[str]:
+        """Their names."""
+
+
 class EarningKey(Protocol):
     """`earning_key`: what somebody earns by, such as a visit, by its code or file (`contracts.kernel.earning`). Each
     application that has such things offers it."""

@@ -162,7 +162,7 @@ async def open_(
     With `--at` its money is for people who earn it: you cannot take it back before its end. Then pay into it:
     `consilium accounts transfer AMOUNT --to YOURSELF --programme NAME`.
     """
-    called = typed.programme_name(name)
+    called = await typed.own_name(session, typed.programme_name(name))
     typed.require_made(rewards)
     find: FindCurrency = applications.offered("currency")
     code = typed.currency_of([year_max, *(one.amount for one in rewards)])
@@ -177,6 +177,7 @@ async def open_(
         scheme=number,
         until_ms=until,
     )
+    typed.require_within(rules.kinds, rules.year_max)
     done = await client.open(session, rules, client.Places(at, lifetime) if at else None)
     found = await typed.programme(session, called, session.identity)
     answer = words.programme(found, await session.tip_ms())

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from difflib import get_close_matches
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 import typer
 
@@ -19,14 +19,13 @@ from consilium.applications.rewards.looking import Found
 from consilium.applications.rewards.refusals import BAD_CODE, NOTHING_TO_EARN_BY
 from consilium.client import money
 from consilium.client.acts import patients
-from consilium.client.offers import EarningKey
-from consilium.client.official_numbers import OfficialNumber, official_number
+from consilium.client.offers import EarnedBy, EarningKey
+from consilium.client.official_numbers import ANYWHERE, SCHEMES, OfficialNumber, official_number
 from consilium.client.session import Session
 from consilium.client.terminal.files import named_file, read_given
 from consilium.client.terminal.names import cleaned, likeness
 from consilium.client.terminal.nodes import Node, find_node
 from consilium.contracts.kernel.earning import programme_of
-from consilium.contracts.kernel.facts import FactKind
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
 from consilium.storage.encodings import as_utf8
@@ -71,18 +70,21 @@ def reward(text: str) -> Reward:
 
 
 def require_made(kinds: Sequence[Reward]) -> None:
-    """That applications here make these facts: the money of a programme for others would be locked for nobody. Raises
+    """That people can earn by these facts: the money of a programme for others would be locked for nobody. Raises
     Refused `cli.bad_value`."""
-    known = {
-        one.name
-        for name in applications.names()
-        for one in vars(applications.module(name, "contract")).values()
-        if isinstance(one, FactKind)
-    }
+    offered: Iterator[EarnedBy] = _offered("earned_by")
+    known = sorted([contract.KEPT.name, *(fact for facts in offered for fact in facts())])
     for one in kinds:
         if one.fact not in known:
-            told = ", ".join(get_close_matches(one.fact, known) or sorted(known))
-            raise Refused("cli.bad_value", f"{one.fact!r} is seen by no application; there is {told}")
+            told = ", ".join(get_close_matches(one.fact, known, cutoff=0.8) or known)
+            raise Refused("cli.bad_value", f"nobody can earn by {one.fact!r}; there is {told}")
+
+
+def require_within(kinds: Sequence[contract.Kind], year_max: int) -> None:
+    """That each reward fits into a year's most: else nobody ever gets it. Raises Refused `cli.bad_value`."""
+    for one in kinds:
+        if one.amount > year_max:
+            raise Refused("cli.bad_value", f"the reward for {one.fact} is more than --year-max")
 
 
 def currency_of(sums: Sequence[str]) -> str | None:
@@ -113,6 +115,13 @@ def programme_name(text: str) -> str:
     return name
 
 
+async def own_name(session: Session, name: str) -> str:
+    """What the session's institution calls its programme that reads like this; else the name as it is. An id follows
+    from the exact letters, so another spelling would open a second programme."""
+    own = [one.rules.name for one in await looking.programmes(session) if one.rules.owner == session.identity]
+    return name if name in own else next((one for one in own if likeness(one) == likeness(name)), name)
+
+
 async def programme(session: Session, text: str, owner: bytes | None) -> Found:
     """A programme by its id or name, however that is written. `owner` is whose it is, where two have one of this name.
     Raises Refused `rewards.unknown`, `cli.ambiguous`."""
@@ -126,11 +135,11 @@ async def programme(session: Session, text: str, owner: bytes | None) -> Found:
         for one in running
         if likeness(one.rules.name) == likeness(text) and owner in (None, one.rules.owner)
     ]
-    if len(alike) > 1:
+    if len({one.rules.owner for one in alike}) == 1:  # `--of` cannot tell one owner's apart
+        return next((one for one in alike if one.rules.name == text), alike[0])
+    if alike:
         told = " or ".join(one.rules.owner.hex() for one in alike[:3])
         raise Refused("cli.ambiguous", f"{text[:64]!r}: say whose it is, with --of {told}")
-    if alike:
-        return alike[0]
     over = await looking.programme(session, programme_of(owner or session.identity, " ".join(text.split())))
     if over is None:
         told = ", ".join(cleaned(one.rules.name) for one in running[:5])
@@ -154,7 +163,8 @@ def card(text: str) -> bytes:
 def thing(text: str) -> SigningKey:
     """What people earn by: a code of a desk, or what another application knows, as a code or a file, or the secret of
     its key (64 hexadecimal digits). Raises Refused `rewards.nothing_to_earn_by`, `rewards.bad_code`."""
-    for read in _earning_keys():
+    readers: Iterator[EarningKey] = _offered("earning_key")
+    for read in readers:
         found = read(text)
         if found is not None:
             return found
@@ -167,13 +177,13 @@ def thing(text: str) -> SigningKey:
     return _typed_or_in_file(text, codes.KEPT, codes.read_kept)
 
 
-def _earning_keys() -> Iterator[EarningKey]:
-    """What each application that has such things makes of a text."""
+def _offered(what: str) -> Iterator[Any]:
+    """A function of `client.offers`, from each application that has it."""
     for name in applications.names():
         if (applications.FOLDER / name / applications.OFFERS).is_file():
-            read: EarningKey | None = getattr(applications.module(name, "offers"), "earning_key", None)
-            if read is not None:
-                yield read
+            found = getattr(applications.module(name, "offers"), what, None)
+            if found is not None:
+                yield found
 
 
 def _typed_or_in_file(text: str, word: str, read: Callable[[str], _T]) -> _T:
@@ -226,8 +236,11 @@ async def institutions(session: Session, others: Sequence[Node]) -> AsyncIterato
 
 
 def scheme(text: str) -> str:
-    """A kind of official number, such as `us-ssn`. Raises Refused `cli.bad_value`."""
+    """A kind of official number, such as `us-ssn`. A programme keeps it for good, so a slip of the pen would shut
+    everybody out. Raises Refused `cli.bad_value`."""
     found = text.strip().lower()
-    if not re.fullmatch(r"[a-z]{2}-[a-z-]+", found) or len(found) > contract.SCHEME_CHARS_MAX:
-        raise Refused("cli.bad_value", f"{text[:40]!r}: name a kind of number, such as us-ssn or gb-nhs")
+    if found not in SCHEMES and not (re.match(r"[a-z]{2}-", found) and found[3:] in ANYWHERE):
+        raise Refused(
+            "cli.bad_value", f"{text[:40]!r}: the kinds of numbers are {', '.join(sorted(SCHEMES))}"
+        )
     return found

@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
-from consilium.applications.vaccination import certificate
+from consilium.applications.vaccination import certificate, contract
 from consilium.client.terminal.files import named_file, read_given
 from consilium.ledger.crypto import SigningKey
+
+
+def earned_by() -> tuple[str, ...]:
+    """The facts about a certificate's key."""
+    return (contract.GIVEN.name,)
 
 
 def earning_key(text: str) -> SigningKey | None:

@@ -2,11 +2,23 @@
 
 from __future__ import annotations
 
-from consilium.applications.visit import slip
+import re
+from typing import Final
+
+from consilium.applications.visit import contract, slip
+from consilium.client.terminal.files import named_file
 from consilium.ledger.crypto import SigningKey
+
+_SLIP: Final = re.compile(rf"(?:^|[#/=])\s*{slip.WORD}[^#/=.]*$", re.IGNORECASE)
+"""The word begins the last part: names of files and hosts have it too."""
+
+
+def earned_by() -> tuple[str, ...]:
+    """The facts about a slip's key."""
+    return (contract.ATTENDED.name,)
 
 
 def earning_key(text: str) -> SigningKey | None:
     """The key by which a patient earns something with a visit, of its slip; None where the text names something
     else. Raises Refused `visit.bad_code` where a letter of the slip is wrong."""
-    return slip.read(text).signing if slip.WORD in text.upper() else None
+    return slip.read(text).signing if _SLIP.search(text) and named_file(text) is None else None

@@ -44,7 +44,7 @@ class Slip:
     def link(self, page: str = "") -> str:
         """For a QR code. `page` is the address of a portal; the code stands behind a `#`, which browsers keep to
         themselves."""
-        return f"{page}#{self.code}" if page else LINK + self.code
+        return f"{page.rstrip('/')}/#/visit/{self.code}" if page else LINK + self.code
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Slip) and self.secret == other.secret

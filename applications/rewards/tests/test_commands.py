@@ -189,21 +189,30 @@ def test_a_file_that_is_not_there_is_named() -> None:
         assert "there is no such file" in refused["detail"]
 
 
-def test_no_money_is_locked_for_what_nobody_sees() -> None:
-    rules = (
-        "--for",
-        "visit.atended=5",
-        "--year-max",
-        "100",
-        "--seen-by",
-        SOUTH,
-        "--at",
-        SOUTH,
-        "--until",
-        "30d",
-    )
-    refused = node().run(app, "open", "Other", *rules, status=2)["error"]
-    assert "there is visit.attended" in refused["detail"]
+RULES = ("--year-max", "100", "--seen-by", SOUTH, "--at", SOUTH, "--until", "120d")
+
+
+@pytest.mark.parametrize(
+    ("typed", "why"),
+    [
+        (("--for", "visit.atended=5"), "there is visit.attended"),
+        (("--for", "visit.kept=5"), "nobody can earn by 'visit.kept'"),
+        (("--for", "rewards.kept=500"), "more than --year-max"),
+        (("--for", "rewards.kept=5", "--number", "us-snn"), "us-ssn"),
+    ],
+)
+def test_no_money_is_locked_for_what_nobody_can_earn(typed: tuple[str, ...], why: str) -> None:
+    assert why in node().run(app, "open", "Other", *RULES, *typed, status=2)["error"]["detail"]
+
+
+def test_another_spelling_changes_the_rules_and_opens_no_second_programme() -> None:
+    done = node().run(app, "open", NAME.lower(), "--for", "rewards.kept=6", *RULES)
+    assert (done["name"], done["left"], done["rewards"][0]["amount"]) == (NAME, "50.00", "6.00")
+
+
+def test_a_file_is_no_slip_whatever_it_is_called() -> None:
+    Path("visit-today.html").write_text(f"<code>{CAME}</code>")
+    assert node(admitted, came).run(app, "earn", ADA.code, "visit-today.html")["amount"] == "5.00"
 
 
 def test_other_applications_say_what_else_people_earn_by(monkeypatch: pytest.MonkeyPatch) -> None:

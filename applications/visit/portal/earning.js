@@ -2,5 +2,8 @@
 
 import { readSlip } from "./keys.js";
 
+/** The word begins the last part: the name of a host may have it too. */
+const SLIP = /(?:^|[#/=])\s*VISIT[^#/=.]*$/i;
+
 /** @param {string | Uint8Array} given */
-export const earningKey = (given) => (typeof given === "string" && /VISIT/i.test(given) ? readSlip(given).key : null);
+export const earningKey = (given) => (typeof given === "string" && SLIP.test(given) ? readSlip(given).key : null);

@@ -1,0 +1,41 @@
+"""A slip is read however people paste it, and nothing else is taken for one."""
+
+from __future__ import annotations
+
+import pytest
+
+from consilium.applications.visit import offers, slip
+from consilium.applications.visit.slip import Slip
+
+SLIP = Slip(bytes(range(16)))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        SLIP.code,
+        f"  {SLIP.code.lower().replace('-', ' ')}\r\n",
+        SLIP.code.replace("-", "\N{EN DASH}"),
+        SLIP.code.replace("-", ""),
+        SLIP.link(),
+        SLIP.link("https://portal.example"),
+    ],
+)
+def test_a_slip_is_read_as_it_is_pasted(text: str) -> None:
+    assert slip.read(text) == SLIP
+    key = offers.earning_key(text)
+    assert key is not None
+    assert key.public == SLIP.signing.public
+
+
+@pytest.mark.parametrize("text", ["visit.html", "visits/today", "https://visit.example/#KEPT-1234"])
+def test_other_things_have_the_word_too(text: str) -> None:
+    assert offers.earning_key(text) is None
+
+
+def test_its_link_opens_the_portals_page() -> None:
+    assert SLIP.link("https://portal.example/") == f"https://portal.example/#/visit/{SLIP.code}"
+
+
+def test_no_log_shows_the_secret() -> None:
+    assert repr(SLIP) == "Slip(…)"

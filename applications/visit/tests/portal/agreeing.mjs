@@ -14,7 +14,7 @@ const { code, sealed, letter, clinic, words, chain, offer } = JSON.parse(readFil
 const slip = readSlip(code);
 console.log(JSON.stringify({
   slip: [slip.code, slip.visit, slip.key.signingKey],
-  earns: [earningKey(code).signingKey, earningKey("KEPT-1234")],
+  earns: [earningKey(code).signingKey, earningKey("https://visit.example/#KEPT-1234")],
   desk: deskOf(await Wallet.fromWords(words), chain, offer).signingKey,
   opened: await openLetter(fromHex(sealed), slip),
   sealed: toHex(await sealLetter(letter, slip, clinic)),
