@@ -17,6 +17,7 @@ from consilium.applications.vaccination.entry import Vaccination
 from consilium.applications.vaccination.refusals import BAD_ENTRY
 from consilium.applications.vaccination.tables import Read
 from consilium.client.terminal.files import named_file, read_given
+from consilium.client.terminal.inputs import in_utf8
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import GENESIS_BYTES_MAX, Genesis, genesis_from_json
 from consilium.storage.edited import read_edited
@@ -80,7 +81,7 @@ class Given:
 
 
 def _said(text: str | None, before: str) -> str:
-    return before if text is None else " ".join(text.split())
+    return before if text is None else " ".join(in_utf8(text).split())
 
 
 def _option(flag: str, metavar: str, help_: str, default: str | bool = False) -> typer.models.OptionInfo:

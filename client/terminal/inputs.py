@@ -142,6 +142,19 @@ def duration(text: str) -> int:
     return int(matched[1]) * (_UNITS[matched[2] or matched[3][0]] // timedelta(milliseconds=1))
 
 
+def in_utf8(text: str) -> str:
+    """An argument that is written down for others. A terminal in another encoding gives bytes that Python hands on
+    unread, and nothing can store. Raises Refused `cli.bad_value`."""
+    try:
+        text.encode()
+    except UnicodeEncodeError:
+        shown = text[:100].encode(errors="replace").decode()
+        raise Refused(
+            "cli.bad_value", f"{shown!r} is not in UTF-8: set the terminal to that encoding"
+        ) from None
+    return text
+
+
 def is_duration(text: str) -> bool:
     """Whether `duration` reads it."""
     return _DURATION.fullmatch(text) is not None

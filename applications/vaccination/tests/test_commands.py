@@ -226,6 +226,11 @@ def test_what_is_typed_wrong_gets_one_message(typed: tuple[str, ...], says: str)
     assert not list(Path().glob("*.vaccination"))
 
 
+def test_a_name_in_another_encoding_is_refused_in_words() -> None:
+    refused = Clinic().run(commands.app, "certify", *ADA, "--name", "M\udcfcller", status=2)["error"]
+    assert "'M?ller' is not in UTF-8" in refused["detail"]
+
+
 def test_a_missing_picture_and_a_missing_file_are_told_apart(monkeypatch: pytest.MonkeyPatch) -> None:
     with_ada()
     monkeypatch.setattr(pictures, "PART_CHARS_MAX", 900)
