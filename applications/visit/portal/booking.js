@@ -6,9 +6,9 @@ import { number, t } from "consilium-web/portal/parts/language.js";
 import { calledText, nameOf } from "consilium-web/portal/parts/names.js";
 import { Page } from "consilium-web/portal/parts/page.js";
 import { qr } from "consilium-web/portal/parts/qr.js";
-import { book } from "./acting.js";
+import { booker } from "./acting.js";
 import { calendarOf } from "./calendar.js";
-import { keep } from "./keeping.js";
+import { forget, keep } from "./keeping.js";
 import { addressOf, linkOf } from "./keys.js";
 import { LINE_CHARS_MAX, REASON_CHARS_MAX } from "./letter.js";
 import { DAYS_SHOWN, clinics, formOf, free, hoursOf, isOpen, priceOf } from "./offers.js";
@@ -37,7 +37,8 @@ class Booking extends Page {
     this.hours = null;
     /** Whether there are free times, and nobody who may see patients of that region. */
     this.isElsewhere = false;
-    /** @type {{hour: import("./offers.js").Hour, price: {amount: number, code: string} | null, form: Awaited<ReturnType<typeof formOf>>} | null} */
+    /** @type {{hour: import("./offers.js").Hour, price: {amount: number, code: string} | null, form: Awaited<ReturnType<typeof formOf>>,
+     *   book: ReturnType<typeof booker>} | null} */
     this.chosen = null;
     /** Once it is booked. @type {import("./keys.js").Slip | null} */
     this.slip = null;
@@ -120,9 +121,17 @@ class Booking extends Page {
   /** @param {import("./offers.js").Hour} hour */
   async #choose(hour) {
     const [price, form] = await Promise.all([priceOf(this.session, hour.offered), formOf(this.session, hour.offered.clinic)]);
-    this.chosen = { hour, price, form };
+    this.chosen = { hour, price, form, book: booker(this.session, hour, this.#keeper(hour)) };
     await this.updateComplete;
     /** @type {HTMLElement | null} */ (this.querySelector("h2"))?.focus();
+  }
+
+  /** Without a wallet the address keeps the slip: whoever loads the page anew, or finds it in the history, is at the visit. */
+  #keeper(hour) {
+    const { home } = this;
+    if (home) return { keep: (slip, sealed) => keep(home, slip, hour, sealed), drop: (slip) => forget(home, slip.code) };
+    const before = location.href;
+    return { keep: (slip) => history.replaceState(null, "", `#/visit/${slip.code}`), drop: () => history.replaceState(null, "", before) };
   }
 
   #form({ hour, price, form }) {
@@ -158,13 +167,10 @@ class Booking extends Page {
     event.preventDefault();
     const given = new FormData(/** @type {HTMLFormElement} */ (event.target));
     const said = (name) => String(given.get(name) ?? "").trim();
-    const { hour, form } = this.chosen;
+    const { book, form } = this.chosen;
     const letter = { name: said("name"), born: "", contact: said("contact"), reason: said("reason"), patient: given.get("chart") ? this.session.identity : "" };
     return this.#try(async () => {
-      const wanted = { hour, region: this.#region, form: form.document, letter, voucher: said("voucher") };
-      this.slip = await book(this.session, wanted, (slip, sealed) => this.home && keep(this.home, slip, hour, sealed));
-      // Who has no wallet and loads the page anew, or goes back to it, is at the visit.
-      if (!this.home) history.replaceState(null, "", `#/visit/${this.slip.code}`);
+      this.slip = await book({ region: this.#region, form: form.document, letter, voucher: said("voucher") });
       await this.updateComplete;
       /** @type {HTMLElement | null} */ (this.querySelector("h2"))?.focus();
     });

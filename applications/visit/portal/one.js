@@ -119,7 +119,7 @@ class OneVisit extends Part {
     const [isOver, isOpen, isBefore] = [this.nowMs >= visit.until_ms, this.nowMs >= visit.opens_ms, this.nowMs < visit.from_ms];
     if (this.isThere) return nothing;
     if (isOver) { // whoever is still talking can come back
-      return html`<p role="status">${t(visit.patient_ms ? "visits.unsaid" : "visits.past")}</p>
+      return html`<p role="status">${t(!visit.clinician_ms ? "visits.unmet" : visit.patient_ms ? "visits.unsaid" : "visits.past")}</p>
         ${visit.patient_ms && this.nowMs < visit.closes_ms ? html`<div class="buttons first"><button class="second" @click=${() => this.#open()}>${t("visits.return")}</button></div>` : nothing}
         <cs-refusal .error=${this.problem}></cs-refusal>`;
     }

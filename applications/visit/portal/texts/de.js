@@ -36,6 +36,7 @@ export default {
   "visits.object.means": "Dann schulden Sie dafür nichts. Die Praxis sieht, dass Sie das gesagt haben.",
   "visits.agree": "Es hat doch stattgefunden",
   "visits.unsaid": "Die Zeit ist um. Die Praxis hat noch nicht gesagt, dass das Gespräch stattgefunden hat.",
+  "visits.unmet": "Von der Praxis hat niemand teilgenommen, also zahlen Sie nichts. Geld, das dafür bereitliegt, haben Sie binnen zwei Wochen zurück.",
   "visits.past": "Die Zeit dieses Termins ist um.",
   "visits.paid": "Die Praxis bekommt die Gebühr von {price}.",
   "visits.state.cancelled": "Dieser Termin wurde abgesagt. Sie schulden dafür nichts.",

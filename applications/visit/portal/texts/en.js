@@ -36,6 +36,7 @@ export default {
   "visits.object.means": "Then nothing is owed for it. The clinic sees that you said so.",
   "visits.agree": "It did take place after all",
   "visits.unsaid": "The visit is over. The clinic has not said yet that it took place.",
+  "visits.unmet": "The clinician did not join this visit, so nothing is owed. Money that waits for it is yours again within two weeks.",
   "visits.past": "The time of this visit is over.",
   "visits.paid": "The fee of {price} goes to the clinic.",
   "visits.state.cancelled": "This visit was cancelled. Nothing is owed for it.",
