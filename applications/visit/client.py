@@ -31,6 +31,7 @@ from consilium.applications.visit.looking import ended as ended
 from consilium.applications.visit.looking import form_of as form_of
 from consilium.applications.visit.looking import hours as hours
 from consilium.applications.visit.looking import look as look
+from consilium.applications.visit.looking import obstacles as obstacles
 from consilium.applications.visit.looking import show as show
 from consilium.applications.visit.looking import visits as visits
 from consilium.applications.visit.refusals import BAD_LETTER, NOT_PAID
@@ -221,15 +222,17 @@ async def read_letter(session: Session, found: Found, own: Slip | None = None) -
     return letter.open_as_clinic(sealed, session.wallet.encryption)
 
 
-async def letters_of(session: Session, found: Sequence[Found]) -> dict[bytes, Letter]:
-    """What patients wrote to their clinic, by their visits. Those are missing that are not there yet, or do not open:
-    the visit takes place without them."""
+async def letters_of(
+    session: Session, found: Sequence[Found], own: Slip | None = None
+) -> dict[bytes, Letter]:
+    """What patients wrote, by their visits: as the clinic, or with a slip. Those are missing that are not there yet, or
+    do not open: the visit takes place without them."""
     turn = asyncio.Semaphore(READ_AT_ONCE)
 
     async def read(one: Found) -> tuple[bytes, Letter | None]:
         async with turn:
             try:
-                return one.id, await read_letter(session, one)
+                return one.id, await read_letter(session, one, own)
             except Refused as refusal:
                 if refusal.code.startswith("rpc."):
                     raise
@@ -334,18 +337,22 @@ async def settle(session: Session, visit: bytes, *, with_: Sequence[Act] = ()) -
 async def tidy(session: Session) -> list[Found]:
     """Bring a clinic's visits in order, of the last two weeks and the next six: settle what can be, and give money back
     that nobody will owe. Returns what was done something with, as it was before."""
-    time_ms, done = await session.tip_ms(), list[Found]()
+    time_ms = await session.tip_ms()
     from_ms = time_ms - contract.SETTLE_MS - DAY_MS
-    for one in await visits(session, session.identity, from_ms, from_ms + DAYS_MAX * DAY_MS):
-        follows = one.follows(time_ms)
-        if follows == "settle":
-            await settle(session, one.id)
-        elif follows == "free" and one.visit.state == "booked":
-            await cancel(session, one.id)
-        elif not await _moved(session, one):
-            continue
-        done.append(one)
-    return done
+    found = await visits(session, session.identity, from_ms, from_ms + DAYS_MAX * DAY_MS)
+    return [one for one in found if await tidy_one(session, one, time_ms)]
+
+
+async def tidy_one(session: Session, found: Found, time_ms: int) -> bool:
+    """The same for one visit, at that block time. Returns whether there was anything to do."""
+    follows = found.follows(time_ms)
+    if follows == "settle":
+        await settle(session, found.id)
+    elif follows == "free" and found.visit.state == "booked":
+        await cancel(session, found.id)
+    else:
+        return await _moved(session, found)
+    return True
 
 
 async def _moved(session: Session, found: Found) -> bool:

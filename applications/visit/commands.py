@@ -153,6 +153,8 @@ async def offer(
     made, done = await client.offer(
         session, practitioner, licence, begins, minutes=minutes, places=places, fee=costs
     )
+    if await session.state(contract.FORMS, session.identity) is None:
+        report.note("Nobody can book until you name a form of consent: consilium visit form")
     value = {"offer": made.hex(), "from_ms": begins, "minutes": minutes, "places": places, **committed(done)}
     several = "one visit" if places == 1 else f"{places} visits"
     return Answer(value, f"{several} of {minutes} minutes from {written(begins)} on: offer {made.hex()}")
@@ -203,7 +205,8 @@ async def list_(
     """List the visits at your institution: who has joined, and what follows."""
     time_ms = await session.tip_ms()
     found = await client.visits(session, session.identity, time_ms - days * DAY_MS, time_ms + days * DAY_MS)
-    return words.visits(found, time_ms, await client.letters_of(session, found) if names else None)
+    letters = await client.letters_of(session, found) if names else None
+    return words.visits(found, time_ms, await client.obstacles(session, found), letters)
 
 
 @app.command(
@@ -227,7 +230,8 @@ async def end(
     The fee is yours once the patient agrees, or has not objected for a day (`settle`). For a missed visit it is yours
     at once."""
     found = await client.show(session, visit)
-    told = "missed: the fee is owed" if missed else "ended; for a day the patient can object"
+    owed = "the fee is owed" if found.fee else "there is no fee"
+    told = f"missed: {owed}" if missed else "ended; for a day the patient can object"
     value = {"visit": visit.hex(), "missed": missed}
     is_again = found.visit.state == ("missed" if missed else "ended")
     if is_again and found.visit.clinic == session.identity:  # typed again, because no answer came
@@ -261,8 +265,12 @@ async def settle(
     Do it once a day. Fees that you leave go back to the patients two weeks after the visit.
     """
     if visit is not None:
-        done = await client.settle(session, visit)
-        return Answer({"visits": [visit.hex()], **committed(done)}, f"visit {visit.hex()} is settled")
+        one, time_ms = await client.show(session, visit), await session.tip_ms()
+        if one.visit.clinic == session.identity and one.follows(time_ms) in ("free", "owed"):
+            await client.tidy_one(session, one, time_ms)  # its money may still wait
+        else:
+            await client.settle(session, visit)
+        return Answer({"visits": [visit.hex()]}, f"visit {visit.hex()} is settled")
     found = await client.tidy(session)
     told = f"{words.counted(len(found), 'visit')} settled" if found else "there was nothing to settle"
     return Answer({"visits": [one.id.hex() for one in found]}, told)
@@ -304,14 +312,12 @@ async def cancel(
     """
     identifier = visit.visit if isinstance(visit, Slip) else visit
     found = await client.show(session, identifier)
-    value = {"visit": identifier.hex(), "owed": False, "is_again": True}
-    if found.visit.state != "cancelled":  # else it is typed again, because no answer came
-        if (
-            isinstance(visit, Slip)
-            and found.is_late(await session.tip_ms())
-            and not yes
-            and sys.stdin.isatty()
-        ):
+    time_ms, is_patient = await session.tip_ms(), isinstance(visit, Slip)
+    was_late = is_patient and found.was_cancelled_late(time_ms)
+    value = {"visit": identifier.hex(), "owed": was_late, "is_again": True}
+    if found.visit.state != "cancelled" and not was_late:  # else it is typed again, because no answer came
+        is_asked = is_patient and found.is_late(time_ms) and not yes and sys.stdin.isatty()
+        if is_asked and not await client.obstacles(session, [found]):
             told = f"You could cancel before {written(found.notice_ms)}. Now the fee is owed all the same. Cancel?"
             typer.confirm(told, abort=True, err=True)
         done = await client.cancel(session, visit)
@@ -331,11 +337,14 @@ async def cancel(
     ),
 )
 @signed(by=commands_patient.whoever)
-async def show(session: Session, visit: commands_patient.Whose) -> Answer:
+async def show(session: Session, report: Report, visit: commands_patient.Whose) -> Answer:
     """Show a visit: when it is, who has joined, what follows. Patient and clinic also see what the patient wrote."""
     own = visit if isinstance(visit, Slip) else None
     found = await client.show(session, visit.visit if isinstance(visit, Slip) else visit)
     is_reader = own is not None or found.visit.clinic == session.identity
-    letter = await client.read_letter(session, found, own) if is_reader else None
+    letter = (await client.letters_of(session, [found], own)).get(found.id) if is_reader else None
+    if is_reader and letter is None:
+        report.note("What the patient wrote is not here. They send it again: consilium visit book … --slip")
     prices = await applications.offered("prices")(session)
-    return words.sheet(found, letter, prices, await session.tip_ms())
+    why = (await client.obstacles(session, [found])).get(found.id)
+    return words.sheet(found, letter, prices, await session.tip_ms(), why)

@@ -17,7 +17,7 @@ from consilium.client.rpc import Committed
 from consilium.client.session import Session
 from consilium.client.terminal import completion, naming, options
 from consilium.client.terminal.commands import group
-from consilium.client.terminal.inputs import identity_id, open_wallet
+from consilium.client.terminal.inputs import identity_id, in_utf8, open_wallet
 from consilium.client.terminal.local_times import written
 from consilium.client.terminal.nodes import Node
 from consilium.client.terminal.output import Answer, Report, example
@@ -179,6 +179,9 @@ async def book(
     Name, phone and reason are sealed for the clinic alone. The fee waits, and comes back if the visit does not take
     place.
     """
+    name, phone, born, reason = (in_utf8(text).strip() for text in (name, phone, born, reason))
+    if not name:
+        raise Refused("cli.bad_value", "--name is empty: the clinic has to know who comes")
     for text in (name, phone, born):
         if len(text) > NAME_CHARS_MAX:
             raise Refused("cli.bad_value", f"{text[:40]!r}…: at most {NAME_CHARS_MAX} letters")
@@ -187,7 +190,7 @@ async def book(
         await client.write_again(session, found, written_down, own)
         return await _booked(session, own)
     await typed.warn_of_clocks(session, report)
-    hours, place = await typed.free_place(session, clinic, begins, who)
+    hours, place = await typed.free_place(session, clinic, begins, who, region)
     report.note(f"Your slip is {own.code}. Where the line breaks off, type the same again with --slip")
     report.stands({"slip": own.code})  # also for who presses Ctrl-C
     try:
@@ -222,6 +225,7 @@ async def _booked(session: Session, own: Slip) -> Answer:
         owed = f"If you cancel, do it before {written(found.notice_ms)}: later the fee is owed.\n"
     told = (
         f"Booked for {written(found.visit.from_ms)}. Your slip is {own.code}\n{owed if found.fee else ''}"
+        f"The talk is in the portal: add /#/visit/{own.code} to its address.\n"
         f"Before you join, read what you agree to: {_reading(found.visit.form)}"
     )
     return Answer(value, told)
@@ -256,8 +260,9 @@ async def join(
             help="As the clinician: the wallet that offered.",
         ),
     ] = None,
+    practitioner_passphrase_file: typed.PractitionerPassphraseFile = None,
 ) -> Answer:
-    """Sign that you are there, from fifteen minutes before the start on. Who does not was not there.
+    """Sign that you are there, from fifteen minutes before the start on. Whoever does not counts as absent.
 
     The talk itself is in the portal; this is for whoever talks in another way.
     """
@@ -273,7 +278,7 @@ async def join(
             raise Refused(
                 "cli.bad_value", "give the patient's slip, or --practitioner with the clinician's wallet"
             )
-        desk = typed.desk(found, open_wallet(practitioner, None), session.chain_id)
+        desk = typed.desk(found, open_wallet(practitioner, practitioner_passphrase_file), session.chain_id)
         done = await client.join(session, desk, visit=identifier)
     return Answer(
         {"visit": identifier.hex(), **committed(done)}, f"signed that you are there: {written(done.time_ms)}"
@@ -284,7 +289,9 @@ async def join(
 @signed(by=at_home)
 async def confirm(session: Session, own: SlipArgument) -> Answer:
     """Agree that the visit took place, as the clinician says: the fee is owed."""
-    return await _said(session, own, "kept", client.confirm, "the visit took place, and its fee is owed")
+    return await _said(
+        session, own, "kept", client.confirm, "the visit took place, and its fee, if it has one, is owed"
+    )
 
 
 @app.command("object", epilog=example("consilium visit object VISIT-K7QM-… --node demo/node-1"))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, Literal
 
 from consilium.applications.visit import contract
@@ -12,6 +13,7 @@ from consilium.client.judging import CertifiedState
 from consilium.client.session import Session
 from consilium.client.standing import standing
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 
 DAYS_MAX: Final = 60
@@ -73,6 +75,11 @@ class Found:
             self.fee > 0 and self.visit.state == "booked" and self.notice_ms <= time_ms < self.visit.from_ms
         )
 
+    def was_cancelled_late(self, time_ms: int) -> bool:
+        """Whether it is missed although no clinician can have waited for the patient by that block time."""
+        visit = self.visit
+        return visit.state == "missed" and (visit.clinician_ms is None or time_ms < visit.from_ms)
+
     def follows(self, time_ms: int) -> Follows:
         """What follows at that block time, by what both sides signed."""
         visit, is_late = self.visit, time_ms >= contract.pledged_until_ms(self.visit.until_ms)
@@ -133,6 +140,29 @@ async def visits(session: Session, clinic: bytes, from_ms: int, until_ms: int) -
     found = await hours(session, clinic, from_ms, until_ms)
     named = [one for each in found for one in (*each.offer.places, *each.offer.cancelled) if one is not None]
     return sorted(await look(session, named), key=lambda one: (one.visit.from_ms, one.visit.state, one.id))
+
+
+async def obstacle(state: CertifiedState, offer: Offered, region: str, time_ms: int) -> Refused | None:
+    """Why the clinician of these hours may not see a patient there at that block time; None where they may."""
+    try:
+        await state.judge(partial(contract.require_able, offer=offer, region=region, time_ms=time_ms))
+    except Refused as refusal:
+        if refusal.code not in (contract.NOT_LICENSED.code, contract.NOT_PERMITTED.code):
+            raise
+        return refusal
+    return None
+
+
+async def obstacles(session: Session, found: Sequence[Found]) -> dict[bytes, Refused]:
+    """By their ids, visits at whose door somebody would be turned away: a licence or permit ended after the booking."""
+    state, time_ms, known = CertifiedState(session.rpc), await session.tip_ms(), dict[bytes, Refused]()
+    for one in found:
+        visit = one.visit
+        if one.offer and one.follows(time_ms) == "come" and None in (visit.patient_ms, visit.clinician_ms):
+            why = await obstacle(state, one.offer, visit.region, max(time_ms, visit.from_ms))
+            if why is not None:
+                known[one.id] = why
+    return known
 
 
 async def form_of(session: Session, clinic: bytes) -> bytes:

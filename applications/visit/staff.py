@@ -6,7 +6,6 @@ clinic hands it in. Everybody sees and does what is about their own hours, and a
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from typing import Annotated, Final
 
@@ -16,12 +15,10 @@ from consilium.applications.visit import client, contract
 from consilium.client import desks
 from consilium.client.desks import Desk
 from consilium.ledger import codec
-from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX
 
 LETTERS_MAX: Final = contract.PLACES_MAX
 """That are asked for at a time."""
-AT_ONCE: Final = 8
 
 Id = Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{32}\Z")]
 Body = Annotated[str, msgspec.Meta(pattern=r"^([0-9a-f]{2})+\Z", max_length=2 * OPERATION_BODY_BYTES_MAX)]
@@ -110,13 +107,11 @@ async def end(desk: Desk, asked: Ending) -> Done:
 
 async def comes(desk: Desk, asked: OfVisits) -> list[Comes]:
     """Who comes, and why, in the order in which it was asked."""
-    turn = asyncio.Semaphore(AT_ONCE)
-
-    async def one(visit: bytes) -> Comes:
-        async with turn:
-            return await _comes(desk, visit)
-
-    return list(await asyncio.gather(*(one(bytes.fromhex(visit)) for visit in asked.visits)))
+    found = await client.look(desk.session, [bytes.fromhex(visit) for visit in asked.visits])
+    for one in found:
+        _require_own(desk, one.offer)
+    letters = await client.letters_of(desk.session, found)
+    return [_comes(one.id, letters.get(one.id)) for one in found]
 
 
 ACTS: Final[Mapping[str, desks.Act]] = {
@@ -128,11 +123,8 @@ ACTS: Final[Mapping[str, desks.Act]] = {
 }
 
 
-async def _comes(desk: Desk, visit: bytes) -> Comes:
-    found = await _own_visit(desk, visit)
-    try:
-        wrote = await client.read_letter(desk.session, found)
-    except Refused:  # the visit takes place without it
+def _comes(visit: bytes, wrote: client.Letter | None) -> Comes:
+    if wrote is None:
         return Comes(visit.hex())
     patient = "" if wrote.patient is None else wrote.patient.hex()
     return Comes(visit.hex(), wrote.name, wrote.born, wrote.contact, wrote.reason, patient)

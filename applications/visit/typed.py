@@ -9,14 +9,15 @@ from typing import Annotated, Final
 import typer
 
 from consilium import applications
-from consilium.applications.visit import client, contract, slip
+from consilium.applications.visit import client, contract, looking, slip
 from consilium.applications.visit.client import Fee, Found, Hours, desk_of
 from consilium.applications.visit.contract import MINUTE_MS
 from consilium.applications.visit.refusals import NO_SUCH_TIME
 from consilium.applications.visit.slip import Slip
 from consilium.client import money
 from consilium.client.acts import credentials
-from consilium.client.offers import Priced
+from consilium.client.judging import CertifiedState
+from consilium.client.offers import FindPrice
 from consilium.client.session import Session
 from consilium.client.terminal import local_times
 from consilium.client.terminal.inputs import duration, identifier, is_duration, open_wallet, wall_ms
@@ -33,6 +34,13 @@ NEXT: Final = 0
 """Stands for the next free time."""
 _REGION: Final = re.compile(r"[A-Z]{2}(-[A-Z0-9]{1,3})?")
 _DIGITS: Final = re.compile(r"[0-9a-fA-F…. ]+")
+
+PractitionerPassphraseFile = Annotated[
+    Path | None,
+    typer.Option(
+        "--practitioner-passphrase-file", metavar="FILE", show_default=False, help="As --passphrase-file."
+    ),
+]
 
 
 def region(text: str) -> str:
@@ -77,12 +85,7 @@ def practitioner(
             help="The clinician's wallet, which signs too.",
         ),
     ],
-    practitioner_passphrase_file: Annotated[
-        Path | None,
-        typer.Option(
-            "--practitioner-passphrase-file", metavar="FILE", show_default=False, help="As --passphrase-file."
-        ),
-    ] = None,
+    practitioner_passphrase_file: PractitionerPassphraseFile = None,
 ) -> Wallet:
     """Who sees the patients."""
     return open_wallet(practitioner_wallet, practitioner_passphrase_file)
@@ -138,21 +141,21 @@ async def fee(session: Session, text: str, notice_ms: int) -> Fee:
     amount, code = money.with_currency(text)
     if code is None:
         raise Refused("cli.bad_value", f"{text[:40]!r}: say in which currency, such as {amount[:20]} EUR")
-    known: dict[bytes, Priced] = await applications.offered("prices")(session)
-    named = [one for one, priced in known.items() if priced.code == code]
-    if len(named) != 1:
-        named = [(await applications.offered("currency")(session, code, session.identity)).id]
-    units = money.minor_units(amount, known[named[0]].digits)
+    if notice_ms > contract.NOTICE_MS_MAX:
+        raise Refused("cli.bad_value", f"--notice is {contract.NOTICE_MS_MAX // DAY_MS} days at most")
+    find: FindPrice = applications.offered("currency_of_price")
+    currency = await find(session, code)
+    units = money.minor_units(amount, currency.digits)
     if units <= 0:
         raise Refused("money.not_positive", text[:40])
-    return Fee(named[0], units, notice_ms)
+    return Fee(currency.id, units, notice_ms)
 
 
 async def free_place(
-    session: Session, clinic: bytes, wanted_ms: int, practitioner: bytes | None
+    session: Session, clinic: bytes, wanted_ms: int, practitioner: bytes | None, region: str
 ) -> tuple[Hours, int]:
-    """The free place at a clinic that begins then, or the next one. Raises Refused `visit.no_such_time`, which tells
-    what is free instead."""
+    """The free place at a clinic that begins then, or the next one, with a clinician who may see patients in that
+    region. Raises Refused `visit.no_such_time`, which tells what is free instead, or why nobody may."""
     now_ms = await session.tip_ms()
     time_ms = wanted_ms or now_ms
     found = [
@@ -161,9 +164,14 @@ async def free_place(
         if practitioner in (None, one.offer.practitioner)
         for place in one.free(now_ms)
     ]
+    state, why = CertifiedState(session.rpc), None
     for begins_ms, one, place in sorted(found, key=lambda one: one[0]):
         if wanted_ms in (NEXT, begins_ms):
-            return one, place
+            why = await looking.obstacle(state, one.offer, region, one.begins_ms(place + 1) - 1)
+            if why is None:
+                return one, place
+    if why is not None:
+        raise why
     near = sorted({begins_ms for begins_ms, _, _ in found}, key=lambda one: abs(one - time_ms))[:3]
     said = " or ".join(local_times.written(one) for one in sorted(near)) or "no other time in that week"
     raise NO_SUCH_TIME(f"{local_times.written(time_ms)}; free is {said}")

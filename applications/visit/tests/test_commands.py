@@ -16,11 +16,13 @@ from consilium.applications.visit.contract import MINUTE_MS
 from consilium.applications.visit.tests import clinic
 from consilium.applications.visit.tests.clinic import LETTER, PAPER, SLIP
 from consilium.client import wallet as wallets
+from consilium.client.acts import credentials
 from consilium.client.terminal import inputs, signing
 from consilium.client.terminal.inputs import PASSPHRASE_VARIABLE
 from consilium.client.wallet import Cost, Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
+from tests.unit.client.acting import later, staff
 from tests.unit.client.terminal.memory import MemoryNode
 from tests.unit.node.care import Ward
 from tests.unit.node.harness import START_MS, wallet_of
@@ -83,16 +85,18 @@ async def ended(here: clinic.Clinic) -> None:
     await client.end(here.north, here.desk, SLIP.visit)
 
 
-async def a_day_later(here: clinic.Clinic) -> None:
-    await here.care.pass_time(DAY_MS)
+def shown(here: MemoryNode, *arguments: str) -> str:
+    """What people read, with single blanks."""
+    done = CliRunner().invoke(app, [*arguments, "--node", "there"], obj=here.find)
+    return " ".join(done.output.split())
 
 
 def test_free_times_are_shown_in_the_readers_zone(monkeypatch: pytest.MonkeyPatch) -> None:
     (found,) = node(booked).run(app, "offers", NORTH)
     assert (found["fee"], len(found["free_ms"])) == ("40.00 USD", 2)
-    shown = CliRunner().invoke(app, ["offers", NORTH, "--node", "there"], obj=node(booked).find).stdout
-    assert "CET (UTC+01:00)" in shown
-    assert "00:33, 00:53" in shown
+    said = shown(node(booked), "offers", NORTH)
+    assert "CET (UTC+01:00)" in said
+    assert "00:33, 00:53" in said
 
 
 def test_a_patient_books_at_a_time_as_they_type_it() -> None:
@@ -113,6 +117,8 @@ def test_the_same_digits_in_another_zone_are_another_time() -> None:
         (("--region", "FR"), "visit.not_permitted", 1),
         (("--voucher", "QEK3"), "accounts.bad_code", 1),
         (("--name", "x" * 201), "cli.bad_value", 2),
+        (("--name", " "), "cli.bad_value", 2),
+        (("--name", "M\udcfcller"), "cli.bad_value", 2),
         (("--reason", "".join(chr(0x4E00 + at) for at in range(1_600))), "visit.bad_letter", 1),
     ],
 )
@@ -211,9 +217,9 @@ def test_a_clinic_reads_who_comes() -> None:
     (named,) = node(booked).run(app, "list", "--names")
     assert "letter" not in plain
     assert named["letter"]["contact"] == LETTER.contact
-    shown = CliRunner().invoke(app, ["list", "--names", "--node", "there"], obj=node(booked).find).stdout
-    assert "1 visit, times in CET (UTC+01:00)" in shown
-    assert LETTER.name in shown
+    said = shown(node(booked), "list", "--names")
+    assert "1 visit, times in CET (UTC+01:00)" in said
+    assert LETTER.name in said
 
 
 @pytest.mark.parametrize("command", ["confirm", "object", "cancel", "end"])
@@ -281,8 +287,8 @@ def test_a_voucher_that_does_not_cover_the_fee_is_told_in_sums() -> None:
 def test_until_when_a_patient_can_cancel_is_told() -> None:
     done = CliRunner().invoke(app, ["book", NORTH, FIRST, *AT_HOME, "--node", "there"], obj=node().find)
     assert "From now on the fee is owed" in done.stdout  # an hour before, where the notice is an hour
-    shown = CliRunner().invoke(app, ["show", SLIP.code, "--node", "there"], obj=node(booked).find).stdout
-    assert "CET (UTC+01:00): later the fee is owed" in shown
+    said = shown(node(booked), "show", SLIP.code)
+    assert "CET (UTC+01:00): later the fee is owed" in said
 
 
 def test_both_sides_cancel() -> None:
@@ -308,3 +314,86 @@ def test_hours_are_withdrawn_and_what_is_over_is_cleared() -> None:
     node(noted).run(app, "offers", NORTH)
     assert node().run(app, "clear")["cleared"] == 0
     assert node().run(app, "withdraw", offers[0], status=1)["error"]["code"] == "visit.unknown"
+
+
+def test_free_times_after_the_readers_midnight_stand_under_their_own_day(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setenv("TZ", "XST-0:30")
+    time.tzset()
+    said = shown(node(), "offers", NORTH)
+    assert "Tue 14 Nov 2023 23:43 20 min" in said
+    assert "Wed 15 Nov 2023 00:03, 00:23 20 min" in said
+
+
+def test_one_visit_is_settled_whose_patient_agreed_at_the_clinics_node(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The ledger calls it settled then, and the fee still waits."""
+    gained = list[int]()
+    tidy_one = client.tidy_one
+
+    async def agreed(here: clinic.Clinic) -> None:
+        await client.confirm(here.home, SLIP)
+        had = await here.has()
+
+        async def watched(*given: Any) -> None:
+            await tidy_one(*given)
+            gained.append(await here.has() - had)
+
+        monkeypatch.setattr(client, "tidy_one", watched)
+
+    assert node(booked, joined, ended, agreed).run(app, "settle", SLIP.visit.hex())["visits"]
+    assert gained == [clinic.FEE]
+    early = node(booked, joined, ended).run(app, "settle", SLIP.visit.hex(), status=1)
+    assert early["error"]["code"] == "visit.not_yet"
+
+
+def test_who_cancels_late_twice_is_told_the_same() -> None:
+    async def cancelled(here: clinic.Clinic) -> None:
+        await client.cancel(here.home, SLIP)
+
+    again = node(booked, cancelled).run(app, "cancel", SLIP.code)
+    assert (again["owed"], again["is_again"]) == (True, True)
+
+
+def test_a_visit_is_shown_whose_letter_did_not_arrive() -> None:
+    async def broken_off(here: clinic.Clinic) -> None:
+        here.care.rpc.fail["letters.leave"] = [Refused("rpc.unreachable", "the node went away")]
+        with pytest.raises(Refused):
+            await here.book()
+
+    said = shown(node(broken_off), "show", SLIP.code)
+    assert "both sides join" in said
+    assert "--slip" in said
+
+
+async def unlicensed(here: clinic.Clinic) -> None:
+    await credentials.revoke(here.care.west, here.licence)
+    await here.care.tick()
+
+
+def test_both_sides_read_before_the_visit_that_the_licence_ended() -> None:
+    said = shown(node(booked, unlicensed), "show", SLIP.code)
+    assert "it cannot take place, and nothing is owed" in said
+    assert "later the fee is owed" not in said
+    assert [one["obstacle"] for one in node(booked, unlicensed).run(app, "list")] == ["visit.not_licensed"]
+
+
+def test_a_patient_is_booked_with_whoever_may_see_them() -> None:
+    async def a_colleague(here: clinic.Clinic) -> None:
+        eve, west, until_ms = await staff(here.north, "Eve"), here.care.west, later(here.care, 90 * DAY_MS)
+        licence, _ = await credentials.issue(west, eve.identity, "licence", until_ms, holder=eve)
+        await client.permit(west, eve.identity, "FR", until_ms)
+        await here.care.tick()
+        await client.offer(here.north, eve, licence, here.hours.begins_ms(1), minutes=20, places=1)
+
+    done = node(a_colleague).run(app, "book", NORTH, "next", *AT_HOME, "--region", "FR")
+    assert done["from_ms"] == START_MS - START_MS % MINUTE_MS + 80 * MINUTE_MS
+
+
+async def test_a_notice_that_is_too_long_is_named() -> None:
+    async with clinic.clinic() as here:
+        assert await typed.fee(here.north, "40 usd", 14 * DAY_MS) == (here.currency, 40_00, 14 * DAY_MS)
+        with pytest.raises(Refused, match="14 days at most"):
+            await typed.fee(here.north, "40 USD", 15 * DAY_MS)
