@@ -176,8 +176,8 @@ async def book(
 ) -> Answer:
     """Book a visit from home. You get a slip: keep it, it is all that speaks for you in this visit.
 
-    Name, phone and reason are sealed for the clinic alone. The fee waits, and comes back if the visit does not take
-    place.
+    Name, phone and reason are sealed for the clinic alone. The fee waits, and comes back unless the visit takes
+    place, you miss it, or you cancel too late.
     """
     name, phone, born, reason = (in_utf8(text).strip() for text in (name, phone, born, reason))
     if not name:

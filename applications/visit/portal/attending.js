@@ -124,6 +124,7 @@ class Attending extends Part {
     if (this.visit.state !== "booked" || this.visit.clinician_ms) return;
     const { document } = await this.session.state("visit.forminforce", this.visit.clinic);
     await join(this.session, desk, this.appointment.visit, this.visit, 1, document);
+    this.#look(); // else the page offers to cancel, and not to end, until its next look
   }
 
   // ---- its end

@@ -135,6 +135,7 @@ class Booking extends Page {
   }
 
   #form({ hour, price, form }) {
+    const freeUntilMs = hour.fromMs - hour.offered.notice_ms;
     const line = (name, complete, isNeeded = true) => html`<label>${t(`booking.${name}`)}<input name=${name} ?required=${isNeeded} maxlength=${LINE_CHARS_MAX} autocomplete=${complete}></label>`;
     return html`<h2 class="first" tabindex="-1">${dayAndTime(hour.fromMs)}</h2>
       <p>${t("booking.at", { clinic: this.#clinicName, count: hour.offered.minutes })} <span class="soft">${zone(hour.fromMs)}</span></p>
@@ -143,7 +144,8 @@ class Booking extends Page {
         ${line("contact", "tel")}<p class="hint">${t("booking.contact.why")}</p>
         <label>${t("booking.reason")}<textarea name="reason" rows="3" maxlength=${REASON_CHARS_MAX}></textarea></label>
         ${price ? html`<label>${t("booking.voucher")}<input name="voucher" class="slip" required autocomplete="off" autocapitalize="characters" spellcheck="false"></label>
-          <p class="hint">${t("booking.voucher.why", { price: number(price.amount, { style: "currency", currency: price.code }) })}</p>` : nothing}
+          <p class="hint">${t("booking.voucher.why", { price: number(price.amount, { style: "currency", currency: price.code }) })}</p>
+          <p>${freeUntilMs > Date.now() ? t("booking.notice", { until: dayAndTime(freeUntilMs) }) : t("booking.notice.over")}</p>` : nothing}
         <details><summary>${t("booking.form")}</summary>${form.text ? html`<pre tabindex="0">${form.text}</pre>` : html`<p><a href=${form.address} download>${t("booking.form.file")}</a></p>`}</details>
         ${this.home ? html`<label class="check"><input type="checkbox" name="chart" checked> ${t("booking.chart")}</label>` : nothing}
         <p class="soft">${t("booking.shows")}</p>

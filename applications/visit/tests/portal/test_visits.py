@@ -127,6 +127,7 @@ async def book(ada: Visitor, code: str) -> None:
     await page.get_by_label("Your telephone number").fill("+49 30 1234")
     await page.get_by_label("What is it about?").fill("My knee hurts.")
     await page.get_by_label("Voucher").fill(code)
+    await page.get_by_text("too late to cancel this time free of charge").wait_for()
     await ada.look("booking-form")
     await page.get_by_role("button", name="Book this time").click()
     await page.get_by_text("Booked:").wait_for()
