@@ -85,7 +85,7 @@ async def tell(stage: Stage) -> None:
     teller.tell("They meet, and sign both that the visit took place:")
     await _left(stage, home, voucher, f"{FEE} went to {INSTITUTIONS[HILL]}, in the same moment.")
 
-    teller.heading("What does not take place costs nothing")
+    teller.heading("What the clinic cancels costs nothing")
     second: Slip = await client.book(home, hours, 1, Letter(PATIENT), region="DE-BY", voucher=voucher)
     await _left(stage, home, voucher, "She books again, and another 40 euros wait.")
     await _heard(sessions, await client.cancel(hill, second.visit))
