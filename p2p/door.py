@@ -16,8 +16,6 @@ import socket as sockets
 from collections.abc import Callable, Sequence
 from typing import Final
 
-import structlog
-
 from consilium.p2p.log_throttle import LogThrottle
 
 ANY_ADDRESS: Final = "::"
@@ -33,8 +31,6 @@ ACCEPT_PAUSE_S: Final = 0.5
 PORTS_TRIED_MAX: Final = 16
 ABSENT: Final = frozenset({errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL})
 """What the system says where it has no such address, or none of that family."""
-
-_log = structlog.get_logger("consilium.door")
 
 LetIn = Callable[[sockets.socket, str], None]
 """Takes over a connection, and is told from which address."""
@@ -130,7 +126,10 @@ class Door:
                 for one in self._sockets:
                     loop.remove_reader(one)
             if (unsaid := self._throttle.due(error.errno)) is not None:
-                _log.warning(f"{self._name}.accept_failed", error=str(error), unsaid=unsaid)
+                import structlog  # commands import this module for its addresses, and log nothing
+
+                log = structlog.get_logger("consilium.door")
+                log.warning(f"{self._name}.accept_failed", error=str(error), unsaid=unsaid)
             await asyncio.sleep(ACCEPT_PAUSE_S)
 
     def close(self) -> None:

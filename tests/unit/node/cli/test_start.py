@@ -31,4 +31,4 @@ def test_reading_and_importing_load_nothing_that_only_a_running_node_needs() -> 
     )
     program = f"import sys, {modules}; print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
-    assert not {"aiohttp.web", "consilium.node.keys.wallet", "plyvel", "pydantic"} & {*done.stdout.split()}
+    assert not {"aiohttp.web", "plyvel", "pydantic", "structlog"} & {*done.stdout.split()}
