@@ -15,10 +15,10 @@ from random import SystemRandom
 from typing import Final
 
 from consilium.applications.datasets.refusals import BAD_DATA, NOT_SEEN
+from consilium.client import saved
 from consilium.client.sealing import boxes
 from consilium.ledger.crypto import Digest, Tag
 from consilium.ledger.errors import Refused
-from consilium.storage.encodings import as_utf8
 
 DATA_BYTES_MAX: Final = 256 * 1024 * 1024
 SEALED_BYTES_MAX: Final = DATA_BYTES_MAX + boxes.BOX_OVERHEAD_BYTES
@@ -38,46 +38,24 @@ class Row:
 
 
 def read_table(raw: bytes, patient: Callable[[str], bytes]) -> list[Row]:
-    """A CSV file, with commas, semicolons or tabs, whose column `patient` says whose each row is. Raises Refused
-    `datasets.bad_data`, and as `patient`, which reads that column."""
-    text = _text(raw)
-    head = text.partition("\n")[0]
-    rows = csv.reader(StringIO(text, newline=""), delimiter=max(",;\t", key=head.count))
+    """A CSV file whose column `patient` says whose each row is. Raises Refused `datasets.bad_data`, and as `patient`,
+    which reads that column."""
     try:
-        names = [one.strip() for one in next(rows, [])]
-        found = [row for row in rows if any(cell.strip() for cell in row)]
-    except csv.Error as error:
+        names, found = saved.table_of(raw, [PATIENT])
+    except ValueError as error:
         raise BAD_DATA(str(error)) from None
-    while (
-        names and not names[-1] and not any(cell.strip() for row in found for cell in row[len(names) - 1 :])
-    ):
-        names.pop()  # an empty column behind the last, as spreadsheets like to save it
-        found = [row[: len(names)] for row in found]
     column = next((place for place, name in enumerate(names) if name.casefold() == PATIENT), None)
-    if column is None or len(set(names)) < len(names):
-        raise BAD_DATA(f"it has the columns {', '.join(names)[:200] or 'of nobody'}")
-    wrong = next((place for place, row in enumerate(found, 2) if len(row) != len(names)), None)
-    if wrong is not None or not found:
-        raise BAD_DATA("it has no rows" if wrong is None else f"row {wrong} has other columns than the first")
+    if column is None:
+        raise BAD_DATA(f"the column {PATIENT} is missing; it has {', '.join(names)[:200]}")
+    if nobody := next((number for number, row in found if not row[column].strip()), None):
+        raise BAD_DATA(f"row {nobody} names no patient")
     return [
         Row(
-            patient(row[column]),
+            patient(row[column].strip()),
             {name: cell for name, cell in zip(names, row, strict=True) if name != names[column]},
         )
-        for row in found
+        for _, row in found
     ]
-
-
-def _text(raw: bytes) -> str:
-    """Raises Refused `datasets.bad_data` for what is no text."""
-    utf8 = as_utf8(raw)
-    try:
-        text = utf8.decode()
-    except UnicodeDecodeError:
-        text = utf8.decode("cp1252", "replace")  # as spreadsheets on Windows still save it
-    if "\0" in text:
-        raise BAD_DATA("it is no text: save it as CSV")
-    return text
 
 
 def as_offered(rows: Sequence[Row], fields: Sequence[str]) -> list[Row]:
@@ -104,23 +82,30 @@ def require_fields(rows: Sequence[Row], offered: Sequence[str]) -> None:
 
 
 def made(rows: Sequence[Row], fields: Sequence[str]) -> bytes:
-    """The table that is delivered, as CSV."""
+    """The table that is delivered, as CSV. Its buyer may open it in a spreadsheet, so no cell is a formula."""
     names = {row.patient: secrets.token_hex(NAME_BYTES) for row in rows}
-    lines = [[names[row.patient], *(row.values[one] for one in fields)] for row in rows]
+    lines = [[names[row.patient], *(saved.inert(row.values[one]) for one in fields)] for row in rows]
     SystemRandom().shuffle(lines)
     text = StringIO(newline="")
-    csv.writer(text, lineterminator="\n").writerows([[PERSON, *fields], *lines])
+    csv.writer(text, lineterminator="\n").writerows([_headings(fields), *lines])
     return text.getvalue().encode()
 
 
 def require_delivered(table: bytes, fields: Sequence[str], people: int) -> None:
     """That a table which arrived has the fields that were offered, and as many persons as the ledger was told. Raises
     Refused `datasets.bad_data`."""
-    head, *rows = list(csv.reader(StringIO(table.decode("utf-8", "replace"), newline=""))) or [[]]
-    if head != [PERSON, *fields]:
+    try:
+        head, *rows = list(csv.reader(StringIO(table.decode("utf-8", "replace"), newline=""))) or [[]]
+    except csv.Error as error:
+        raise BAD_DATA(str(error)) from None
+    if head != _headings(fields):
         raise BAD_DATA(f"it has the columns {', '.join(head)[:200]}; offered were {', '.join(fields)}")
     if (found := len({row[0] for row in rows if row})) != people:
         raise BAD_DATA(f"it has {found} persons; delivered were {people}")
+
+
+def _headings(fields: Sequence[str]) -> list[str]:
+    return [PERSON, *map(saved.inert, fields)]
 
 
 def content_of(table: bytes) -> Digest:

@@ -6,16 +6,14 @@ as lung cancer is a cancer and a lung disorder.
 
 from __future__ import annotations
 
-import csv
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from io import StringIO
 from typing import Final
 
 from consilium.applications.datasets.contract import WIDER_MAX, Placed
 from consilium.applications.datasets.refusals import BAD_ONTOLOGY, BAD_REQUEST
-from consilium.storage.encodings import as_utf8
+from consilium.client import saved
 
 FILE_BYTES_MAX: Final = 256 * 1024 * 1024
 COLUMNS: Final = {"id": ("id", "code"), "parent": ("parent", "parents", "is_a"), "label": ("label", "name")}
@@ -67,7 +65,10 @@ def code_of(text: str) -> str | None:
 def read(raw: bytes) -> Ontology:
     """An OBO file, or a table with the columns id, parent and label, where a disease with several parents has a row for
     each or names them all. Raises Refused `datasets.bad_ontology`."""
-    text = as_utf8(raw).decode("utf-8", "replace")
+    try:
+        text = saved.text_of(raw).replace("\r\n", "\n")
+    except ValueError as error:
+        raise BAD_ONTOLOGY(str(error)) from None
     wider: dict[str, dict[str, None]] = {}
     labels: dict[str, str] = {}
     for one, parents, label in _obo(text) if _TERM.search(text) else _table(text):
@@ -97,18 +98,20 @@ def _obo(text: str) -> Iterable[tuple[str, list[str], str]]:
 
 
 def _table(text: str) -> Iterable[tuple[str, list[str], str]]:
-    head = text.partition("\n")[0]
-    separator = max(",;\t", key=head.count)
-    rows = csv.DictReader(StringIO(text), delimiter=separator)
-    names = {str(name).strip().casefold(): name for name in rows.fieldnames or ()}
+    try:
+        headings, rows = saved.table_of(text.encode(), COLUMNS["parent"])
+    except ValueError as error:
+        raise BAD_ONTOLOGY(str(error)) from None
+    names = {name.casefold(): name for name in headings}
     found = {
         wanted: next((names[one] for one in spelled if one in names), None)
         for wanted, spelled in COLUMNS.items()
     }
     if found["id"] is None or found["parent"] is None:
         raise BAD_ONTOLOGY("it is neither an OBO file nor a table with the columns id and parent")
-    for row in rows:
-        one, parents, label = (str(row.get(found[name] or "") or "").strip() for name in COLUMNS)
+    for _, cells in rows:
+        row = dict(zip(headings, cells, strict=True))
+        one, parents, label = (row.get(found[name] or "", "").strip() for name in COLUMNS)
         if one:
             yield one, re.split(r"[|;,\s]+", parents), label
 

@@ -30,6 +30,7 @@ from consilium.applications.questions.people import kept_out
 from consilium.applications.questions.refusals import BAD_QUESTIONS, NOT_ANONYMOUS, SHELF, SINGLES_OUT
 from consilium.applications.questions.rows import Row, columns
 from consilium.applications.questions.shelf import Answer, Shelf
+from consilium.client import saved
 from consilium.client.acts import documents
 from consilium.client.judging import CertifiedState
 from consilium.client.rehearsal import rehearse
@@ -77,6 +78,7 @@ async def publish(session: Session, content: bytes, about: Design | None = None)
     """Publish what tables have and are asked, or questions `about` a table. Returns the document's digest (32 bytes);
     where the newest says the same, that one serves again. Raises Refused `questions.bad_questions`."""
     design.read(content, about)
+    content = saved.text_of(content).encode()  # everybody reads it, whatever its author's editor saves
     found = await documents.find(session.rpc, session.identity, DOCUMENT)
     version = found[0].about.version if found else 0
     if found and found[0].about.withdrawn_ms is None:

@@ -97,7 +97,10 @@ class _People:
             raise BAD_DATA("name either a table (--data) or patients, whose charts are read (--charts)")
         if self.data is not None:
             return rows.read(read_given(self.data, rows.DATA_BYTES_MAX), has, identity_id)
-        return await charts.read(session, patients_in(self.patients or Path()), has)
+        patients = patients_in(self.patients or Path())
+        if not patients:
+            raise BAD_DATA(f"{self.patients} has no patient's id")
+        return await charts.read(session, patients, has)
 
 
 def _people(

@@ -12,15 +12,15 @@ case. Each question falls into *cells*, groups of persons that are counted: one,
 
 from __future__ import annotations
 
-import json
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from decimal import Decimal, InvalidOperation
+from decimal import Decimal
 from typing import Any, Final, Literal
 
 from consilium.applications.questions.refusals import BAD_QUESTIONS, OTHER_LIST
+from consilium.client import saved
 from consilium.contracts.kernel.counts import SMALLEST
-from consilium.storage.encodings import as_utf8
 
 FILE_BYTES_MAX: Final = 64 * 1024
 SMALLEST_MIN: Final = 2
@@ -34,6 +34,8 @@ DIGITS_MAX: Final = 6
 NUMBER_MAX: Final = 10**12
 """Of a number without its point."""
 PATIENT: Final = "patient"
+
+_THOUSANDS: Final = re.compile(r"[+-]?[1-9][0-9]{0,2},[0-9]{3}")
 
 Kind = Literal["word", "number", "words"]
 Verb = Literal["count", "histogram", "mean"]
@@ -54,14 +56,16 @@ class Column:
 
     def number(self, text: object) -> int:
         """A number as people write it, without its point. Raises ValueError."""
+        said = str(text).strip()
+        if _THOUSANDS.fullmatch(said) and self.digits < 3:
+            raise ValueError(f"{said!r} could be two numbers: write it without a comma, or with a point")
         try:
-            scaled = Decimal(str(text).strip().replace(",", ".")).scaleb(self.digits)
-            whole = int(scaled.to_integral_value())
-        except (InvalidOperation, OverflowError, ValueError):
-            raise ValueError(f"{str(text)[:CHARS_MAX]!r} is no number") from None
-        if abs(whole) > NUMBER_MAX:
-            raise ValueError(f"{str(text)[:CHARS_MAX]!r} is too long")
-        return whole
+            scaled = Decimal(said.replace(",", ".")).scaleb(self.digits)
+            if abs(scaled) <= NUMBER_MAX:  # before it is made whole, which takes minutes for a huge exponent
+                return int(scaled.to_integral_value())
+        except ArithmeticError:
+            raise ValueError(f"{said[:CHARS_MAX]!r} is no number") from None
+        raise ValueError(f"{said[:CHARS_MAX]!r} is too long")
 
     def written(self, number: int) -> str:
         """The same with its point."""
@@ -161,9 +165,9 @@ def word(value: object) -> str:
 def read(raw: bytes, about: Design | None = None) -> Design:
     """A design, or questions `about` the columns of one. Raises Refused `questions.bad_questions`."""
     try:
-        said = json.loads(as_utf8(raw), parse_float=Decimal)
-    except (ValueError, RecursionError) as error:
-        raise BAD_QUESTIONS(f"no JSON: {error}") from None
+        said = saved.json_of(raw, "the file", Decimal)
+    except (ValueError, ArithmeticError) as error:
+        raise BAD_QUESTIONS(str(error)) from None
     if isinstance(said, list):
         said = {"questions": said}
     return design_of(_object(said, "the file"), about)
@@ -221,7 +225,9 @@ def _column(name: str, said: Any) -> Column:
         if low >= high:
             raise BAD_QUESTIONS(f"{where}: `from` is not below `to`")
         return Column(name, "number", (), low, high, digits, source)
-    several = about.get("several", False) is True
+    several = about.get("several", False)
+    if not isinstance(several, bool):
+        raise BAD_QUESTIONS(f"{where}: `several` is true or false, without quotation marks")
     return Column(name, "words" if several else "word", _words(about.get("values", []), where), source=source)
 
 

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from consilium.applications.questions.design import PATIENT, Column, Design, word
 from consilium.applications.questions.refusals import BAD_DATA
-from consilium.storage.encodings import as_utf8
+from consilium.client import saved
 
 DATA_BYTES_MAX: Final = 256 * 1024 * 1024
 BETWEEN: Final = "|"
@@ -52,12 +52,14 @@ def read(raw: bytes, design: Design, patient: Callable[[str], bytes]) -> list[Ro
     found, seen = [], dict[bytes, int]()
     for number, cells in lines:
         said = dict(zip(names, cells, strict=True))
+        if not said[PATIENT].strip():
+            raise BAD_DATA(f"row {number} names no patient")
         whose = patient(said[PATIENT].strip())
         if whose in seen:
             raise BAD_DATA(f"rows {seen[whose]} and {number} are of the same patient: each has one")
         seen[whose] = number
         try:
-            found.append(row(design, whose, said))
+            found.append(_listed(design, row(design, whose, said)))
         except ValueError as error:
             raise BAD_DATA(f"row {number}: {error}") from None
     return found
@@ -66,21 +68,11 @@ def read(raw: bytes, design: Design, patient: Callable[[str], bytes]) -> list[Ro
 def table(raw: bytes) -> tuple[list[str], list[tuple[int, list[str]]]]:
     """The names of a file's columns, and its rows with their numbers there, without empty ones. Raises Refused
     `questions.bad_data`."""
-    text = as_utf8(raw).decode("utf-8", "replace")
-    head = text.partition("\n")[0]
-    reader = csv.reader(StringIO(text, newline=""), delimiter=max(",;\t", key=head.count))
     try:
-        names = [word(one) for one in next(reader, [])]
-        found = [(number, one) for number, one in enumerate(reader, 2) if any(cell.strip() for cell in one)]
-    except csv.Error as error:
+        names, found = saved.table_of(raw, [PATIENT])
+    except ValueError as error:
         raise BAD_DATA(str(error)) from None
-    if len(set(names)) < len(names):
-        raise BAD_DATA("two of its columns have the same name")
-    if not found:
-        raise BAD_DATA("it has no rows")
-    if wrong := next((number for number, one in found if len(one) != len(names)), None):
-        raise BAD_DATA(f"row {wrong} has other columns than the first")
-    return names, found
+    return [word(one) for one in names], found
 
 
 def columns(design: Design, rows: Sequence[Row]) -> list[list[Value]]:
@@ -92,14 +84,28 @@ def written(design: Design, rows: Sequence[Row]) -> bytes:
     """A CSV file of these rows, in another order each time, without whose they are."""
     text = StringIO(newline="")
     writer = csv.writer(text, lineterminator="\n")
-    writer.writerow([column.name for column in design.columns])
+    writer.writerow([saved.inert(column.name) for column in design.columns])
     shuffled = list(rows)
     SystemRandom().shuffle(shuffled)
     for one in shuffled:
         writer.writerow(
-            [_cell(column, value) for column, value in zip(design.columns, one.values, strict=True)]
+            [
+                saved.inert(_cell(column, value))
+                for column, value in zip(design.columns, one.values, strict=True)
+            ]
         )
     return text.getvalue().encode()
+
+
+def _listed(design: Design, read: Row) -> Row:
+    """A file that says `F` where the study says `female` would have no women. Raises ValueError."""
+    for column, value in zip(design.columns, read.values, strict=True):
+        if column.values and isinstance(value, str) and value not in column.values:
+            raise ValueError(
+                f"{column.name} is {value[:TOLD_CHARS]!r}: write {', '.join(column.values)[:TOLD_CHARS]}, "
+                "or leave the cell empty"
+            )
+    return read
 
 
 def _cell(column: Column, value: Value) -> str:

@@ -33,3 +33,11 @@ def test_an_empty_column_behind_the_last_is_none() -> None:
 def test_a_workbook_is_no_table() -> None:
     with pytest.raises(Refused, match="save it as CSV"):
         read(b"PK\x03\x04\x14\0\x06\0")
+
+
+def test_a_buyers_spreadsheet_runs_nothing_that_was_delivered() -> None:
+    fields = ("note", "=change")
+    table = delivery.made([Row(ANN, {"note": "=1+1", "=change": "-2.5"})], fields)
+    assert table.startswith(b"person,note,'=change\n")
+    assert table.endswith(b",'=1+1,-2.5\n")
+    delivery.require_delivered(table, fields, 1)

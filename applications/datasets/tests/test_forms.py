@@ -35,6 +35,7 @@ TABLE = "id\tparent\tlabel\r\nMONDO_0005105\tMONDO:0004992\tMelanoma\r\nmondo:00
 
 def test_diseases_are_read_as_a_table_and_as_obo() -> None:
     read = [ontology.read(one) for one in (OBO.encode(), TABLE.encode("utf-8-sig"), TABLE.encode("utf-16"))]
+    assert ontology.read(OBO.replace("\n", "\r\n").encode()) == read[0]
     assert read[0].wider == read[1].wider == read[2].wider
     assert (
         read[0].code(" Melanoma ")

@@ -81,7 +81,8 @@ def test_a_list_that_singles_out_says_what_would_be_accepted() -> None:
 
 def test_people_come_from_one_place() -> None:
     hospital = Hospital(LIST)
-    for given in ((), ("--data", "all.csv", "--charts", "all.csv")):
+    Path("nobody").mkdir()
+    for given in ((), ("--charts", "nobody"), ("--data", "all.csv", "--charts", "all.csv")):
         error = hospital.run("check", hospital.document, *given, status=1)["error"]
         assert error["code"] == "questions.bad_data"
 

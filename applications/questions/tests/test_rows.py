@@ -52,6 +52,11 @@ def test_a_table_is_read_in_any_usual_form(raw: bytes) -> None:
         (b"patient,sex,age,diagnoses,hba1c\nada,f\n", "row 2 has other columns"),
         (b"patient,sex,age,diagnoses,hba1c\nada,f,old,,\n", "row 2: 'old' is no number"),
         (b"patient,sex,age,diagnoses,hba1c\nada,f,1,,\nada,f,1,,\n", "rows 2 and 3 are of the same patient"),
+        (b'patient,sex,age,diagnoses,hba1c\nada,f,"1,200",,\n', "could be two numbers"),
+        (b"patient,sex,age,diagnoses,hba1c\nada,f,1e999999,,\n", "too long"),
+        (b"patient,sex,age,diagnoses,hba1c\nada,f,1,,1e999999\n", "no number"),
+        (b"patient,sex,age,diagnoses,hba1c\nada,f,NaN,,\n", "no number"),
+        (b"patient,sex,age,diagnoses,hba1c\n,f,1,,\n", "row 2 names no patient"),
         (b"patient,sex,sex,diagnoses,hba1c\nada,f,1,,\n", "the same name"),
     ],
 )
@@ -65,6 +70,17 @@ def test_an_extract_has_no_ids_and_can_be_read_again() -> None:
     raw = b"patient,sex,age,diagnoses,hba1c\nada,Female,42,J45|E11,6.5\n"
     written = rows.written(HAS, rows.read(raw, HAS, patient))
     assert written == b"sex,age,diagnoses,hba1c\nfemale,42,j45|e11,6.5\n"
+
+
+def test_words_of_windows_are_counted_and_formulas_are_not_handed_on() -> None:
+    raw = "patient;sex;age;diagnoses;hba1c\nada;=1+1;-1;Ménière;\n".encode("cp1252")
+    assert rows.written(HAS, rows.read(raw, HAS, patient)).decode().endswith("\n'=1+1,-1,ménière,\n")
+
+
+def test_a_word_that_the_study_does_not_list_is_not_silently_nobodys() -> None:
+    has = design.design_of({"columns": {"sex": {"values": ["female", "male"]}}})
+    with pytest.raises(Refused, match="row 2: sex is 'f': write female, male"):
+        rows.read(b"patient,sex\nada,F\n", has, patient)
 
 
 def concept(code: str, text: str) -> dict[str, Any]:
