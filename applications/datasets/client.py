@@ -20,7 +20,7 @@ from typing import Final
 import msgspec
 
 from consilium import applications
-from consilium.applications.datasets import contract, delivery, people
+from consilium.applications.datasets import contract, delivery
 from consilium.applications.datasets.contract import Ordered, Word
 from consilium.applications.datasets.delivery import Row
 from consilium.applications.datasets.duo import Answer, Asked, Condition
@@ -32,7 +32,7 @@ from consilium.applications.datasets.looking import order as look_order
 from consilium.applications.datasets.looking import orders as orders
 from consilium.applications.datasets.refusals import WITHDRAWN
 from consilium.client import money
-from consilium.client.acts import documents
+from consilium.client.acts import documents, research
 from consilium.client.jointly import Act, as_one
 from consilium.client.judging import CertifiedState
 from consilium.client.offers import Waits
@@ -264,7 +264,7 @@ async def deliver(
     """Deliver the data of these patients. The ledger is asked for each whether they may be used, now.
 
     Raises Refused `datasets.withdrawn` where somebody's may not, unless they are to be left out; `datasets.bad_data`
-    where a field was not offered, or is missing; `datasets.too_few`. `whole` is as for `people.kept_out`.
+    where a field was not offered, or is missing; `datasets.too_few`. `whole` is as for `research.kept_out`.
     `keep` is given what the buyer gets before the ledger hears of it: nobody can make the very same again.
     """
     known = await look_order(session, identifier)
@@ -275,16 +275,17 @@ async def deliver(
     # What would be refused anyhow is refused before anybody is asked for: each of them reads of it.
     everybody = contract.Deliver(identifier, len(patients), delivery.content_of(new_id()))
     await _rehearse(session, "datasets.deliver", everybody)
-    out = await people.kept_out(session, patients, by_objection=known.offer.by_objection, whole=whole)
+    out = await research.kept_out(session, patients, by_objection=known.offer.by_objection, whole=whole)
     if out and not leave_out:
         raise WITHDRAWN(", ".join(f"{one.hex()} ({basis})" for one, basis in out.items()))
     if len(out) == len(patients):
         raise contract.TOO_FEW("nobody is left")
     table = delivery.made([row for row in rows if row.patient not in out], fields)
     sealed = delivery.seal(table, (await session.identity_of(known.buyer)).encryption_key)
-    keep(sealed)
     body = contract.Deliver(identifier, len(patients) - len(out), delivery.content_of(table))
-    await _submit(session, "datasets.deliver", body)
+    await _rehearse(session, "datasets.deliver", body)  # no file is kept of what may not be delivered
+    keep(sealed)
+    await _hand_in(session, "datasets.deliver", body)
     return Parcel(sealed, body.content, body.people, out)
 
 

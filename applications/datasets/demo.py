@@ -6,11 +6,11 @@ from collections.abc import Awaitable
 from typing import Any, Final
 
 from consilium import applications
-from consilium.applications.datasets import client, forms, looking, people
+from consilium.applications.datasets import client, forms, looking
 from consilium.applications.datasets.delivery import Row
 from consilium.applications.datasets.duo import Asked
 from consilium.applications.datasets.looking import Known
-from consilium.client.acts import consent, records
+from consilium.client.acts import consent, records, research
 from consilium.client.session import Session, new_id
 from consilium.client.terminal.telling import Stage
 from consilium.client.wallet import Wallet
@@ -112,7 +112,9 @@ async def _patient(hospital: Session, name: str) -> Session:
 
 
 async def _permit(patient: Session, hospital: Session) -> bytes:
-    made, _ = await consent.grant(patient, hospital.identity, [people.RESEARCH], not_after_ms=consent.FOREVER)
+    made, _ = await consent.grant(
+        patient, hospital.identity, [research.RESEARCH], not_after_ms=consent.FOREVER
+    )
     return made
 
 

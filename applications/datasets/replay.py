@@ -13,13 +13,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, ClassVar, Final
 
 from consilium import applications
-from consilium.applications.datasets import client, codes, demands, duos, forms, ontology, people, visas
+from consilium.applications.datasets import client, codes, demands, duos, forms, ontology, visas
 from consilium.applications.datasets.duo import Answer, Asked, Condition
 from consilium.applications.datasets.forms import Described
 from consilium.applications.datasets.ontology import Ontology
 from consilium.applications.datasets.replay_parties import Parties
 from consilium.applications.datasets.replay_sales import Sale
 from consilium.applications.datasets.visas import Read, Visa
+from consilium.client.acts import research
 from consilium.client.acts.history import in_parts
 from consilium.client.replay import Adapter, Case, Network, NotReplayable, Step
 from consilium.ledger.errors import Refused
@@ -206,7 +207,7 @@ class Replay(Adapter):
                 await self._parties.permit(patient)
             elif "unknown" not in words:
                 await self._parties.permit(patient, "deny")
-        out = await people.kept_out(self._parties.hospital, list(accounts))
+        out = await research.kept_out(self._parties.hospital, list(accounts))
         return {
             "persons": len(named),
             "deliver": sorted(name for one, name in accounts.items() if one not in out),

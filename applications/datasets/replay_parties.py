@@ -6,13 +6,13 @@ import asyncio
 from typing import Any, Final
 
 from consilium import applications
-from consilium.applications.datasets import client, people
+from consilium.applications.datasets import client
 from consilium.applications.datasets.contract import Placed
 from consilium.applications.datasets.forms import Described
 from consilium.applications.datasets.looking import Known
 from consilium.applications.datasets.ontology import Ontology
 from consilium.client import money
-from consilium.client.acts import consent, records
+from consilium.client.acts import consent, records, research
 from consilium.client.judging import CertifiedState
 from consilium.client.replay import Network, admit
 from consilium.client.session import Session, new_id
@@ -80,7 +80,7 @@ class Parties:
     async def permit(self, patient: Session, effect: Effect = "permit") -> bytes:
         """Let the hospital use the patient's data for research, or not. Returns the consent's id."""
         made, done = await consent.grant(
-            patient, self.hospital.identity, [people.RESEARCH], not_after_ms=consent.FOREVER, effect=effect
+            patient, self.hospital.identity, [research.RESEARCH], not_after_ms=consent.FOREVER, effect=effect
         )
         await patient.rpc.wait(done.id, certified=True)
         return made

@@ -13,11 +13,10 @@ from functools import partial
 from typing import Any
 
 from consilium.applications.questions.design import Column, Design
-from consilium.applications.questions.people import RESEARCH
 from consilium.applications.questions.refusals import BAD_QUESTIONS
 from consilium.applications.questions.rows import Row, row
 from consilium.client.acts.history import in_parts
-from consilium.client.acts.research import chart_for
+from consilium.client.acts.research import RESEARCH, chart_for
 from consilium.client.fhir.coded import Resource, codes, is_denied, years
 from consilium.client.session import Session
 

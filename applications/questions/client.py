@@ -25,13 +25,13 @@ from consilium.applications.questions.looking import Table, read_questions
 from consilium.applications.questions.looking import inquiries as inquiries
 from consilium.applications.questions.looking import table as table_of
 from consilium.applications.questions.looking import tables as tables
-from consilium.applications.questions.people import RESEARCH as RESEARCH
-from consilium.applications.questions.people import kept_out
 from consilium.applications.questions.refusals import BAD_QUESTIONS, NOT_ANONYMOUS, SHELF, SINGLES_OUT
 from consilium.applications.questions.rows import Row, columns
 from consilium.applications.questions.shelf import Answer, Shelf
 from consilium.client import saved
 from consilium.client.acts import documents
+from consilium.client.acts.research import RESEARCH as RESEARCH
+from consilium.client.acts.research import kept_out
 from consilium.client.judging import CertifiedState
 from consilium.client.rehearsal import rehearse
 from consilium.client.rpc import Committed

@@ -6,8 +6,9 @@ from collections.abc import Sequence
 
 import pytest
 
-from consilium.applications.datasets import client, people
+from consilium.applications.datasets import client
 from consilium.applications.datasets.tests.market import market
+from consilium.client.acts import research
 from consilium.client.acts.history import accesses_of
 
 
@@ -34,4 +35,4 @@ async def test_no_act_of_a_sale_names_a_person(monkeypatch: pytest.MonkeyPatch) 
         assert not [one for one in (*names, *earned.vouchers) if one.encode() in chain]
         for person in persons:  # each reads that the hospital asked
             (line,) = await accesses_of(there.hospital.rpc, person)
-            assert (line.purpose, line.allow) == (people.RESEARCH, True)
+            assert (line.purpose, line.allow) == (research.RESEARCH, True)

@@ -2,14 +2,21 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+from typing import Any
+
 import pytest
 
 from consilium.applications.accounts import client as accounts
 from consilium.applications.accounts import voucher
 from consilium.applications.datasets import client, contract, delivery, forms, looking
-from consilium.applications.datasets.tests.market import PURSE, market
+from consilium.applications.datasets.tests.market import ASKED, OFFERED, PURSE, market
 from consilium.client.acts import consent
+from consilium.client.replay import admit
+from consilium.client.wallet import Wallet
+from consilium.contracts.access.consent import Provision
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.contracts.kernel.conditions import Condition
 from consilium.contracts.kernel.earning import programme_of
 from consilium.ledger.errors import Refused
 from tests.unit.client.acting import code_of
@@ -59,6 +66,44 @@ async def test_who_withdraws_is_missing_from_the_next_delivery() -> None:
             await client.deliver(there.hospital, placed.id, there.rows())
         parcel = await client.deliver(there.hospital, placed.id, there.rows(), leave_out=True)
         assert (parcel.people, dict(parcel.left_out)) == (3, {there.people[2].identity: "no-basis"})
+
+
+async def test_who_permits_some_records_alone_is_in_no_table_and_too_few_leave_no_file() -> None:
+    async with market(people=2) as there:
+        choosy = await there.person(consents=False)
+        some = Provision(0, "permit", [there.hospital.identity], ["HRESCH"], None, 0, consent.FOREVER, True)
+        await consent.grant_provisions(
+            choosy, [some], conditions=[Condition(0, resource_types=["Observation"])]
+        )
+        await there.care.tick()
+        placed = await there.order(await there.offer())
+        with pytest.raises(Refused, match=rf"{choosy.identity.hex()} \(conditional\)"):
+            await client.deliver(there.hospital, placed.id, there.rows())
+        kept: list[bytes] = []
+        delivering = client.deliver(there.hospital, placed.id, there.rows(), leave_out=True, keep=kept.append)
+        assert (await code_of(delivering), kept) == ("datasets.too_few", [])
+
+
+async def test_a_patients_group_without_any_role_sells_what_its_members_permit_it() -> None:
+    async with market(people=4) as there:
+        care, university = there.care, there.university
+        founders = (care.north, care.south, care.west)
+        network: Any = SimpleNamespace(
+            clients=founders,
+            session=lambda place, wallet=None: care.session(wallet or founders[place].wallet),
+        )
+        group = await admit(network, Wallet.create("Melanoma Patients", "institution"), roles=())
+        for member in there.people[1:]:
+            await consent.grant(member, group.identity, ["HRESCH"], not_after_ms=consent.FOREVER)
+        await care.tick()
+        offered = await client.offer(group, forms.offer_of(OFFERED), await there.in_days(90))
+        word = await client.vouch(group, offered.id, university.identity, [], await there.in_days(60))
+        placed = await client.order(university, offered.id, forms.request_of(ASKED).asked, word)
+        parcel = await client.deliver(group, placed.id, there.rows(), leave_out=True)
+        assert list(parcel.left_out) == [there.people[0].identity]  # who permitted the hospital alone
+        await client.accept(university, placed.id, parcel.sealed)
+        earned = await client.earn(group, placed.id)
+        assert (await there.has(group), len(earned.vouchers)) == (PRICE - SHARE, 3)
 
 
 async def test_where_the_law_lets_it_only_who_objects_is_left_out() -> None:
