@@ -59,11 +59,13 @@ class Audit:
         """How many persons a cell has."""
         return sum(persons for atom, persons in self.atoms.items() if atom >> cell & 1)
 
-    def admit(self, cell: int) -> Withheld | None:
-        """Let a count leave, after those that left before; or say why not."""
+    def admit(self, cell: int, *, is_known: bool = False) -> Withheld | None:
+        """Let a count leave, after those that left before; or say why not. One that `is_known` from an earlier answer
+        is held against those that follow, whether it leaves now or not."""
         count = self.count(cell)
-        if 0 < count < self.smallest:
-            return Withheld(count)
+        small = Withheld(count) if 0 < count < self.smallest else None
+        if small and not is_known:
+            return small
         row: Row = {atom: 1 for atom in self.atoms if atom >> cell & 1}
         made: Row = {cell: 1}
         while many := [atom for atom in row if atom in self._many]:
@@ -75,12 +77,16 @@ class Audit:
             factor = row[pivot]
             row, made = _less(row, known, factor), _less(made, how, factor)
         if not row:
-            return None  # it follows from the others
+            return small  # it follows from the others
+        withheld = small or self._gives_away(cell, row, made)
+        if is_known or not withheld:
+            self._few.append((row, made))
+        return withheld
+
+    def _gives_away(self, cell: int, row: Row, made: Row) -> Withheld | None:
         for tried, how in self._with_others(row, made):
-            about = self._tells_of(tried)
-            if about:
+            if about := self._tells_of(tried):
                 return Withheld(about, tuple(sorted(one for one in how if one != cell)))
-        self._few.append((row, made))
         return None
 
     def _with_others(self, row: Row, made: Row) -> Iterable[tuple[Row, Row]]:

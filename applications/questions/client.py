@@ -141,9 +141,9 @@ async def open(
             "a table without a budget answers a list of questions, and this document has none"
         )
     patients = [one.patient for one in rows]
-    earlier = [await read_document(session, one) for one in shelf.beside(body.table, way, patients)]
+    earlier, told = await _before(session, shelf, body.table, way, document, has, patients)
     if way == EXACT and not leave_out:
-        require_whole(await check(session, has, rows, earlier=earlier))
+        require_whole(await check(session, has, rows, told, earlier))
     design.after(has, earlier)
     shelf.place(body.table, way, document, patients)
     await _hand_in(session, "questions.open", body)
@@ -214,9 +214,9 @@ async def commit(
     await _rehearse(session, "questions.commit", trial)
     if kept is None:
         way, patients = known.about.way, [one.patient for one in rows]
-        earlier = [await read_document(session, one) for one in shelf.beside(known.id, way, patients)]
+        earlier, told = await _before(session, shelf, known.id, way, place.document, asked, patients)
         if way == EXACT:
-            counting = await check(session, asked, rows, shelf.told(known.id, place.document), earlier)
+            counting = await check(session, asked, rows, told, earlier)
         else:
             counting = await _with_noise(session, asked, rows, place.cost)
         content, salt = results.written(counting.counted), secrets.token_bytes(SALT_BYTES)
@@ -249,6 +249,10 @@ async def reveal(session: Session, inquiry: bytes, shelf: Shelf, table: bytes | 
 async def extract(session: Session, promised: Design, rows: Sequence[Row]) -> list[Row]:
     """The rows that may be used now: of who permits research, if they still keep the design's promise that each person
     is like `k` - 1 others. Raises Refused `questions.not_anonymous`, with what would be accepted."""
+    if not promised.alike:
+        raise BAD_QUESTIONS(
+            'it promises nothing: add, for example, "anonymous": {"k": 5, "by": ["sex", "age"]}'
+        )
     out = await kept_out(session, [one.patient for one in rows])
     within = [one for one in rows if one.patient not in out]
     require_alike(await engine.alike(promised, columns(promised, within)), promised.k)
@@ -285,11 +289,38 @@ async def _own(
     )
 
 
+async def _before(
+    session: Session,
+    shelf: Shelf,
+    table: bytes,
+    way: Way,
+    document: bytes,
+    asked: Design,
+    patients: Sequence[bytes],
+) -> tuple[list[Design], list[list[int | None]]]:
+    """The lists of other tables with some of these persons, and all that was answered, as `engine.exact` takes them."""
+    lists = shelf.beside(table, way, patients)
+    earlier = [await read_document(session, one) for one in lists]
+    told: list[list[int | None]] = []
+    behind = 0
+    for listed, has in reversed([*zip(lists, earlier, strict=True), (document, asked)]):
+        told += [[*counts, *[None] * behind] for counts in shelf.told(listed, table, patients)]
+        behind += len(has.cells)
+    return earlier, told
+
+
 async def _publish_for(session: Session, known: Sequence[Table], questions: bytes | None, cost: int) -> bytes:
     """Questions that each of these tables understands and can still pay for: else nothing is published."""
+    counted: list[set[str]] = []
     for one in known:
-        if questions is None or not design.read(questions, one.design).questions:
+        if questions is None or not (asked := design.read(questions, one.design)).questions:
             raise BAD_QUESTIONS("these tables have no list: say what is asked")
+        counted = counted or results.groups(asked)
+        if results.groups(asked) != counted:
+            raise BAD_QUESTIONS(
+                f"tables {known[0].id.hex()} and {one.id.hex()} describe their columns differently, so their counts "
+                "cannot be added up: ask each by itself"
+            )
         if one.about.way == NOISY and not 0 < cost <= one.about.left:
             raise contract.BUDGET_SPENT(
                 f"{one.about.left} left of table {one.id.hex()}, for an answer that costs {cost}"

@@ -181,25 +181,33 @@ def counted_group(question: Question, cell: Group) -> Group:
 def exact(
     design: Design, counter: Counter, told: Sequence[Sequence[int | None]] = (), before: int = 0
 ) -> Counted:
-    """What may leave of a whole list, in its order. `told` is what was answered to the same list before: by a
-    difference of a few it would show who has come or withdrawn since. The first questions, as many as `before` says,
-    are taken as answered elsewhere, and not answered here."""
+    """What may leave of a whole list, in its order. The first questions, as many as `before` says, are taken as
+    answered elsewhere, and not answered here. `told` are earlier answers, whose last counts are those of the last
+    cells: by a difference of a few they would show who has come or withdrawn since."""
     cells = _cells(design)
     others = sum(len(one.cells) for one in design.questions[:before])
     audit = Audit(atoms_of(cells, design.columns, counter.atoms(cells)), design.smallest)
-    found: list[Cell] = []
-    for place in range(len(cells)):
-        count = audit.count(place)
-        earlier = [one[place - others] for one in told] if place >= others else []
-        since = [abs(count - old) for old in earlier if old is not None]
-        few = next((one for one in since if 0 < one < design.smallest), 0)
-        withheld = None if few else audit.admit(place)
-        if few:
-            found.append(Cell(None, SINCE, about=few))
+    earlier: dict[frozenset[Filter], set[int]] = {}
+    for counts in told:
+        for cell, old in zip(reversed(cells), reversed(counts), strict=False):
+            if old is not None:
+                earlier.setdefault(frozenset(cell), set()).add(old)
+    found, changed = [Cell(None)] * len(cells), 0
+    # What was told comes first: who asks still knows it, also where it is withheld now.
+    for place in sorted(range(len(cells)), key=lambda one: frozenset(cells[one]) not in earlier):
+        count, olds = audit.count(place), earlier.get(frozenset(cells[place]), ())
+        withheld = audit.admit(place, is_known=bool(olds))
+        if few := min(
+            (abs(count - old) for old in olds if 0 < abs(count - old) < design.smallest), default=0
+        ):
+            found[place], changed = Cell(None, SINCE, about=few), few
+        elif changed and not olds and withheld is None:
+            # It was not tried against those who have left since: beside the earlier answer it could show them.
+            found[place] = Cell(None, SINCE, about=changed)
         elif withheld is None:
-            found.append(Cell(count))
+            found[place] = Cell(count)
         else:
-            found.append(Cell(None, _why(withheld, design, before), about=withheld.about))
+            found[place] = Cell(None, _why(withheld, design, before), about=withheld.about)
     refused = [place for place, cell in enumerate(found) if cell.count is None and place >= others][
         :INSTEAD_MAX
     ]
@@ -217,7 +225,8 @@ def noisy(design: Design, counter: Counter, cost: int) -> Counted:
     dp.enable_features("contrib")
 
     def noise(value: int, scale: float) -> int:
-        add = dp.m.make_gaussian(dp.atom_domain(T=int), dp.absolute_distance(T=int), scale=scale)
+        # OpenDP takes Python's int for 32 bits, which a sum of costs in cents exceeds.
+        add = dp.m.make_gaussian(dp.atom_domain(T="i64"), dp.absolute_distance(T="i64"), scale=scale)
         return int(add(value))
 
     cells, sums = [], []

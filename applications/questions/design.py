@@ -184,7 +184,10 @@ def design_of(said: Mapping[str, Any], about: Design | None = None) -> Design:
             _text(said.get("title", about.title)), about.columns, (), about.smallest, about.k, about.alike
         )
     smallest = _whole(said.get("smallest", known.smallest), "smallest", SMALLEST_MIN, NUMBER_MAX)
-    k, alike = _promise(said["anonymous"], known) if "anonymous" in said else (known.k, known.alike)
+    k, alike = known.k, known.alike
+    # A table's promise is its own. Whether one that who asks chose is kept would tell a count without noise.
+    if about is None and "anonymous" in said:
+        k, alike = _promise(said["anonymous"], known)
     asked = said.get("questions", [])
     if not isinstance(asked, list) or len(asked) > QUESTIONS_MAX:
         raise BAD_QUESTIONS(f"questions: expected a list, {QUESTIONS_MAX} at most")

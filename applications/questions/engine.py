@@ -26,7 +26,8 @@ async def exact(
     earlier: Sequence[Design] = (),
 ) -> Counted:
     """The answers to a list of questions, without those that would single somebody out. `values` are the table's
-    columns; `told` are the counts that were answered before; `earlier` are other lists about some of the same persons.
+    columns; `earlier` are other lists about some of the same persons; `told` are counts that were answered before, and
+    end where the cells of `earlier` and `design` together end.
     """
     every, before = after(design, earlier), sum(len(one.questions) for one in earlier)
     task = Task(

@@ -92,9 +92,11 @@ def read(content: bytes, design: Design) -> Content | None:
 
 def together(parts: Sequence[Part], cost: int) -> list[Told]:
     """What all say, question by question. `cost` is what each spent on noise, 0 where answers are exact."""
-    heard = [(one, one.content) for one in parts if one.content is not None]
     if not parts:
         return []
+    # Counts are added up place by place, so those of a table with other bars are left out.
+    counted = groups(parts[0].design)
+    heard = [(one, one.content) for one in parts if one.content is not None and groups(one.design) == counted]
     design, found, place = parts[0].design, [], 0
     spreads = scales(design, cost) if cost else [Spread(0.0)] * len(design.questions)
     for number, (question, spread) in enumerate(zip(design.questions, spreads, strict=True)):
@@ -102,7 +104,8 @@ def together(parts: Sequence[Part], cost: int) -> list[Told]:
         for at, cell in enumerate(question.cells, place):
             counts = [count for _, said in heard if (count := said.counts[at]) is not None]
             withheld = tuple(said.reason(at) for _, said in heard if said.counts[at] is None)
-            margin = SURE * spread.count * len(counts) ** 0.5
+            # Noise is whole, so a margin of 4.9 would be one of 4.
+            margin = max(1, round(SURE * spread.count * len(counts) ** 0.5)) if cost and counts else 0
             bars.append(Bar(label(design, cell), sum(counts), margin, len(counts), withheld))
         mean, margin = _mean(question, number, place, [(one, said, cost) for one, said in heard])
         found.append(Told(describe(design, question), tuple(bars), mean, margin))
@@ -127,7 +130,7 @@ def _mean(
     """Of all persons together. Each institution sums up from the middle of its own range."""
     if question.verb != "mean" or question.column is None:
         return None, 0.0
-    persons, total, noise = 0, 0.0, 0.0
+    persons, total, noises = 0, 0.0, list[tuple[float, float, float]]()
     for part, said, cost in heard:
         count, summed = said.counts[place], said.sums[number]
         if count is None or summed is None:
@@ -137,10 +140,23 @@ def _mean(
         total += (summed + middle(column) * count) / 10**column.digits
         if cost:
             spread = scales(part.design, cost)[number]
-            noise = hypot(noise, spread.sum / 10**column.digits)
+            noises.append((spread.sum / 10**column.digits, spread.count, middle(column) / 10**column.digits))
     if persons <= 0:
         return None, 0.0
-    return total / persons, SURE * noise / persons
+    mean = total / persons
+    # The noise of a count moves the mean too: the more, the further that is from the middle.
+    noise = hypot(*(hypot(of_sum, of_count * (mean - centre)) for of_sum, of_count, centre in noises))
+    return mean, SURE * noise / persons
+
+
+def groups(design: Design) -> list[set[str]]:
+    """Who is in each cell, whatever the order of the table's columns."""
+    return [{_condition(design, one) for one in cell} for cell in design.cells]
+
+
+def labels(design: Design) -> list[str]:
+    """Who is in each cell, in words and in order."""
+    return [label(design, cell) for cell in design.cells]
 
 
 def label(design: Design, group: Group) -> str:

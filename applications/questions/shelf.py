@@ -6,7 +6,7 @@ anything is sent. What was answered before is held against the next answer. File
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -75,10 +75,17 @@ class Shelf:
         name = f"{inquiry.hex()}-{table.hex()}{ANSWER}"
         return self._read(name, Answer) if name in self._names(ANSWER) else None
 
-    def told(self, table: bytes, document: bytes) -> list[Sequence[int | None]]:
-        """What a table answered to a list of questions, each time that it was asked."""
-        answers = [self._read(name, Answer) for name in self._names(f"-{table.hex()}{ANSWER}")]
-        return [one.counts for one in answers if one.document == document.hex() and one.counts]
+    def told(self, document: bytes, table: bytes, patients: Iterable[bytes]) -> list[list[int | None]]:
+        """What was answered to a list of questions, each time that it was asked: by this table, and by others with some
+        of these persons."""
+        now, found = {one.hex() for one in patients}, list[list[int | None]]()
+        for name in self._names(TABLE):
+            other, whose = self._read(name, Kept), name.removesuffix(TABLE)
+            if other.document == document.hex() and (
+                whose == table.hex() or not now.isdisjoint(other.patients)
+            ):
+                found += [self._read(one, Answer).counts for one in self._names(f"-{whose}{ANSWER}")]
+        return found
 
     def _names(self, end: str) -> list[str]:
         return sorted(one for one in names_in(self.folder) if one.endswith(end))

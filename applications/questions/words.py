@@ -105,7 +105,7 @@ def counting(found: Counting) -> Answer:
     """What an institution would say, to itself alone."""
     cells = found.counted.cells
     numbers = [number for number, one in enumerate(found.design.questions, 1) for _ in one.cells]
-    labels = [results.label(found.design, cell) for cell in found.design.cells]
+    labels = results.labels(found.design)
     value = {
         "persons": found.persons,
         "left_out": found.left_out,

@@ -57,6 +57,9 @@ async def test_who_withdraws_is_in_no_answer_and_is_not_given_away_by_the_differ
         count, (women, men), _ = [one.bars for one in (await looking.inquiry(west, second)).told]
         assert (count[0].of, women.of, men.count) == (0, 0, 3)  # of the women one is missing, of the men none
         assert "earlier answer" in count[0].withheld[0]
+        for said in (LIST, {**LIST, "questions": [{"count": {"sex": "male"}}, {"count": {"sex": "female"}}]}):
+            with pytest.raises(Refused, match="earlier answer"):
+                await there.open(north, "The same persons by another name", said)
 
 
 async def test_a_list_that_would_single_somebody_out_opens_no_table(tmp_path: Path) -> None:
@@ -153,6 +156,20 @@ async def test_an_extract_keeps_its_promise_until_somebody_withdraws(tmp_path: P
         with pytest.raises(Refused, match="2 could be promised, or 3 persons used") as refused:
             await client.extract(north, promised, there.rows(north))
         assert refused.value.code == "questions.not_anonymous"
+        with pytest.raises(Refused, match="promises nothing"):
+            await client.extract(north, design.design_of(FREE), there.rows(north))
+
+
+async def test_tables_whose_bars_differ_are_not_asked_together(tmp_path: Path) -> None:
+    async with study(tmp_path, north=(0, 0), south=(0, 0)) as there:
+        adults = {"columns": {**COLUMNS, "age": {"from": 18, "to": 120}}}
+        north = await there.open(there.care.north, said=FREE, budget=COST)
+        south = await there.open(there.care.south, said=adults, budget=COST)
+        with pytest.raises(Refused, match="cannot be added up"):
+            await client.ask(
+                there.care.west, [north.id, south.id], raw([{"histogram": "age", "step": 10}]), 1
+            )
+        await client.ask(there.care.west, [north.id, south.id], HOW_MANY, COST)
 
 
 def test_noise_costs_no_more_than_was_paid() -> None:

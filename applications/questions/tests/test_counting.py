@@ -13,7 +13,7 @@ from consilium.applications.questions.accounting import (
     epsilon_of_laplace,
     epsilon_of_rho,
 )
-from consilium.applications.questions.counting import Counter
+from consilium.applications.questions.counting import Counter, exact, noisy
 from consilium.applications.questions.design import design_of
 from consilium.ledger.errors import Refused
 
@@ -88,3 +88,19 @@ def test_costs_are_those_of_other_accountants() -> None:
     assert epsilon_of_laplace(20, 100) == pytest.approx(2.193, abs=1e-3)
     assert epsilon_of_laplace(20, 1) == pytest.approx(1 / 20, abs=1e-5)
     assert epsilon_of_gaussian(10, 16) < epsilon_of_rho(16 / 200)
+
+
+def test_what_was_withheld_does_not_leave_once_the_count_beside_it_is_withheld() -> None:
+    """31 persons were told, and the 30 women withheld. Then the one man withdraws."""
+    has = design_of({"columns": {"sex": {}}, "questions": [{"count": {}}, {"count": {"sex": "f"}}]})
+    for sexes in (["f"] * 29 + ["m"], ["f"] * 30):
+        found = exact(has, Counter(has, [sexes]), [[31, None]])
+        assert [one.count for one in found.cells] == [None, None]
+
+
+def test_a_sum_of_costs_in_cents_gets_its_noise() -> None:
+    has = design_of(
+        {"columns": {"cost": {"from": 0, "to": 10**6, "digits": 2}}, "questions": [{"mean": "cost"}]}
+    )
+    (summed,) = noisy(has, Counter(has, [[10**8] * 1_000]), 1_000_000).sums
+    assert summed == pytest.approx(1_000 * 10**8 / 2, rel=0.01)

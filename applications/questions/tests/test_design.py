@@ -108,3 +108,9 @@ def test_a_table_that_says_nothing_sound_is_refused(said: dict[str, Any], words:
 def test_no_json_is_refused() -> None:
     with pytest.raises(Refused, match="no JSON"):
         design.read(b"{")
+
+
+def test_who_asks_cannot_change_what_a_table_promises() -> None:
+    about = asked(anonymous={"k": 5, "by": ["sex"]})
+    free = design.design_of({"questions": [{"count": {}}], "anonymous": {"k": 77, "by": ["hba1c"]}}, about)
+    assert (free.k, free.alike) == (5, (0,))
