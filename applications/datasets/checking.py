@@ -13,8 +13,9 @@ import msgspec
 from consilium.applications.datasets import demands, duo
 from consilium.applications.datasets.contract import Word
 from consilium.applications.datasets.demands import Demand
-from consilium.applications.datasets.forms import Request
-from consilium.applications.datasets.refusals import NOT_MET
+from consilium.applications.datasets.forms import Described, Request
+from consilium.applications.datasets.looking import Leaflet
+from consilium.applications.datasets.refusals import BAD_OFFER, NOT_MET
 from consilium.applications.datasets.visas import Read
 from consilium.client.rpc.values import Hex16, Hex32, Hex64
 
@@ -45,7 +46,8 @@ def look(
     sound = [one.visa for one in read if not one.fault]
     counting = [one for one in sound if demands.counts(one, sound, now_s)]
     if not counting:
-        why = "; ".join(f"{one.visa.type}: {one.verdict(now_s).removeprefix('no: ')}" for one in read)
+        judged = zip(read, demands.verdicts(read, now_s), strict=True)
+        why = "; ".join(f"{one.visa.type}: {verdict.removeprefix('no: ')}" for one, verdict in judged)
         raise NOT_MET(f"{why}. Accepted are visas of {', '.join(sorted(issuers)[:ISSUERS_TOLD_MAX])}")
     if len({(one.issuer, one.subject) for one in counting if one.subject}) > len(
         {one.issuer for one in counting}
@@ -56,11 +58,21 @@ def look(
         raise NOT_MET(
             f"asked for is {missing.type}" + (f" {', '.join(missing.value)}" if missing.value else "")
         )
-    ends = [max(visa.expires_s for visa in counting if one.fits(visa)) for one in wanted]
+    lasting = [(visa, demands.ends_s(visa, sound, now_s)) for visa in counting]
+    ends = [max(end for visa, end in lasting if one.fits(visa)) for one in wanted]
     met = request.met(named)
     if "US" in met and request.user not in {one.subject for one in counting}:
         met.remove("US")
-    return Looked(met, min(ends) if ends else max(one.expires_s for one in counting))
+    return Looked(met, min(ends) if ends else max(end for _, end in lasting))
+
+
+def require_own_file(own: Described | None, terms: duo.Terms, leaflet: Leaflet) -> None:
+    """Without the offer's very file, nobody would look for the visas that it asks for. Raises Refused
+    `datasets.bad_offer`."""
+    if own is not None and own.terms != terms:
+        raise BAD_OFFER(f"--terms is the file of another offer: this one has {' '.join(terms.codes)}")
+    if missing := set(leaflet.visas).difference(one.type for one in (own.demands if own else ())):
+        raise BAD_OFFER(f"the offer asks for the visa {min(missing)}: give its own file with --terms")
 
 
 class Written(msgspec.Struct, frozen=True):

@@ -30,7 +30,7 @@ from consilium.applications.datasets.looking import offer as look
 from consilium.applications.datasets.looking import offers as offers
 from consilium.applications.datasets.looking import order as look_order
 from consilium.applications.datasets.looking import orders as orders
-from consilium.applications.datasets.refusals import WITHDRAWN
+from consilium.applications.datasets.refusals import BAD_OFFER, WITHDRAWN
 from consilium.client import money
 from consilium.client.acts import documents, research
 from consilium.client.jointly import Act, as_one
@@ -117,7 +117,9 @@ async def offer(
     """
     made, currency, price = identifier or new_id(), None, 0
     units, code = money.with_currency(described.price)
-    if money.minor_units(units, money.DIGITS_USUAL):
+    if units.startswith("-"):
+        raise BAD_OFFER(f"the price is {described.price}")
+    if units.strip("0.,"):
         found = await applications.offered("currency_of_price")(session, code)
         currency, price = found.id, money.minor_units(units, found.digits)
     share = price * described.share // 100

@@ -130,6 +130,11 @@ async def check(
     read = visas.read_passport(read_given(passport, forms.FILE_BYTES_MAX), trusted)
     wanted = forms.read_request(read_given(request, forms.FILE_BYTES_MAX), diseases)
     own = None if terms is None else forms.read_offer(read_given(terms, forms.FILE_BYTES_MAX), diseases)
+    if order is None:
+        offered = (await looking.offer(session, offer)).offered.offer
+    else:
+        offered = (await looking.order(session, order)).offer
+    checking.require_own_file(own, offered.terms, await looking.leaflet(session, offered))
     named, asked = (own.named, own.demands) if own else ({}, ())
     found = checking.look(read, wanted, named, asked, trusted, session.clock_ms / 1000)
     if order is None:

@@ -18,7 +18,7 @@ from fnmatch import translate
 from typing import Any, Final
 
 from consilium.applications.datasets.refusals import BAD_REQUEST
-from consilium.applications.datasets.visas import Visa
+from consilium.applications.datasets.visas import Read, Visa
 from consilium.storage.encodings import as_utf8
 
 PATTERN_CHARS_MAX: Final = 4_096
@@ -59,6 +59,30 @@ def counts(visa: Visa, visas: Sequence[Visa], now_s: float, seconds: float = 0) 
     return not groups or any(all(one.is_met(others, now_s) for one in group) for group in groups)
 
 
+def ends_s(visa: Visa, visas: Sequence[Visa], now_s: float) -> float:
+    """Until when one that counts does so: no longer than the visas that meet its conditions."""
+    others = [one for one in visas if one is not visa and not one.trouble(now_s)]
+    groups = [
+        min(
+            (max((one.ends_s for one in others if demand(said).fits(one)), default=now_s) for said in group),
+            default=visa.ends_s,
+        )
+        for group in visa.only_with
+    ]
+    return min(visa.ends_s, max(groups, default=visa.ends_s))
+
+
+def verdicts(read: Sequence[Read], now_s: float) -> list[str]:
+    """Of each visa of a passport `counts`, or why not."""
+    sound = [one.visa for one in read if not one.fault]
+    return [
+        one.verdict(now_s)
+        if one.fault or one.visa.trouble(now_s) or counts(one.visa, sound, now_s)
+        else "no: no other visa meets its conditions"
+        for one in read
+    ]
+
+
 def demand(said: Mapping[str, Any], seconds: float | None = None) -> Demand:
     """One as files have it. Raises Refused `datasets.bad_request`."""
     if not isinstance(said.get("type"), str):
@@ -84,7 +108,16 @@ class Policies:
     resources: Mapping[str, Any] = field(default_factory=dict)
 
     def views(self, visas: Sequence[Visa], now_s: float) -> list[str]:
-        """What somebody with these visas may see now: `data/view/role`, in order. What has no policy nobody may."""
+        """What somebody with these visas may see now: `data/view/role`, in order. What has no policy nobody may.
+        Raises Refused `datasets.bad_request`."""
+        try:
+            return self._views(visas, now_s)
+        except (AttributeError, TypeError, re.error) as error:
+            raise BAD_REQUEST(
+                f"a policy, or a role that names one, is not of the usual form: {error}"
+            ) from None
+
+    def _views(self, visas: Sequence[Visa], now_s: float) -> list[str]:
         found = []
         for resource, one in self.resources.items():
             for view, seen in _members(one, "views"):

@@ -21,15 +21,15 @@ from typing import Any, Final, TypeVar, get_args
 import msgspec
 
 from consilium.applications.datasets import codes, duo
+from consilium.applications.datasets.delivery import PATIENT, PERSON
 from consilium.applications.datasets.demands import Demand, demand
 from consilium.applications.datasets.duo import Asked, Terms
 from consilium.applications.datasets.ontology import Ontology
 from consilium.applications.datasets.refusals import BAD_OFFER, BAD_REQUEST
-from consilium.client.once import refuse_repeated
+from consilium.client import saved
 from consilium.contracts.kernel.operation import Refusal
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from consilium.storage.encodings import as_utf8
 
 FILE_BYTES_MAX: Final = 1024 * 1024
 FIELDS_MAX: Final = 1_000
@@ -52,6 +52,27 @@ NAMED: Final[tuple[str, ...]] = ("IS", "PS", "US")
 ACCEPTED: Final = (
     "give a purpose: disease (with its code), health, ancestry, methods, other (any other research) or care"
 )
+
+LABELS: Final = ("id", "label", "title", "about", "note")
+OFFER_MEMBERS: Final = (
+    *("codes", "DS", "GS", "countries", "RS", "TS", *NAMED, "fields", "price", "currency"),
+    *("patients_share_percent", "smallest", "patients", "deliver_within_days", "visas", *LABELS),
+)
+REQUEST_MEMBERS: Final = (
+    *("purpose", "disease", "topics", "population", "country", "months", "genetic", "use", "organisation"),
+    *("agrees_to", "user", "institution", "project", "ethics_approval", *LABELS),
+)
+"""What files may have. A misspelt member would give data away for nothing, or hide what a request is about."""
+EXPECTED: Final = {
+    "regions": "GS: expected codes of ISO 3166, such as DE or DE-BY",
+    "region": "country: expected a code of ISO 3166, such as DE or DE-BY",
+    "topics": f"topics: expected some of {', '.join(get_args(duo.Topic))}",
+    "agrees": f"agrees_to: expected some of {', '.join(duo.DUTIES)}",
+    "diseases": f"expected {duo.DISEASES_MAX} diseases at most",
+    "type": f"a type of research has {duo.TYPE_CHARS_MAX} characters at most",
+    "codes": "codes: expected each once",
+}
+"""What is said where a value does not fit the ledger's types, by their fields."""
 
 _T = TypeVar("_T")
 _W = TypeVar("_W", bound=codec.Wire)
@@ -77,9 +98,9 @@ class Described:
     @property
     def document(self) -> bytes:
         """What everybody reads of it: nobody's name is there."""
-        return json.dumps(
-            {"title": self.title, "about": self.about, "fields": self.fields}, ensure_ascii=False
-        ).encode()
+        said = {"title": self.title, "about": self.about, "fields": self.fields}
+        visas = {"visas": sorted({one.type for one in self.demands})} if self.demands else {}
+        return json.dumps({**said, **visas}, ensure_ascii=False).encode()
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,7 +137,7 @@ class Request:
 
 def read_offer(raw: bytes, ontology: Ontology | None = None) -> Described:
     """Raises Refused `datasets.bad_offer`."""
-    return offer_of(_object(raw, "the offer", BAD_OFFER), ontology)
+    return offer_of(_object(raw, "the offer", OFFER_MEMBERS, BAD_OFFER), ontology)
 
 
 def offer_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> Described:
@@ -140,11 +161,13 @@ def offer_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> Descr
     named = {code: frozenset(_folded(one) for one in part.texts(code)) for code in NAMED if code in listed}
     if empty := [code for code, who in named.items() if not who]:
         raise BAD_OFFER(f"{empty[0]} goes with the names of who is approved")
+    if idle := [code for code in NAMED if part.texts(code) and code not in listed]:
+        raise BAD_OFFER(f"it names who is approved, and would let anybody pass: add {idle[0]} to its codes")
     return Described(
         terms=terms,
         title=part.text("title"),
         about=part.text("about"),
-        fields=tuple(dict.fromkeys(part.texts("fields")))[:FIELDS_MAX],
+        fields=_fields(part.texts("fields")),
         named=named,
         price=" ".join(filter(None, (str(said.get("price", "0")), part.text("currency")))),
         share=part.number("patients_share_percent", 0, 100),
@@ -157,7 +180,7 @@ def offer_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> Descr
 
 def read_request(raw: bytes, ontology: Ontology | None = None) -> Request:
     """Raises Refused `datasets.bad_request`."""
-    return request_of(_object(raw, "the request", BAD_REQUEST), ontology)
+    return request_of(_object(raw, "the request", REQUEST_MEMBERS, BAD_REQUEST), ontology)
 
 
 def request_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> Request:
@@ -180,7 +203,7 @@ def request_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> Req
         "type": _folded(part.text("population")) or None,
         "region": region(country) if country else None,
         "months": part.number("months", 0, duo.MONTHS_MAX) or None,
-        "genetic": said.get("genetic") is True,
+        "genetic": part.flag("genetic"),
         "commercial": part.choice("use", {"commercial": True, "not commercial": False}, default=True),
         "for_profit": part.choice(
             "organisation", {"for profit": True, "not for profit": False}, default=True
@@ -192,7 +215,7 @@ def request_of(said: Mapping[str, Any], ontology: Ontology | None = None) -> Req
         user=part.text("user"),
         institution=part.text("institution"),
         project=part.text("project"),
-        has_approval=said.get("ethics_approval") is True,
+        has_approval=part.flag("ethics_approval"),
     )
 
 
@@ -250,6 +273,12 @@ class _Part:
             raise self.refusal(f"{name}: expected a whole number up to {most}")
         return value
 
+    def flag(self, name: str) -> bool:
+        value = self.said.get(name)
+        if isinstance(value, bool):
+            return value
+        return self.choice(name, {"true": True, "false": False, "yes": True, "no": False}, default=False)
+
     def choice(self, name: str, choices: Mapping[str, bool], *, default: bool) -> bool:
         text = _folded(self.text(name)).replace("-", " ")
         if not text:
@@ -259,24 +288,42 @@ class _Part:
         return choices[text]
 
 
-def _object(raw: bytes, what: str, refusal: Refusal) -> dict[str, Any]:
-    text = as_utf8(raw)
-    refuse_repeated(text, what)
+def _object(raw: bytes, what: str, members: Sequence[str], refusal: Refusal) -> dict[str, Any]:
     try:
-        found = json.loads(text)
-    except (ValueError, RecursionError) as error:
-        raise refusal(f"no JSON: {error}") from None
+        found = saved.json_of(raw, what)
+    except ValueError as error:
+        raise refusal(str(error)) from None
     if not isinstance(found, dict):
         raise refusal("expected one object")
-    return found
+    spelled = {one.casefold(): one for one in members} | {"organization": "organisation"}
+    said: dict[str, Any] = {}
+    for name, value in found.items():
+        member = spelled.get(_folded(name))
+        if member is None:
+            raise refusal(f"{name[:64]!r} is none of {', '.join(members)}")
+        if member in said:
+            raise refusal(f"it has {member} twice")
+        said[member] = value
+    return said
 
 
 def _wire(kind: type[_W], fits: Mapping[str, Any], refusal: Refusal) -> _W:
     """With the bounds that the ledger's types have."""
-    try:
-        return msgspec.convert([fits[name] for name in kind.__struct_fields__], kind)
-    except msgspec.ValidationError as error:
-        raise refusal(str(error)) from None
+    for one in msgspec.structs.fields(kind):
+        try:
+            msgspec.convert(fits[one.name], one.type)
+        except msgspec.ValidationError as error:
+            raise refusal(f"{EXPECTED.get(one.name, error)}, not {str(fits[one.name])[:100]}") from None
+    return kind(**fits)
+
+
+def _fields(listed: Sequence[str]) -> tuple[str, ...]:
+    names = {one.casefold(): one for one in reversed(listed)}
+    if len(names) > FIELDS_MAX or not names.keys().isdisjoint((PATIENT, PERSON)):
+        raise BAD_OFFER(
+            f"fields: {FIELDS_MAX} at most, and neither {PATIENT} nor {PERSON}: no id is delivered"
+        )
+    return tuple(one for one in dict.fromkeys(listed) if names[one.casefold()] == one)
 
 
 def _folded(text: str) -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
 
@@ -26,6 +25,8 @@ class Leaflet:
     title: str = ""
     about: str = ""
     fields: tuple[str, ...] = ()
+    visas: tuple[str, ...] = ()
+    """The types of those that researchers need."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +97,9 @@ def read_leaflet(content: bytes) -> Leaflet:
     except (ValueError, RecursionError):
         found = None
     said = found if isinstance(found, dict) else {}
-    fields = said.get("fields")
-    listed: Sequence[object] = fields if isinstance(fields, list) else ()
-    return Leaflet(str(said.get("title", "")), str(said.get("about", "")), tuple(map(str, listed)))
+    fields, visas = (said.get(name) for name in ("fields", "visas"))
+    return Leaflet(str(said.get("title", "")), str(said.get("about", "")), _texts(fields), _texts(visas))
+
+
+def _texts(said: object) -> tuple[str, ...]:
+    return tuple(map(str, said)) if isinstance(said, list) else ()

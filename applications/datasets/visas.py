@@ -31,6 +31,8 @@ ISSUERS_MAX: Final = 256
 KEYS_MAX: Final = 64
 VISAS_MAX: Final = 256
 TOKEN_CHARS_MAX: Final = 64 * 1024
+TIME_S_MAX: Final = 253_402_300_799
+"""The end of the year 9999."""
 UNRENEWED_S: Final = 3_600
 """A visa whose holder must ask for it anew each time (a Visa Access Token) counts for so long after its issue."""
 PASSPORT: Final = "ga4gh_passport_v1"
@@ -61,8 +63,12 @@ class Visa:
         """Why it does not count from now on, for so many seconds; empty where it does."""
         if self.asserted_s > now_s:
             return FUTURE
-        ends_s = self.expires_s if self.issued_s is None else min(self.expires_s, self.issued_s + UNRENEWED_S)
-        return EXPIRED if ends_s <= now_s or ends_s < now_s + seconds else ""
+        return EXPIRED if self.ends_s <= now_s or self.ends_s < now_s + seconds else ""
+
+    @property
+    def ends_s(self) -> float:
+        """When it counts no more, by itself."""
+        return self.expires_s if self.issued_s is None else min(self.expires_s, self.issued_s + UNRENEWED_S)
 
 
 @dataclass(frozen=True, slots=True)
@@ -178,9 +184,9 @@ def _visa(said: Mapping[str, Any], *, renewed: bool) -> Visa:
     ):
         raise BAD_PASSPORT(f"a visa says what, and who says so, in {VISA}: type, value, source")
     times = {"exp": said.get("exp"), "asserted": inner.get("asserted")}
-    wrong = next((name for name, time in times.items() if type(time) not in (int, float)), None)
+    wrong = next((name for name, time in times.items() if not _is_time(time)), None)
     if wrong is not None:
-        raise BAD_PASSPORT(f"the visa {inner['type'][:64]} has no time {wrong}")
+        raise BAD_PASSPORT(f"the visa {inner['type'][:64]} has no time {wrong}, in seconds since 1970")
     issued = said.get("iat")
     return Visa(
         type=inner["type"],
@@ -191,9 +197,13 @@ def _visa(said: Mapping[str, Any], *, renewed: bool) -> Visa:
         expires_s=float(times["exp"]),  # type: ignore[arg-type]
         issuer=str(said.get("iss", "")),
         subject=str(said.get("sub", "")),
-        issued_s=None if renewed or type(issued) not in (int, float) else float(issued),  # type: ignore[arg-type]
+        issued_s=None if renewed or not _is_time(issued) else float(issued),  # type: ignore[arg-type]
         only_with=conditions_of(inner.get("conditions")),
     )
+
+
+def _is_time(said: Any) -> bool:
+    return type(said) in (int, float) and 0 <= said <= TIME_S_MAX
 
 
 def conditions_of(said: Any) -> tuple[tuple[Mapping[str, Any], ...], ...]:

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from rich.console import Group
 
-from consilium.applications.datasets import codes, duo
+from consilium.applications.datasets import codes, demands, duo
 from consilium.applications.datasets.contract import Ordered
 from consilium.applications.datasets.duo import Terms
 from consilium.applications.datasets.looking import Known
@@ -76,6 +76,7 @@ def offer(one: Known, price: str) -> Answer:
         ("", one.leaflet.about),
         ("fields", ", ".join(one.leaflet.fields)),
         *(("terms" if not place else "", text) for place, text in enumerate(terms(said.terms))),
+        ("visas", ", ".join(one.leaflet.visas)),
         ("price", price),
         (
             "persons",
@@ -98,6 +99,7 @@ def orders(found: Sequence[Standing[Ordered]]) -> Answer:
             one.id.hex(),
             one.thing.offer.offer.hex(),
             one.thing.buyer.hex(),
+            _purpose(one.thing.asked),
             f"{one.thing.state}: {NEXT[one.thing.state]}",
             when(one.until_ms),
         )
@@ -105,23 +107,24 @@ def orders(found: Sequence[Standing[Ordered]]) -> Answer:
     ]
     if not found:
         return Answer(value, "No order stands.")
-    return Answer(value, table("Orders", ("order", "offer", "by", "state", "ends"), rows))
+    return Answer(value, table("Orders", ("order", "offer", "by", "for", "state", "ends"), rows))
 
 
 def visas(read: Sequence[Read], now_s: float, views: Sequence[str] | None) -> Answer:
     """Which count, and what they open."""
+    judged = list(zip(read, demands.verdicts(read, now_s), strict=True))
     value: dict[str, Any] = {
         "visas": [
             {
                 "type": one.visa.type,
                 "value": one.visa.value,
                 "source": one.visa.source,
-                "verdict": one.verdict(now_s),
+                "verdict": verdict,
             }
-            for one in read
+            for one, verdict in judged
         ]
     }
-    rows = [(one.visa.type, one.visa.value, one.visa.source, one.verdict(now_s)) for one in read]
+    rows = [(one.visa.type, one.visa.value, one.visa.source, verdict) for one, verdict in judged]
     shown = table("Visas", ("visa", "says", "source", "verdict"), rows)
     if views is None:
         return Answer(value, shown)
@@ -144,12 +147,19 @@ def verdict(answer: duo.Answer, said: Terms) -> str:
     return "Yes" + (f", and the researcher keeps to {duties}" if duties else "")
 
 
+def _purpose(asked: duo.Asked) -> str:
+    """What a person needs to decide about an order."""
+    use = ["commercial"] if asked.commercial else []
+    return ", ".join((*asked.aims, *asked.diseases, *asked.topics, *use, *filter(None, [asked.region])))
+
+
 def _value(one: Known, price: str) -> dict[str, Any]:
     return {
         "offer": one.id.hex(),
         "title": one.leaflet.title,
         "about": one.leaflet.about,
         "fields": list(one.leaflet.fields),
+        "visas": list(one.leaflet.visas),
         "price_written": price,
         "owner": one.offered.owner.hex(),
         "ratings": one.offered.ratings,

@@ -73,7 +73,9 @@ def test_an_offer_is_the_same_however_it_is_written() -> None:
         ({"codes": ["GRU", "US"]}, "US goes with the names"),
         ({"codes": ["DS"]}, "DS goes with diseases"),
         ({"codes": ["DS"], "DS": "melanoma"}, "give its code"),
-        ({"codes": ["GRU", "GS"], "GS": ["Germany"]}, "length"),
+        ({"codes": ["GRU", "GS"], "GS": ["Germany"]}, "GS: expected codes of ISO 3166"),
+        ({"US": ["r-101"]}, "add US to its codes"),
+        ({"fields": ["Patient", "age"]}, "no id is delivered"),
         ({"smallest": -1}, "smallest: expected a whole number"),
         ({"patients": "perhaps"}, "expected consent or objection"),
         ({"fields": 7}, "fields: expected a text"),
@@ -92,7 +94,8 @@ def test_a_bad_offer_says_what_is_wrong(change: dict[str, Any], told: str) -> No
         ({"purpose": "curiosity"}, "'curiosity' has no code: give a purpose"),
         ({"disease": None}, "does not say which"),
         ({"use": "maybe"}, "expected commercial or not commercial"),
-        ({"topics": ["weather"]}, "weather"),
+        ({"topics": ["weather"]}, "expected some of children, .*weather"),
+        ({"ethics_approval": "pending"}, "expected true or false"),
     ],
 )
 def test_a_request_without_a_code_is_told_what_would_be_accepted(change: dict[str, Any], told: str) -> None:
@@ -118,6 +121,19 @@ def test_what_a_request_does_not_say_is_not_promised() -> None:
         False,
         ["PUB"],
     )
+
+
+def test_a_misspelt_member_is_refused_and_letter_case_is_no_misspelling() -> None:
+    with pytest.raises(Refused, match="'prize' is none of"):
+        forms.read_offer(b'{"codes": "GRU", "prize": "1000 USD"}')
+    with pytest.raises(Refused, match="'topic' is none of"):
+        forms.read_request(b'{"purpose": "health", "topic": "crime"}')
+    assert forms.read_offer(b'{"Codes": "GRU", "Price": "5 USD"}').price == "5 USD"
+    raw = (
+        '{"Purpose": "health", "organization": "not for profit", "ethics_approval": "Yes", "user": "Jürgen"}'
+    )
+    read = forms.read_request(raw.encode("cp1252"))
+    assert (read.asked.for_profit, read.has_approval, read.user) == (False, True, "Jürgen")
 
 
 def test_a_member_that_comes_twice_is_refused() -> None:

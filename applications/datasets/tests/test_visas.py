@@ -13,7 +13,7 @@ from joserfc import jwt
 from joserfc.errors import SecurityWarning
 from joserfc.jwk import ECKey, RSAKey
 
-from consilium.applications.datasets import checking, demands, forms, visas
+from consilium.applications.datasets import checking, demands, forms, looking, visas
 from consilium.applications.datasets.demands import Demand
 from consilium.ledger.errors import Refused
 
@@ -112,6 +112,32 @@ def test_a_condition_is_met_by_another_visa_for_as_long_as_it_counts() -> None:
     assert not wanted.is_met([grant], NOW_S)
     assert wanted.is_met([grant, role], NOW_S)
     assert not demands.counts(grant, [grant, role], NOW_S, 2 * DAY_S)
+    read, request = [visas.Read(grant), visas.Read(role)], forms.request_of({"purpose": "health"})
+    assert checking.look(read, request, {}, [wanted], TRUSTED, NOW_S).until_s == NOW_S + DAY_S
+    assert demands.verdicts(read[:1], NOW_S) == ["no: no other visa meets its conditions"]
+
+
+@pytest.mark.parametrize(
+    "end", [float("inf"), float("nan"), 10**400, NOW_S * 1000, "2030-01-01"], ids=lambda one: str(one)[:12]
+)
+def test_a_visa_ends_at_a_time(end: object) -> None:
+    with pytest.raises(Refused, match="no time exp"):
+        verdict(token(exp=end))
+
+
+def test_no_word_is_given_without_the_file_that_asks_for_visas() -> None:
+    own = forms.offer_of({"codes": ["GRU"], "visas": [{"type": "ControlledAccessGrants"}]})
+    leaflet = looking.read_leaflet(own.document)
+    checking.require_own_file(own, own.terms, leaflet)
+    for other in (None, forms.offer_of({"codes": ["GRU"]}), forms.offer_of({"codes": ["HMB"]})):
+        with pytest.raises(Refused, match="--terms"):
+            checking.require_own_file(other, own.terms, leaflet)
+
+
+def test_policies_of_another_form_are_refused() -> None:
+    resources = {"data": {"views": {"all": {"roles": {"viewer": {"policies": ["bona fide"]}}}}}}
+    with pytest.raises(Refused, match="usual form"):
+        demands.Policies(resources=resources).views([], NOW_S)
 
 
 def test_an_approved_user_is_one_whose_visa_says_so() -> None:
