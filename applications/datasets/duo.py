@@ -162,19 +162,29 @@ HOLDS: Final[dict[str, Callable[[Question], bool]]] = {
 
 def decide(terms: Terms, asked: Asked, met: Collection[str], within: Within) -> Answer:
     """What the terms say to a request."""
-    if asked.topics:
-        return Answer("person", why=f"it is about {', '.join(asked.topics)}")
+    by_codes = _by_codes(terms, asked, met, within)
+    if not asked.topics:
+        return by_codes
+    # Who decides must know what they would overrule.
+    overruled = f"; by the codes alone, {by_codes}" if by_codes.verdict == "no" else ""
+    return Answer("person", why=f"it is about {', '.join(asked.topics)}{overruled}")
+
+
+def _by_codes(terms: Terms, asked: Asked, met: Collection[str], within: Within) -> Answer:
     one = Question(terms, asked, met, _together([within(each, terms.diseases) for each in asked.diseases]))
     permission, *modifiers = terms.codes
     if "care" in asked.aims and permission != "NRES" and "CC" not in modifiers:
         return Answer("no", permission, "research only")
-    if permission == "DS" and "disease" in asked.aims and one.is_within is None:
-        return Answer("person", why="nobody said of which wider disease this is one")
+    is_unplaced = permission == "DS" and "disease" in asked.aims and one.is_within is None
+    if is_unplaced:  # what is forbidden wherever the disease belongs is nothing for a person to decide
+        one = one._replace(is_within=True)
     if not all(PERMITS[permission](one, aim) for aim in asked.aims if aim != "care"):
         return Answer("no", permission)
     forbids = next((code for code in modifiers if not HOLDS[code](one)), None)
     if forbids is not None:
         return Answer("no", forbids)
+    if is_unplaced:
+        return Answer("person", why="nobody said of which wider disease this is one")
     return Answer("yes", duties=tuple(code for code in modifiers if code in DUTIES))
 
 

@@ -55,6 +55,13 @@ def answer(said: str, asked: Asked, *met: str) -> str:
         ("DS NMDS", {"aims": ["methods"], "diseases": [DIABETES]}, "", "no: NMDS"),
         ("HMB", {"aims": ["ancestry", "health"]}, "", "no: HMB"),
         ("HMB", {"topics": ["crime"]}, "", "a person decides: it is about crime"),
+        ("DS GS", {"diseases": ["MONDO:1"], "region": "US"}, "", "no: GS"),
+        (
+            "GRU US",
+            {"topics": ["crime"]},
+            "",
+            "a person decides: it is about crime; by the codes alone, no: US",
+        ),
         ("POA", {"aims": ["care"]}, "", "no: POA: research only"),
         ("POA CC", {"aims": ["care"]}, "", "yes"),
         ("GRU GS", {"region": "DE-BY"}, "", "yes"),
