@@ -1,14 +1,16 @@
 """How data on terms answer cases with known answers (`consilium.client.replay`).
 
 Whether a request fits terms is asked of offers on the ledger, sales are sold there step by step, and visas are held
-against the keys beside them. Cohorts that are counted, k-anonymity and budgets are another application's, which does
-not exist yet.
+against the keys beside them. Cohorts that are counted, k-anonymity and budgets are for the
+application `questions`.
 """
 
 from __future__ import annotations
 
+import asyncio
 import json
 import re
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, ClassVar, Final
 
@@ -16,6 +18,7 @@ from consilium import applications
 from consilium.applications.datasets import client, codes, demands, duos, forms, ontology, visas
 from consilium.applications.datasets.duo import Answer, Asked, Condition
 from consilium.applications.datasets.forms import Described
+from consilium.applications.datasets.looking import Known
 from consilium.applications.datasets.ontology import Ontology
 from consilium.applications.datasets.replay_parties import Parties
 from consilium.applications.datasets.replay_sales import Sale
@@ -23,14 +26,13 @@ from consilium.applications.datasets.visas import Read, Visa
 from consilium.client.acts import research
 from consilium.client.acts.history import in_parts
 from consilium.client.replay import Adapter, Case, Network, NotReplayable, Step
+from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.storage.encodings import as_utf8
 
 OURS: Final = frozenset({"duo", "market", "passport"})
 """Rules by which a file shows that it is about data on terms, where it names no application."""
-NOT_OURS: Final = (
-    "{}: counting cohorts, k-anonymity and budgets belong to an application that does not exist yet"
-)
+NOT_OURS: Final = "{}: neither terms with requests, nor visas, nor consents, nor a sale"
 VERDICTS: Final = ("accounts", "datasets")
 PERSON: Final = "a person decides"
 DAY_S: Final = 86_400
@@ -48,6 +50,8 @@ class Replay(Adapter):
     def __init__(self, network: Network) -> None:
         super().__init__(network)
         self._parties = Parties(network)
+        self._offered: dict[bytes, Known] = {}
+        self._offering: dict[bytes, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     # --- what files say -----------------------------------------------------------------------------------------------
 
@@ -110,18 +114,18 @@ class Replay(Adapter):
         asked = next(one for one in documents if _kind(one) == "requests")
         requests = {one["id"]: forms.request_of(one, known) for one in asked}
 
-        async def row(one: Mapping[str, Any]) -> dict[str, str]:
+        async def row(one: Mapping[str, Any]) -> dict[str, Answer]:
             described = forms.offer_of(one, known)
             judge = await self._judge(described)
             return {
-                name: str(await judge(each.asked, each.met(described.named)))
-                for name, each in requests.items()
+                name: await judge(each.asked, each.met(described.named)) for name, each in requests.items()
             }
 
         table = dict(zip((one["id"] for one in offered), await in_parts(offered, row), strict=True))
-        said = [answer for row in table.values() for answer in row.values()]
+        said = [str(answer) for row in table.values() for answer in row.values()]
         counts = {word: sum(one.startswith(word) for one in said) for word in ("yes", "no", PERSON)}
-        return {"pairs": len(said), **counts, "table": table}
+        told = {name: {whose: _words(one) for whose, one in row.items()} for name, row in table.items()}
+        return {"pairs": len(said), **counts, "table": told}
 
     async def _studies(self, case: Case) -> Mapping[str, Any]:
         """One request, about a disease, for several studies."""
@@ -148,9 +152,12 @@ class Replay(Adapter):
         return {"rows": found.rows, "with_shorthand": len(found.codes), "unknown_here": list(found.unknown)}
 
     async def _judge(self, described: Described) -> Any:
-        """What the terms say, once they are offered."""
-        hospital = self._parties.hospital
-        offered, state = await self._parties.offer(hospital, described), self._parties.diseases
+        """What the terms say, once they are offered. The same terms are offered once: an institution has few offers."""
+        hospital, terms = self._parties.hospital, codec.encode(described.terms)
+        async with self._offering[terms]:
+            if terms not in self._offered:
+                self._offered[terms] = await self._parties.offer(hospital, Described(described.terms))
+        offered, state = self._offered[terms], self._parties.diseases
 
         async def judge(asked: Asked, met: Sequence[Condition]) -> Answer:
             return await client.judge(hospital, offered, asked, met, state=state)
@@ -284,9 +291,11 @@ def _ontology(case: Case) -> Ontology:
             known = _ONTOLOGIES[path]
             break
     document = _json(case, case.files[0]) if len(case.files) == 1 else None
-    if isinstance(document, dict) and (said := _IS_A.search(str(document.get("note", "")))):
-        one, wider = (ontology.code_of(part) or "" for part in said.groups())
-        known = Ontology({one: (wider,), wider: ()})
+    if isinstance(document, dict) and (said := _IS_A.findall(str(document.get("note", "")))):
+        lines = [[ontology.code_of(part) or "" for part in line] for line in said]
+        known = Ontology(
+            {code: tuple(wider for one, wider in lines if one == code) for line in lines for code in line}
+        )
     case.notes["ontology"] = known
     return known
 

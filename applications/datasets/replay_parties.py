@@ -77,10 +77,16 @@ class Parties:
         opened = await records.open_compartments(own, wallet, self.hospital.identity, lambda _: None)
         return self._network.session(0, opened)
 
-    async def permit(self, patient: Session, effect: Effect = "permit") -> bytes:
-        """Let the hospital use the patient's data for research, or not. Returns the consent's id."""
+    async def permit(
+        self, patient: Session, effect: Effect = "permit", seller: Session | None = None
+    ) -> bytes:
+        """Let the hospital, or another seller, use the patient's data for research, or not. Returns the consent's id."""
         made, done = await consent.grant(
-            patient, self.hospital.identity, [research.RESEARCH], not_after_ms=consent.FOREVER, effect=effect
+            patient,
+            (seller or self.hospital).identity,
+            [research.RESEARCH],
+            not_after_ms=consent.FOREVER,
+            effect=effect,
         )
         await patient.rpc.wait(done.id, certified=True)
         return made
@@ -99,8 +105,8 @@ class Parties:
         until_ms = await session.tip_ms() + OFFERED_MS
         return await client.offer(session, described, until_ms, document=self._published[said], **more)
 
-    async def place(self, ontology: Ontology) -> None:
-        """Tell the ledger which diseases are narrower than others."""
+    async def place(self, ontology: Ontology, seller: Session | None = None) -> None:
+        """Tell the ledger which diseases are narrower than others, as the hospital or another seller."""
         lines: list[Placed] = ontology.lines()
         if lines:
-            await client.place(self.hospital, lines)
+            await client.place(seller or self.hospital, lines)

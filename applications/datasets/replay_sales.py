@@ -1,4 +1,7 @@
-"""Sales of data, step by step, for cases with known answers: one hospital, its buyers and its patients."""
+"""Sales of data, step by step, for cases with known answers: a seller, its buyers and its patients.
+
+Each step is taken by whom the file names: the ledger says whether it is theirs to take.
+"""
 
 from __future__ import annotations
 
@@ -29,6 +32,7 @@ class Order:
     """An order, who placed it, and what came of it."""
 
     buyer: Session
+    seller: Session
     offered: Known
     placed: Placed
     parcels: dict[str, bytes] = field(default_factory=dict)
@@ -39,10 +43,11 @@ class Order:
 
 @dataclass(eq=False)
 class Person:
-    """A patient, and the consent that stands."""
+    """A patient, and the consent or objection that stands."""
 
     session: Session
     permitted: bytes | None
+    objection: bytes | None = None
 
 
 class Sale:
@@ -51,6 +56,7 @@ class Sale:
     def __init__(self, parties: Parties, ontology: Ontology) -> None:
         self._parties = parties
         self._ontology = ontology
+        self._seller = parties.hospital
         self._offers: dict[str, tuple[Known, Mapping[str, Any]]] = {}
         self._orders: dict[str, Order] = {}
         self._people: dict[str, Person] = {}
@@ -68,12 +74,18 @@ class Sale:
     # --- offers and orders --------------------------------------------------------------------------------------------
 
     async def _offer(self, said: Mapping[str, Any]) -> None:
-        seller = await self._parties.institution(said["who"])
+        seller = await self._who(said)
         described = self._described(said)
+        if said.get("persons"):
+            self._seller = seller
+        if described.terms.diseases and seller is not self._parties.hospital:
+            await self._parties.place(self._ontology, seller)
         for name in said.get("persons", ()):
             if name not in self._people:
                 patient = await self._parties.patient()
-                permitted = None if described.by_objection else await self._parties.permit(patient)
+                permitted = (
+                    None if described.by_objection else await self._parties.permit(patient, seller=seller)
+                )
                 self._people[name] = Person(patient, permitted)
         known = await self._parties.offer(seller, described, content=self._content(said.get("digest")))
         self._offers[said["dataset"]] = known, said
@@ -82,17 +94,17 @@ class Sale:
         known, before = self._offered(said)
         now = {**before, "price": said["price"]}
         described = self._described(now)
-        seller = await self._parties.institution(said["who"])
+        seller = await self._who(said)
         changed = await self._parties.offer(seller, described, identifier=known.id)
         self._offers[said["dataset"]] = changed, now
 
     async def _order(self, said: Mapping[str, Any]) -> None:
-        buyer = await self._parties.institution(said["who"])
+        buyer = await self._who(said)
         offered, terms = self._offered(said)
         request = forms.request_of({**said, "disease": self._diseases(said.get("disease"))})
         met = request.met(self._described(terms).named)
         until_ms = moment(said["visa_until"], 0)
-        word = await client.vouch(self._parties.hospital, offered.id, buyer.identity, met, until_ms)
+        word = await client.vouch(await self._who(terms), offered.id, buyer.identity, met, until_ms)
         placed = await client.order(
             buyer,
             offered.id,
@@ -101,43 +113,47 @@ class Sale:
             price=money.minor_units(said["pays"], DIGITS),
             deliveries=said.get("deliveries", 1),
         )
-        self._orders[said["order"]] = Order(buyer, offered, placed)
+        self._orders[said["order"]] = Order(buyer, await self._who(terms), offered, placed)
 
     async def _renew_visa(self, said: Mapping[str, Any]) -> None:
         order = self._placed(said)
         until_ms, met = moment(said["visa_until"], 0), order.placed.order.word.met
         word = await client.vouch(
-            self._parties.hospital,
+            order.seller,
             order.offered.id,
             order.buyer.identity,
             met,
             until_ms,
             order.placed.id,
         )
-        await client.renew(order.buyer, word)
+        await client.renew(await self._who(said), word)
 
     async def _decide(self, said: Mapping[str, Any]) -> None:
         order = self._placed(said)
-        await client.decide(self._parties.hospital, order.placed.id, said.get("allow") is not False)
+        await client.decide(await self._who(said), order.placed.id, said.get("allow") is not False)
 
     async def _take_back(self, said: Mapping[str, Any]) -> None:
         order = self._placed(said)
-        self._after["returned"] += await client.take_back(order.buyer, order.placed.id)
+        self._after["returned"] += await client.take_back(await self._who(said), order.placed.id)
 
     # --- people and their data ----------------------------------------------------------------------------------------
 
     async def _withdraw(self, said: Mapping[str, Any]) -> None:
         """Who consented takes that back; who was in without it objects."""
         person = self._people[said["who"].removeprefix(PATIENT)]
-        if person.permitted is None:
-            await self._parties.permit(person.session, "deny")
-        else:
+        if person.permitted is not None:
             await self._parties.withdraw(person.session, person.permitted)
+            person.permitted = None
+        elif person.objection is None:
+            person.objection = await self._parties.permit(person.session, "deny", self._seller)
 
     async def _consent(self, said: Mapping[str, Any]) -> None:
         """Somebody permits it, for the first time or once more."""
         person = self._people[said["who"].removeprefix(PATIENT)]
-        person.permitted = await self._parties.permit(person.session)
+        if person.objection is not None:
+            await self._parties.withdraw(person.session, person.objection)
+            person.objection = None
+        person.permitted = person.permitted or await self._parties.permit(person.session, seller=self._seller)
 
     async def _deliver(self, said: Mapping[str, Any]) -> None:
         order = self._placed(said)
@@ -148,27 +164,27 @@ class Sale:
             Row(self._people[name].session.identity, {one: f"{one} of {name}" for one in said["fields"]})
             for name in said["persons"]
         ]
-        parcel = await client.deliver(self._parties.hospital, order.placed.id, rows)
+        parcel = await client.deliver(await self._who(said), order.placed.id, rows)
         order.parcels[said["digest"]], order.people = parcel.sealed, said["persons"]
 
     async def _accept(self, said: Mapping[str, Any]) -> None:
         order = self._placed(said)
         other = delivery.seal(token_hex().encode(), order.buyer.wallet.encryption.public)
-        await client.accept(order.buyer, order.placed.id, order.parcels.get(said["digest"], other))
+        await client.accept(await self._who(said), order.placed.id, order.parcels.get(said["digest"], other))
 
     async def _dispute(self, said: Mapping[str, Any]) -> None:
         order = self._placed(said)
-        await client.dispute(order.buyer, order.placed.id)
+        await client.dispute(await self._who(said), order.placed.id)
 
     async def _rate(self, said: Mapping[str, Any]) -> None:
         offered, _ = self._offered(said)
-        await client.rate(await self._parties.institution(said["who"]), offered.id, said["stars"])
+        await client.rate(await self._who(said), offered.id, said["stars"])
 
     # --- money --------------------------------------------------------------------------------------------------------
 
     async def _collect(self, said: Mapping[str, Any]) -> None:
         order = self._placed(said)
-        earned = await client.earn(self._parties.hospital, order.placed.id)
+        earned = await client.earn(await self._who(said), order.placed.id)
         self._after["hospital"] += earned.own
         order.vouchers = dict(zip(order.people, earned.vouchers, strict=False))
 
@@ -208,6 +224,9 @@ class Sale:
             "ratings": ratings,
             "stars": stars / ratings if ratings else 0,
         }
+
+    async def _who(self, said: Mapping[str, Any]) -> Session:
+        return await self._parties.institution(said["who"])
 
     def _placed(self, said: Mapping[str, Any]) -> Order:
         """Raises Refused `datasets.unknown` where the ledger never took it."""

@@ -40,7 +40,7 @@ NOT_OURS: Final = "{}: neither a cohort with questions, nor an extract, nor a bu
 AT_ONCE: Final = 32
 """So many members act at the same time."""
 ENROLLED_TOGETHER: Final = 100
-YEARS: Final = re.compile(r"P(\d+)Y.*")
+YEARS: Final = re.compile(r"P(?:(\d+)Y)?.*")
 ENDS: Final = {"from": 0, "min": 0, "below": 0, "to": 1, "max": 1}
 """How a question says the end of a span, and what is added to make it the first number outside."""
 DELTAS: Final = re.compile(r"epsilon_spent_at_delta_1e_(\d+)")
@@ -57,6 +57,8 @@ class Replay(Adapter):
     def __init__(self, network: Network) -> None:
         super().__init__(network)
         self._researchers: dict[str, Session] = {}
+        self._asking = asyncio.Lock()
+        """Cases share researchers, whose documents are numbered one after the other."""
 
     # --- what files say -----------------------------------------------------------------------------------------------
 
@@ -90,7 +92,7 @@ class Replay(Adapter):
 
     async def _budget(self, said: Mapping[str, Any]) -> bytes:
         """A table with noise, of nobody in particular."""
-        hospital, name = self.network.session(0), str(said.get("dataset", "budget"))
+        hospital, name = self.network.session(0), f"{said.get('dataset', 'budget')} {new_id().hex()}"
         listed = await client.publish(hospital, json.dumps({"title": name, "columns": {"sex": {}}}).encode())
         with TemporaryDirectory() as folder:
             opened = await client.open(
@@ -106,9 +108,10 @@ class Replay(Adapter):
 
     async def do_spend(self, step: Step) -> None:
         """A researcher asks something, for so much."""
-        who = await self._researcher(str(step.said.get("who", "")))
         asked = json.dumps([{"count": {}}]).encode()
-        await client.ask(who, [step.case.notes["table"]], asked, _whole(step.said["cost_micro_rho"]))
+        async with self._asking:
+            who = await self._researcher(str(step.said.get("who", "")))
+            await client.ask(who, [step.case.notes["table"]], asked, _whole(step.said["cost_micro_rho"]))
 
     async def do_cohort(self, step: Step) -> None:
         """All questions, in their order."""
@@ -125,12 +128,13 @@ class Replay(Adapter):
         self, cohort: _Cohort, asked: Mapping[str, Any], questions: Sequence[Mapping[str, Any]]
     ) -> dict[str, str]:
         """As the researcher reads them; why one is withheld, as the institution does."""
-        hospital, who = self.network.session(0), await self._researcher("cohort")
-        listed = await client.publish(who, json.dumps(asked).encode())
+        async with self._asking:
+            hospital, who = self.network.session(0), await self._researcher("cohort")
+            listed = await client.publish(who, json.dumps(asked).encode())
         members = [rows.row(design_of(asked), patient, said) for patient, said in cohort.rows]
         with TemporaryDirectory() as folder:
             shelf, until_ms = Shelf(Path(folder)), await hospital.tip_ms() + 366 * DAY_MS
-            name = f"cohort {listed.hex()}"
+            name = f"cohort {new_id().hex()}"
             table = await client.open(hospital, name, listed, until_ms, members, shelf, leave_out=True)
             inquiry = await client.ask(who, [table.id])
             counting = await client.commit(hospital, inquiry, members, shelf)
@@ -141,8 +145,8 @@ class Replay(Adapter):
         for number, (question, told) in enumerate(zip(questions, found.told, strict=True), 1):
             (bar,) = told.bars
             cell = withheld.get(number)
-            few = f" of {cell.about}" if cell and cell.why.endswith("group") else ""
-            answer = str(bar.count) if bar.of else f"refused: {cell.why if cell else ''}{few}"
+            why = cell.why.replace("a small group", f"a group of {cell.about}") if cell else ""
+            answer = str(bar.count) if bar.of else f"refused: {why}"
             answers[str(question.get("n", number))] = answer
         return answers
 
@@ -294,7 +298,7 @@ def _member(said: Mapping[str, Any]) -> dict[str, Any]:
     return {
         **beside,
         "sex": subject.get("sex"),
-        "age": int(years[1]) if years else None,
+        "age": int(years[1] or 0) if years else None,
         "disease": [text for one in terms for text in (one.get("label"), one.get("id")) if text],
     }
 

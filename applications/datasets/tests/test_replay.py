@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 
 from scripts import _cases
-from scripts.known_answers import report
+from scripts.known_answers import comparing, report
+from scripts.known_answers.reading import read_folder
 from scripts.known_answers.replaying import replay
 from tests.conftest import test_data as test_data
 from tests.unit.client.one_node import OneNode
@@ -74,9 +75,41 @@ async def test_cases_of_our_own(tmp_path: Path) -> None:
     assert [one["case"] for one in found["not_replayable"]] == ["other"]
 
 
+async def test_each_step_is_taken_by_whom_the_file_names(tmp_path: Path) -> None:
+    people = {"persons": ["Ada", "Bob"], "fields": ["age"]}
+    wanted = {"purpose": "health", "pays": 90, "visa_until": "2026-12-31"}
+    steps = [
+        step(1, "01", "patients' group", "offer", codes=["HMB"], price=90, patients="objection", **people),
+        step(2, "02", "company", "order", **wanted),
+        step(3, "02", "patient Ada", "withdraw"),
+        step(4, "02", "patient Ada", "withdraw"),
+        step(5, "03", "patients' group", "deliver", **people, digest="d1"),
+        step(6, "03", "patient Ada", "consent"),
+        step(7, "03", "hospital", "deliver", **people, digest="d1"),
+        step(8, "03", "patients' group", "deliver", **people, digest="d1"),
+        step(9, "04", "hospital", "accept", digest="d1"),
+        step(10, "04", "hospital", "dispute"),
+        step(11, "04", "company", "accept", digest="d1"),
+        step(12, "04", "company", "collect"),
+        step(13, "04", "patients' group", "collect"),
+    ]
+    expect = {
+        "refused": dict.fromkeys(("5", "7", "9", "10", "12"), "no"),
+        "after": {"delivered": 2, "held": 0},
+    }
+    cases = [{"id": "sale", "input": "sale.json", "expect": expect}]
+    (tmp_path / "cases.json").write_text(json.dumps({"application": "datasets", "cases": cases}))
+    (tmp_path / "sale.json").write_text(json.dumps({"steps": steps}))
+    found = await replayed(tmp_path)
+    assert (found["differ"], found["agree"]) == ([], 1)
+
+
 @pytest.mark.timeout(300)
-async def test_recorded_answers_agree(test_data: Path) -> None:
-    found = await replayed(test_data / "research")
-    assert found["differ"] == []
-    assert found["agree"] >= 22
-    assert all("does not exist yet" in one["reason"] for one in found["not_replayable"])
+async def test_recorded_answers_agree(test_data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Word for word: `no: GRU: research only` would pass for a sentence, which is not compared. The other cases of the
+    folder are those of `questions`."""
+    monkeypatch.setattr(comparing, "CODE_WORDS_MAX", 100)
+    _, cases = read_folder(test_data / "research")
+    ours = [one["id"] for one in cases if one["id"].startswith(("duo", "visa", "phenopackets", "seq"))]
+    found = await replayed(test_data / "research", "--only", *ours)
+    assert (found["differ"], found["not_replayable"], found["agree"]) == ([], [], 22)

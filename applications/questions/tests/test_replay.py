@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from scripts import _cases
-from scripts.known_answers import report
+from scripts.known_answers import comparing, report
 from scripts.known_answers.replaying import replay
 from tests.conftest import test_data as test_data
 from tests.unit.client.one_node import OneNode
@@ -29,6 +29,9 @@ async def test_recorded_answers_agree(test_data: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-async def test_a_cohort_of_hundreds_is_counted_as_recorded(test_data: Path) -> None:
+async def test_a_cohort_of_hundreds_is_counted_as_recorded(
+    test_data: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(comparing, "CODE_WORDS_MAX", 100)  # why a count is withheld is compared too
     found = await replayed(test_data / "research", "cohort-counts")
     assert (found["differ"], found["agree"]) == ([], 1)
