@@ -80,7 +80,7 @@ class Parties:
     async def permit(
         self, patient: Session, effect: Effect = "permit", seller: Session | None = None
     ) -> bytes:
-        """Let the hospital, or another seller, use the patient's data for research, or not. Returns the consent's id."""
+        """Let the hospital, or another seller, use the data for research, or not. Returns the consent's id."""
         made, done = await consent.grant(
             patient,
             (seller or self.hospital).identity,

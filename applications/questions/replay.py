@@ -182,18 +182,20 @@ class Replay(Adapter):
         if "table" in case.notes:
             table = await looking.table(self.network.session(0), case.notes["table"])
             return _Spent(table.about.budget, table.about.left)
-        known: Mapping[str, Any] = case.notes["known"]
+        known: Mapping[str, Any] = case.notes.get("known", {})
         return known
 
     async def _researcher(self, name: str) -> Session:
-        """Each at an institution of their own."""
+        """Each at an institution of their own. All talk to the hospital's node: another may not know yet what the
+        hospital has just done."""
         if name not in self._researchers:
             place = len(self._researchers) + 1
-            has_node = place < len(self.network.clients)
-            wallet = Wallet.create(name, "institution")
-            self._researchers[name] = (
-                self.network.session(place) if has_node else await admit(self.network, wallet)
-            )
+            if place < len(self.network.clients):
+                wallet = self.network.institution(place)
+            else:
+                wallet = Wallet.create(name, "institution")
+                await admit(self.network, wallet)
+            self._researchers[name] = self.network.session(0, wallet)
         return self._researchers[name]
 
 
