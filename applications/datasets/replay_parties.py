@@ -6,13 +6,13 @@ import asyncio
 from typing import Any, Final
 
 from consilium import applications
-from consilium.applications.datasets import client, people
+from consilium.applications.datasets import client
 from consilium.applications.datasets.contract import Placed
 from consilium.applications.datasets.forms import Described
 from consilium.applications.datasets.looking import Known
 from consilium.applications.datasets.ontology import Ontology
 from consilium.client import money
-from consilium.client.acts import consent, records
+from consilium.client.acts import consent, records, research
 from consilium.client.judging import CertifiedState
 from consilium.client.replay import Network, admit
 from consilium.client.session import Session, new_id
@@ -77,10 +77,16 @@ class Parties:
         opened = await records.open_compartments(own, wallet, self.hospital.identity, lambda _: None)
         return self._network.session(0, opened)
 
-    async def permit(self, patient: Session, effect: Effect = "permit") -> bytes:
-        """Let the hospital use the patient's data for research, or not. Returns the consent's id."""
+    async def permit(
+        self, patient: Session, effect: Effect = "permit", seller: Session | None = None
+    ) -> bytes:
+        """Let the hospital, or another seller, use the data for research, or not. Returns the consent's id."""
         made, done = await consent.grant(
-            patient, self.hospital.identity, [people.RESEARCH], not_after_ms=consent.FOREVER, effect=effect
+            patient,
+            (seller or self.hospital).identity,
+            [research.RESEARCH],
+            not_after_ms=consent.FOREVER,
+            effect=effect,
         )
         await patient.rpc.wait(done.id, certified=True)
         return made
@@ -99,8 +105,8 @@ class Parties:
         until_ms = await session.tip_ms() + OFFERED_MS
         return await client.offer(session, described, until_ms, document=self._published[said], **more)
 
-    async def place(self, ontology: Ontology) -> None:
-        """Tell the ledger which diseases are narrower than others."""
+    async def place(self, ontology: Ontology, seller: Session | None = None) -> None:
+        """Tell the ledger which diseases are narrower than others, as the hospital or another seller."""
         lines: list[Placed] = ontology.lines()
         if lines:
-            await client.place(self.hospital, lines)
+            await client.place(seller or self.hospital, lines)
