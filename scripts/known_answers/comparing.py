@@ -1,7 +1,7 @@
 """Compares what was answered with what a correct ledger answers: verdicts, codes and numbers, never sentences.
 
 A file's sentences are for people, and another ledger has its own. What has at most three words, such as `cannot tell`,
-is a code.
+is a code, and so are several of them with colons between: `no: GRU: research only`.
 """
 
 from __future__ import annotations
@@ -95,4 +95,4 @@ def _same(expected: Any, told: Any, tolerance: float) -> bool:
 def _is_sentence(value: Any) -> bool:
     if isinstance(value, list):
         return bool(value) and all(_is_sentence(one) for one in value)
-    return isinstance(value, str) and len(value.split()) > CODE_WORDS_MAX
+    return isinstance(value, str) and any(len(part.split()) > CODE_WORDS_MAX for part in value.split(": "))

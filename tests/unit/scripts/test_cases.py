@@ -325,6 +325,7 @@ def test_only_cases_that_are_there_can_be_asked_for(tmp_path: Path) -> None:
         ({"draws": [1, 2]}, {"draws": [1]}, 1),
         ({"verdict": "cannot tell"}, {"verdict": "after"}, 1),
         ({"reason": "the device was bound to nobody then"}, {}, 0),
+        ({"answer": "no: GRU: research only"}, {"answer": "yes"}, 1),
         ({"epsilon": {"1": 0.397}, "tolerance": 0.01}, {"epsilon": {"1": 0.406}}, 0),
         ({"epsilon": {"1": 0.397}, "tolerance": 0.01}, {"epsilon": {"1": 0.408}}, 1),
     ],
