@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple, Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from consilium.client.readings import OwnRequest, ProvedReading
 from consilium.client.rpc.answers import (

@@ -30,6 +30,7 @@ from consilium.node.rpc.accountant import Accountant
 from consilium.node.rpc.api import AccountingPage, ReleasedPiece, Settled
 from consilium.node.rpc.commit_waiters import CommitWaiters
 from consilium.node.rpc.released_files import part_of
+from consilium.node.rpc.state_reads import StateReads
 from consilium.node.rpc.status import NodeStatus
 from consilium.node.rpc.submissions import Submissions
 from consilium.node.staff.desk import StaffDesk
@@ -70,6 +71,7 @@ class Service:
     ) -> None:
         self._genesis = genesis
         self._store = store
+        self._state_reads = StateReads(store)
         self._submissions = submissions
         self._waiters = waiters
         self._custody = custody
@@ -178,7 +180,7 @@ class Service:
 
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
         """See `NodeApi.state`."""
-        return await asyncio.to_thread(self._certified_value, key)
+        return await self._state_reads.get(key)
 
     async def state_receipt(self, key: bytes, height: int | None, since: int | None = None) -> bytes:
         """See `NodeApi.state_receipt`."""
@@ -320,10 +322,6 @@ class Service:
         return StoredBlock(
             self._store.block(height), self._store.certificate(height), self._store.transactions(height).ids
         )
-
-    def _certified_value(self, key: bytes) -> tuple[bytes | None, int]:
-        height = max(0, self._store.tip.height - 1)
-        return self._store.state_at(height).get(key), height
 
     def _page(self, after: Cursor, subject: bytes | None, size: int) -> list[EventAt]:
         place = Place(after.height, max(-1, min(after.index, EVENT_INDEX_LAST)))
