@@ -21,8 +21,9 @@ import msgspec
 
 from consilium.applications.trials import trail
 from consilium.applications.trials.refusals import BAD_BOOK
-from consilium.applications.trials.sealed import Entry
+from consilium.applications.trials.sealed import Entry, require_text
 from consilium.ledger import codec
+from consilium.ledger.errors import Refused
 from consilium.storage.files import SECRET_MODE
 
 BOOK_BYTES_MAX: Final = 256 * 1024 * 1024
@@ -76,6 +77,7 @@ class Book:
         self.standing: Final[dict[tuple[bytes, str], Entry]] = {}
         self.batches: Final[dict[int, Batch]] = {}
         self.asked: Final[list[Asked]] = []
+        self._called: Final[dict[str, Person]] = {}
         self._file: IO[bytes] | None = None
         self._writing: Final = asyncio.Lock()
 
@@ -96,16 +98,17 @@ class Book:
 
     def person(self, name: str) -> Person | None:
         """Who goes by a name: the last one, where a consent broke off and was begun anew."""
-        called = [one for one in self.people.values() if one.name.casefold() == name.strip().casefold()]
-        return called[-1] if called else None
+        return self._called.get(name.strip().casefold())
 
     async def know(self, person: Person) -> None:
-        """Note a participant, or what changed of them."""
+        """Note a participant, or what changed of them. Raises Refused `trials.bad_text`."""
+        require_text("the name", person.name, NAME_CHARS_MAX)
         await self._write(_Line(person=person))
-        self.people[person.participant] = person
+        self._meet(person)
 
     async def add(self, entry: Entry) -> None:
-        """Add a value or a correction. Raises Refused as `trail.require_next`."""
+        """Add a value or a correction. Raises Refused `trials.bad_text`, and as `trail.require_next`."""
+        trail.require_texts(entry)
         async with self._writing:
             trail.require_next(self.entries, entry)
             await asyncio.to_thread(self._append, _Line(entry=codec.encode(entry)))
@@ -154,7 +157,7 @@ class Book:
         for number, line in enumerate(raw[:whole].splitlines(), start=1):
             try:
                 self._take(msgspec.json.decode(line, type=_Line))
-            except (msgspec.DecodeError, ValueError):
+            except (msgspec.DecodeError, Refused, ValueError):
                 file.close()
                 raise BAD_BOOK(f"{self.path}, line {number}") from None
         file.truncate(whole)
@@ -162,13 +165,16 @@ class Book:
         self._file = file
         return True
 
+    def _meet(self, person: Person) -> None:
+        self.people[person.participant] = self._called[person.name.strip().casefold()] = person
+
     def _stand(self, entry: Entry) -> None:
         self.entries.append(entry)
         self.standing[entry.participant, entry.what] = entry
 
     def _take(self, line: _Line) -> None:
         if line.person is not None:
-            self.people[line.person.participant] = line.person
+            self._meet(line.person)
         if line.entry is not None:
             self._stand(codec.decode(line.entry, Entry, BOOK_BYTES_MAX))
         if line.batch is not None:

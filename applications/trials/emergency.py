@@ -24,7 +24,7 @@ from consilium.applications.trials import keeping, looking
 from consilium.applications.trials.drawing import HOUR_MS
 from consilium.applications.trials.participants import ASSIGNMENT
 from consilium.applications.trials.refusals import NO_REASON
-from consilium.applications.trials.sealed import ArmText, ReasonText, seal
+from consilium.applications.trials.sealed import REASON_CHARS_MAX, ArmText, ReasonText, seal
 from consilium.applications.trials.trial import UNKNOWN, Trial
 from consilium.client import letters
 from consilium.client.rpc import RpcClient
@@ -83,7 +83,9 @@ def open_now(folder: Path, wallet: Wallet, participant: bytes, reason: str, now_
         raise UNKNOWN(f"{folder} has nothing of {participant.hex()}")
     copy = codec.decode(read_bounded(path, COPY_BYTES_MAX), Copy, COPY_BYTES_MAX)
     found = keeping.read_arm(wallet, copy.sealed, participant, copy.trial, copy.root)
-    sealed = seal([copy.committee_key, wallet.encryption_public], ReasonText(reason.strip()))
+    # In an emergency a reason that is too long is cut, not refused.
+    said = reason.strip()[:REASON_CHARS_MAX].encode(errors="replace").decode()
+    sealed = seal([copy.committee_key, wallet.encryption_public], ReasonText(said))
     opening = Opening(participant, now_ms // HOUR_MS * HOUR_MS, sealed)
     descriptor = os.open(folder / LOG, os.O_WRONLY | os.O_CREAT | os.O_APPEND, SECRET_MODE)
     with os.fdopen(descriptor, "ab") as log:

@@ -27,6 +27,11 @@ BAD_FILE: Final = Refusal(
     "The file is not what it is to be.",
     "The message says what is wrong. Take it as its program wrote it.",
 )
+BAD_TEXT: Final = Refusal(
+    "trials.bad_text",
+    "A name, a value or a reason is missing, too long, or not plain text.",
+    "The message says which, and how long it may be.",
+)
 BROKEN_TRAIL: Final = Refusal(
     "trials.broken_trail",
     "What a site sealed is not what it entered on the ledger, or something is missing in it.",
@@ -78,6 +83,7 @@ REFUSALS: Final = declared(
     BAD_CODE,
     BAD_CRITERIA,
     BAD_FILE,
+    BAD_TEXT,
     BROKEN_TRAIL,
     ELSEWHERE,
     ENTERED_ALREADY,

@@ -5,6 +5,7 @@ letter = how many readers || for each, the text's key sealed to them || the seal
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Annotated, Final, TypeVar
@@ -12,7 +13,7 @@ from typing import Annotated, Final, TypeVar
 import msgspec
 from nacl.utils import random
 
-from consilium.applications.trials.refusals import UNREADABLE
+from consilium.applications.trials.refusals import BAD_TEXT, UNREADABLE
 from consilium.applications.trials.trial import PLACES_MAX, STRATA_MAX
 from consilium.client.sealing import boxes, texts
 from consilium.client.wallet import Wallet
@@ -28,6 +29,9 @@ REASON_CHARS_MAX: Final = 2_000
 REACH_CHARS_MAX: Final = 500
 """Whatever the letters, it fits what somebody without an account may leave at a node."""
 ENTRIES_MAX: Final = 4_096
+
+_NO_TEXT: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
+"""What XML cannot hold, and so no export could."""
 
 _W = TypeVar("_W", bound=codec.Wire)
 _Text = Annotated[str, msgspec.Meta(max_length=REASON_CHARS_MAX)]
@@ -101,6 +105,19 @@ KINDS: Final[dict[type[codec.Wire], Tag]] = {
     ReachText: Tag("consilium/trials/reach/1"),
     DataText: Tag("consilium/trials/data/1"),
 }
+
+
+def require_text(
+    name: str, text: str, chars_max: int = REASON_CHARS_MAX, *, may_be_empty: bool = False
+) -> None:
+    """Limits are checked when a text is decoded: one that breaks them could be written, and never read again. Raises
+    Refused `trials.bad_text`."""
+    if not may_be_empty and not text.strip():
+        raise BAD_TEXT(f"{name} is empty")
+    if len(text) > chars_max:
+        raise BAD_TEXT(f"{name} has {len(text)} characters; the limit is {chars_max}")
+    if found := _NO_TEXT.search(text):
+        raise BAD_TEXT(f"{name} has the character U+{ord(found[0]):04X}, which is not text")
 
 
 def seal(readers: Sequence[bytes], text: codec.Wire) -> bytes:

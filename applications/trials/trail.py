@@ -14,7 +14,7 @@ from typing import Final
 import msgspec
 
 from consilium.applications.trials.refusals import BROKEN_TRAIL, NO_REASON
-from consilium.applications.trials.sealed import Entry
+from consilium.applications.trials.sealed import Entry, require_text
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey, Tag, verify
 from consilium.ledger.merkle import merkle_root
@@ -28,8 +28,17 @@ _SIGNED: Final = Tag("consilium/trials/entry/1")
 
 def signed(entry: Entry, key: SigningKey) -> Entry:
     """An entry with the signature of who enters it, over all that it says."""
+    require_texts(entry)
     bare = msgspec.structs.replace(entry, key=key.public, signature=None)
     return msgspec.structs.replace(bare, signature=key.sign(_SIGNED.digest(codec.encode(bare))))
+
+
+def require_texts(entry: Entry) -> None:
+    """That an entry can be read again once it is written. Raises Refused `trials.bad_text`."""
+    require_text("the value's name", entry.what)
+    require_text("the value", entry.value, may_be_empty=True)
+    require_text("the reason", entry.reason, may_be_empty=True)
+    require_text("the name of who enters it", entry.by)
 
 
 def root(entries: Sequence[Entry]) -> bytes:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from consilium.applications.trials import book as books
 from consilium.applications.trials.book import Batch, Book, Person
@@ -59,3 +60,21 @@ async def test_a_damaged_book_is_named_with_its_line(tmp_path: Path) -> None:
     path.write_text('{}\n{"entry":7}\n')
     assert await code_of(Book(path).__aenter__()) == "trials.bad_book"
     assert await code_of(Book(tmp_path / "no" / "folder").__aenter__()) == "trials.bad_book"
+
+
+async def test_what_could_not_be_read_again_is_not_written(tmp_path: Path) -> None:
+    async with Book(tmp_path / "south.book") as book:
+        for name in ("", " ", "P" * 201):
+            assert await code_of(book.know(Person(participant=WHO, name=name))) == "trials.bad_text"
+        for wrong in (
+            {"value": "x" * 2_001},
+            {"value": "6\x1b"},
+            {"by": "M\udcfcller"},
+            {"by": ""},
+            {"what": " "},
+        ):
+            assert await code_of(book.add(replace(entry(1), **wrong))) == "trials.bad_text"
+        await book.know(Person(participant=WHO, name=" P01 "))
+        await book.add(replace(entry(1), value="ü\n" * 1_000))
+    async with Book(tmp_path / "south.book") as book:
+        assert (len(book.entries), book.person("p01")) == (1, book.people[WHO])
