@@ -8,7 +8,9 @@ Source: CDISC Operational Data Model 1.3.2, sections 3.1.4 (clinical data) and 3
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from itertools import groupby
@@ -24,6 +26,9 @@ from consilium.storage.encodings import as_utf8
 NAMESPACE: Final = "http://www.cdisc.org/ns/odm/v1.3"
 FILE_BYTES_MAX: Final = 64 * 1024 * 1024
 ITEMS_MAX: Final = 200_000
+DEPTH_MAX: Final = 32
+PLACE_CHARS_MAX: Final = 400
+"""Of the name of an event, a form or a group: each of its values repeats it."""
 ANY: Final = "ANY"
 """Stands for a part that a value does not have."""
 
@@ -33,11 +38,14 @@ _LEVELS: Final = {
     "ItemGroupData": ("ItemGroupOID", "ItemGroupRepeatKey"),
 }
 _TEXTS: Final = frozenset({"DateTimeStamp", "ReasonForChange"})
+_REPEATED: Final = re.compile(r"([^\[]+)\[(?!1\])(.+)\]")
+_DECLARED: Final = re.compile(rb"<\?xml[^>]{0,100}encoding=[\"']([A-Za-z0-9_-]{1,40})")
 
 
 @dataclass(frozen=True, slots=True)
 class Item:
-    """A value as a system tells it. `change` is `Insert`, `Update`, `Upsert`, `Remove`, or nothing in a snapshot."""
+    """A value as a system tells it. `change` is `Insert`, `Update`, `Upsert`, `Remove`, or nothing in a snapshot. What
+    `is_whole` stands for all values of a subject, or of the event, form or group that `what` names: they are removed."""
 
     study: str
     protocol: str
@@ -48,6 +56,7 @@ class Item:
     by: str = ""
     at: str = ""
     reason: str = ""
+    is_whole: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,80 +86,142 @@ def read(raw: bytes) -> Export:
     parser = parser_for(reader.begin, reader.end)
     parser.buffer_text = True
     parser.CharacterDataHandler = reader.said
-    parse(parser, as_utf8(raw))
-    if not reader.is_odm:
-        raise BAD_FILE("its first element is no ODM")
-    return Export(tuple(reader.items), reader.forms)
+    parse(parser, _utf8(raw))
+    return Export(tuple(reader.items()), reader.forms)
+
+
+def _utf8(raw: bytes) -> bytes:
+    """SAS and older systems write Latin-1, and say so. Where an editor saved it as UTF-8 since, that is what counts."""
+    text = as_utf8(raw)
+    try:
+        text.decode()
+    except UnicodeDecodeError:
+        declared = _DECLARED.match(text)
+        with suppress(LookupError, UnicodeError):
+            return text.decode(declared[1].decode() if declared else "utf-8").encode()
+    return text
+
+
+@dataclass(slots=True)
+class _Audit:
+    """Who changed something, when and why."""
+
+    by: str = ""
+    at: str = ""
+    reason: str = ""
+
+
+@dataclass(slots=True)
+class _Open:
+    """A subject, an event, a form, a group or an item. One without an audit record has that of the one `around` it."""
+
+    item: Item
+    around: _Open | None
+    depth: int
+    audit: _Audit | None = None
+    audit_id: str = ""
 
 
 @dataclass(slots=True)
 class _Reader:
-    """Follows a document from element to element."""
+    """Follows a document from element to element. Audit records may stand after the values that name them."""
 
-    items: list[Item] = field(default_factory=list)
     forms: int = 0
-    is_odm: bool = False
+    _found: list[_Open] = field(default_factory=list)
+    _audits: dict[str, _Audit] = field(default_factory=dict)
+    _path: list[str] = field(default_factory=list)
     _study: tuple[str, str] = "", ""
-    _subject: str = ""
-    _places: list[str] = field(default_factory=list)
-    _item: Item | None = None
-    _value: list[str] | None = None
-    """Of a typed item, whose value is its text."""
-    _text: list[str] | None = None
+    _open: _Open | None = None
+    _audit: _Audit | None = None
+    _texts: dict[int, list[str]] = field(default_factory=dict)
+    """Of the open elements whose text counts, by their depth."""
+
+    def items(self) -> Iterator[Item]:
+        for one in self._found:
+            at: _Open | None = one
+            audit = None
+            while at is not None and audit is None:
+                audit, at = at.audit or self._audits.get(at.audit_id), at.around
+            yield (
+                one.item
+                if audit is None
+                else replace(one.item, by=audit.by, at=audit.at, reason=audit.reason)
+            )
 
     def begin(self, name: str, attributes: dict[str, str]) -> None:
         kind = name.rpartition("|")[2]
-        if kind == "ODM":
-            self.is_odm = True
-        elif kind == "ClinicalData":
+        if not self._path and kind != "ODM":
+            raise BAD_FILE(f"its first element is {kind:.40}, not ODM")
+        if not self._path and attributes.get("ODMVersion", "1")[:1] != "1":
+            raise BAD_FILE(f"it is ODM {attributes['ODMVersion']:.10}: export it as ODM 1.3")
+        if len(self._path) >= DEPTH_MAX:
+            raise BAD_FILE(f"it nests more than {DEPTH_MAX} levels deep")
+        self._path.append(kind)
+        if kind == "ClinicalData":
             self._study = attributes.get("StudyOID", ""), attributes.get("MetaDataVersionOID", "")
         elif kind == "SubjectData":
-            self._subject = attributes.get("SubjectKey", "")
-        elif kind in _LEVELS:
+            self._enter(Item(*self._study, attributes.get("SubjectKey", ""), "", ""), attributes)
+        elif kind == "AuditRecord":
+            self._begin_audit(attributes.get("ID", ""))
+        elif self._audit is not None and kind == "UserRef":
+            self._audit.by = attributes.get("UserOID", "")
+        elif self._audit is not None and kind in _TEXTS:
+            self._texts[len(self._path)] = []
+        elif self._open is not None and kind in _LEVELS:
             self.forms += kind == "FormData"
             named, repeated = (attributes.get(one, "") for one in _LEVELS[kind])
-            self._places.append(named if repeated in ("", "1") else f"{named}[{repeated}]")
-        elif kind.startswith("ItemData"):
-            self._begin_item(kind, attributes)
-        elif kind == "UserRef" and self._item is not None:
-            self._item = replace(self._item, by=attributes.get("UserOID", ""))
-        elif kind in _TEXTS:
-            self._text = []
+            place = named if repeated in ("", "1") else f"{named}[{repeated}]"
+            if len(place) > PLACE_CHARS_MAX:
+                raise BAD_FILE(f"{place:.40}… has more than {PLACE_CHARS_MAX} characters")
+            self._enter(_within(self._open.item, place), attributes)
+        elif self._open is not None and kind.startswith("ItemData"):
+            item = _within(self._open.item, attributes.get("ItemOID", ""))
+            self._enter(replace(item, value=attributes.get("Value", ""), is_whole=False), attributes)
+            if kind != "ItemData":  # a typed item, whose value is its text
+                self._texts[len(self._path)] = []
 
-    def _begin_item(self, kind: str, attributes: dict[str, str]) -> None:
-        if len(self.items) >= ITEMS_MAX:
-            raise BAD_FILE(f"more than {ITEMS_MAX} values: send it in parts")
-        places = [*self._places, attributes.get("ItemOID", "")]
-        self._item = Item(
-            *self._study,
-            self._subject,
-            "/".join(one for one in places if one != ANY),
-            attributes.get("Value", ""),
-            attributes.get("TransactionType", ""),
-        )
-        self._value = None if kind == "ItemData" else []
+    def _enter(self, item: Item, attributes: dict[str, str]) -> None:
+        """An element inherits the change of the one around it."""
+        change, kind = attributes.get("TransactionType", item.change), self._path[-1]
+        item = replace(item, change=change, is_whole=not kind.startswith("ItemData"))
+        self._open = _Open(item, self._open, len(self._path), audit_id=attributes.get("AuditRecordID", ""))
+        # An item that only carries an annotation or a signature does not empty its value.
+        has_value = kind != "ItemData" or "Value" in attributes or "IsNull" in attributes
+        if change == "Remove" or (not item.is_whole and has_value and change != "Context"):
+            if len(self._found) >= ITEMS_MAX:
+                raise BAD_FILE(f"more than {ITEMS_MAX} values: send it in parts")
+            self._found.append(self._open)
+
+    def _begin_audit(self, named: str) -> None:
+        self._audit = _Audit()
+        if named:
+            self._audits[named] = self._audit
+        if self._open is not None:
+            self._open.audit = self._audit
 
     def end(self, name: str) -> None:
-        kind = name.rpartition("|")[2]
-        if kind in _LEVELS:
-            self._places.pop()
-        elif self._item is not None and kind.startswith("ItemData"):
-            typed = (
-                self._item if self._value is None else replace(self._item, value="".join(self._value).strip())
-            )
-            self.items.append(typed)
-            self._item = self._value = None
-        elif kind in _TEXTS:
-            said = "".join(self._text or ()).strip()
-            if self._item is not None:
-                told = {"at": said} if kind == "DateTimeStamp" else {"reason": said}
-                self._item = replace(self._item, **told)
-            self._text = None
+        depth, kind = len(self._path), self._path.pop()
+        text = self._texts.pop(depth, None)
+        said = "".join(text or ()).strip()
+        if self._open is not None and self._open.depth == depth:
+            if text is not None:
+                self._open.item = replace(self._open.item, value=said)
+            self._open = self._open.around
+        elif kind == "AuditRecord":
+            self._audit = None
+        elif self._audit is not None and kind == "DateTimeStamp":
+            self._audit.at = said
+        elif self._audit is not None and kind == "ReasonForChange":
+            self._audit.reason = said
 
     def said(self, text: str) -> None:
-        into = self._value if self._text is None else self._text
+        into = self._texts.get(len(self._path))
         if into is not None:
             into.append(text)
+
+
+def _within(around: Item, place: str) -> Item:
+    return replace(around, what="/".join(one for one in (around.what, place) if one not in ("", ANY)))
 
 
 # --- writing ----------------------------------------------------------------------------------------------------------
@@ -168,8 +239,8 @@ def write(study: str, protocol: str, location: str, entries: Sequence[Entry], no
     for (participant, *places), some in groupby(own, lambda one: (one.participant, *_places(one.what)[:3])):
         lines.append(f'<SubjectData SubjectKey="{participant.hex()}">')
         for (kind, (named, repeated)), place in zip(_LEVELS.items(), places, strict=True):
-            called, _, repeat = place.partition("[")
-            again = f' {repeated}="{escape(repeat.rstrip("]"))}"' if repeat else ""
+            found = _REPEATED.fullmatch(place)
+            called, again = (found[1], f" {repeated}={quoteattr(found[2])}") if found else (place, "")
             lines.append(f"<{kind} {named}={quoteattr(called)}{again}>")
         for one in some:
             lines += _item(one, location)

@@ -8,6 +8,7 @@ import pytest
 
 from consilium.applications.trials import entering, importing, odm, trail
 from consilium.applications.trials.book import Book, Person
+from consilium.applications.trials.sealed import Entry
 from consilium.applications.trials.tests.test_client import begun, enrolled
 from consilium.ledger.errors import Refused
 from tests.unit.client.acting import network
@@ -64,7 +65,9 @@ async def test_a_file_is_taken_once_and_what_has_no_reason_is_told(tmp_path: Pat
     ("raw", "code"),
     [
         (b"<ODM", "bundle.not_xml"),
-        (b"<html/>", "trials.bad_file"),
+        (b"<html><ODM/></html>", "trials.bad_file"),
+        (b'<ODM ODMVersion="2.0"/>', "trials.bad_file"),
+        pytest.param(b"<ODM>" + b"<FormData>" * 1_000, "trials.bad_file", id="deep"),
         (b'<!DOCTYPE a [<!ENTITY b "c">]><ODM/>', "bundle.not_xml"),
     ],
 )
@@ -82,3 +85,73 @@ def test_encodings_and_typed_items_give_the_same() -> None:
     typed = typed.replace("</ItemData>", "</ItemDataFloat>", 1)
     wide = FILE.decode().encode("utf-16")
     assert odm.read(typed.encode()).items[0].value == odm.read(wide).items[0].value == "62"
+
+
+async def test_a_trail_that_is_imported_again_changes_nothing(tmp_path: Path) -> None:
+    """Nor does an older export, nor the site's own."""
+    later = WHO.replace("02-01", "02-02") + WHY
+    steps = [
+        ITEM.format(62, "Insert", WHO),
+        ITEM.format(26, "Update", WHO + WHY),
+        ITEM.format(62, "Update", later),
+    ]
+    group = b'<ItemGroupData ItemGroupOID="IG"'
+    gone = exported(f"<AuditRecord>{later.replace('02-02', '02-03')}</AuditRecord>")
+    gone = gone.replace(group, group + b' TransactionType="Remove"')
+    async with network() as care, Book(tmp_path / "south.book") as book:
+        own = await enrolled(care, await begun(care))
+        await book.know(Person(participant=own.participant, name="P01"))
+
+        async def new(raw: bytes) -> list[str]:
+            taken = await importing.take(care.south, book, odm.read(raw).items)
+            assert [one.refusal for one in taken if one.refusal] == []
+            return [one.entry.value for one in taken if one.entry]
+
+        assert await new(exported(*steps[:2])) == ["62", "26"]
+        assert await new(exported(*steps[:2])) == []
+        assert await new(exported(*steps)) == ["62"]
+        assert await new(exported(*steps)) == await new(exported(*steps[:2])) == []
+        assert await new(odm.write("S", "1", "south", book.entries, 0)) == []
+        assert await new(gone) == [""]
+        assert await new(exported(ITEM.format(30, "Update", later))) == ["30"]
+        assert await new(gone) == []
+
+
+def test_an_audit_record_counts_wherever_odm_lets_it_stand() -> None:
+    signed = (
+        '<Signature><UserRef UserOID="chief"/><DateTimeStamp>2026-01-01T00:00:00</DateTimeStamp></Signature>'
+    )
+    plain = '<ItemData ItemOID="PAIN" Value="6">{}</ItemData>'
+    named = exported('<ItemDataInteger ItemOID="PAIN" AuditRecordID="a">6</ItemDataInteger>')
+    apart = f'<AuditRecords><AuditRecord ID="a">{WHO}{WHY}</AuditRecord></AuditRecords></ClinicalData>'
+    audit = f"<AuditRecord>{WHO}{WHY}</AuditRecord>"
+    (expected,) = odm.read(exported(plain.format(audit))).items
+    assert (expected.by, expected.value) == ("lee", "6")
+    for raw in (
+        exported(plain.format(audit + signed)),
+        exported(audit, plain.format("")),
+        named.replace(b"</ClinicalData>", apart.encode()),
+    ):
+        assert odm.read(raw).items == (expected,)
+
+
+def test_what_is_no_value_of_a_subject_is_not_taken_for_one() -> None:
+    noted = exported('<ItemData ItemOID="PAIN" TransactionType="Update"><Annotation SeqNum="1"/></ItemData>')
+    norms = '<ReferenceData><ItemGroupData><ItemData ItemOID="NORM" Value="5"/></ItemGroupData></ReferenceData></ODM>'
+    assert odm.read(noted.replace(b"</ODM>", norms.encode())).items == ()
+
+
+def test_a_file_is_read_in_the_encoding_that_it_declares() -> None:
+    text = (
+        '<?xml version="1.0" encoding="ISO-8859-1"?>'
+        + exported(ITEM.format("Übelkeit", "Insert", WHO)).decode()
+    )
+    assert {odm.read(text.encode(one)).items[0].value for one in ("latin-1", "utf-8")} == {"Übelkeit"}
+
+
+@pytest.mark.parametrize("what", ['weight [kg]/a"b', 'V["]/x', "V[1]/x", "V[/x", "a/b/c/d/e"])
+def test_any_name_of_a_value_comes_back_from_an_export(what: str) -> None:
+    written = odm.write(
+        "S", "1", "south", [Entry(1, bytes(16), what, "a\r\nb", None, "", "Lee", 0, bytes(16))], 0
+    )
+    assert [(one.what, one.value) for one in odm.read(written).items] == [(what, "a\r\nb")]
