@@ -45,7 +45,8 @@ _DECLARED: Final = re.compile(rb"<\?xml[^>]{0,100}encoding=[\"']([A-Za-z0-9_-]{1
 @dataclass(frozen=True, slots=True)
 class Item:
     """A value as a system tells it. `change` is `Insert`, `Update`, `Upsert`, `Remove`, or nothing in a snapshot. What
-    `is_whole` stands for all values of a subject, or of the event, form or group that `what` names: they are removed."""
+    `is_whole` stands for all values of a subject, or of the event, form or group that `what` names: they are
+    removed."""
 
     study: str
     protocol: str

@@ -8,6 +8,7 @@ They are counts, means and ranges of what was entered, to look at; an analysis i
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Sequence
 from decimal import Decimal, InvalidOperation
@@ -22,6 +23,8 @@ from consilium.client import letters
 from consilium.client.session import Session
 
 PLACES: Final = Decimal("0.01")
+_THOUSANDS: Final = re.compile(r"[+-]?[1-9]\d{0,2},\d{3}")
+"""8,500 is eight and a half to some, and thousands to others: it gives no mean, unless other values tell."""
 
 
 class Summary(NamedTuple):
@@ -44,7 +47,7 @@ def summaries(values: Sequence[tuple[str, int, str]]) -> list[Row]:
     """Of values, each with its arm."""
     found: dict[str, dict[int, list[str]]] = defaultdict(lambda: defaultdict(list))
     for what, arm, value in values:
-        if what != OWN_CONSENT:
+        if what != OWN_CONSENT and value.strip():  # what was removed is empty
             found[what][arm].append(value)
     return [
         Row(what, {arm: _summary(each) for arm, each in sorted(some.items())}) for what, some in found.items()
@@ -82,7 +85,9 @@ async def _interim(session: Session, trial: bytes) -> dict[bytes, int]:
 
 def _summary(values: Sequence[str]) -> Summary:
     numbers = [one for one in map(_number, values) if one is not None]
-    if len(numbers) < len(values):
+    with_comma = [one.strip() for one in values if "," in one]
+    is_unclear = bool(with_comma) and all(map(_THOUSANDS.fullmatch, with_comma))
+    if len(numbers) < len(values) or is_unclear:
         return Summary(len(values), None, None, None)
     mean = (sum(numbers, Decimal()) / len(numbers)).quantize(PLACES)
     return Summary(len(values), mean, min(numbers), max(numbers))

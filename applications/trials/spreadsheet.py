@@ -10,49 +10,77 @@ empty cell says nothing. Values stay as they were typed.
 from __future__ import annotations
 
 import csv
+from collections import Counter
+from contextlib import suppress
 from io import StringIO
+from itertools import islice
 from typing import Final
 
 from consilium.applications.trials.odm import FILE_BYTES_MAX, ITEMS_MAX, Item
 from consilium.applications.trials.refusals import BAD_FILE
 from consilium.storage.encodings import as_utf8
 
-PARTICIPANT: Final = ("participant", "subject", "patient", "name")
-"""What the column is called that says whose a row is: the first of these that is there."""
+PARTICIPANT: Final = (
+    *("participant", "participantid", "subject", "subjectid", "subjectkey", "subjid", "usubjid"),
+    *("recordid", "patient", "patientid", "name"),
+)
+"""What the column is called that says whose a row is, by its letters alone: the first of these that is there."""
+SEPARATORS: Final = ",;\t|"
+TITLE_ROWS_MAX: Final = 20
 VISIT: Final = "visit"
 BY: Final = "by"
 REASON: Final = "reason"
 
 
 def is_table(raw: bytes) -> bool:
-    """Whether a file is none of markup."""
-    return not as_utf8(raw[:4_096]).lstrip().startswith(b"<")
+    """Whether a file is a table rather than XML."""
+    return not as_utf8(raw).lstrip().startswith(b"<")
 
 
 def read(raw: bytes) -> list[Item]:
-    """The values of a table, with commas, semicolons or tabs. Raises Refused `trials.bad_file`."""
+    """The values of a table, with commas, semicolons, tabs or bars; titles may stand above it. Raises Refused
+    `trials.bad_file`."""
     if len(raw) > FILE_BYTES_MAX:
         raise BAD_FILE(f"{len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
     text = _text(raw)
-    head = text.partition("\n")[0]
-    reader = csv.reader(StringIO(text, newline=""), delimiter=max(",;\t", key=head.count))
+    skipped, separator, whose = _heading(text)
+    lines = islice(StringIO(text), skipped, None)
+    reader = csv.reader(lines, delimiter=separator, skipinitialspace=True, strict=True)
     found: list[Item] = []
     try:
-        names = [one.strip() for one in next(reader, [])]
+        names = [one.strip() for one in next(reader)]
         called = [one.casefold() for one in names]
-        whose = next((one for one in PARTICIPANT if one in called), None)
-        if whose is None:
-            raise BAD_FILE(f"no column is called `participant`, but {', '.join(names)[:200] or 'nothing'}")
-        twice = next((one for one in called if one and called.count(one) > 1), None)
+        twice = next((one for one, count in Counter(called).items() if one and count > 1), None)
         if twice is not None:
             raise BAD_FILE(f"two columns are called {twice}")
         for row in reader:
-            found += _items(names, called, whose, [one.strip() for one in row], reader.line_num)
+            cells = [one.strip() for one in row]
+            if cells != names:  # where files were joined, the heading stands again
+                found += _items(names, called, whose, cells, skipped + reader.line_num)
             if len(found) > ITEMS_MAX:
                 raise BAD_FILE(f"more than {ITEMS_MAX} values: send it in parts")
     except csv.Error as error:
-        raise BAD_FILE(f"line {reader.line_num}: {error}") from None
+        raise BAD_FILE(f"line {skipped + reader.line_num}: {error}; is a quotation mark missing?") from None
     return found
+
+
+def _heading(text: str) -> tuple[int, str, str]:
+    """How many lines stand above the heading, what separates its cells, and which of them names the participant."""
+    lines = list(islice(StringIO(text), TITLE_ROWS_MAX + 1))
+    for skipped, line in enumerate(lines):
+        for separator in sorted(SEPARATORS, key=line.count, reverse=True):
+            with suppress(csv.Error):
+                cells = next(csv.reader([line], delimiter=separator, skipinitialspace=True))
+                called = {
+                    "".join(filter(str.isalpha, one.casefold())): one.strip().casefold() for one in cells
+                }
+                whose = next((called[one] for one in PARTICIPANT if one in called), None)
+                if whose is not None and len(called) > 1:
+                    return skipped, separator, whose
+    first = lines[0].strip()[:200] if lines else ""
+    raise BAD_FILE(
+        f"it needs a column `participant` and one for each value; it begins with {first or 'nothing'}"
+    )
 
 
 def _items(names: list[str], called: list[str], whose: str, row: list[str], line: int) -> list[Item]:
@@ -62,7 +90,7 @@ def _items(names: list[str], called: list[str], whose: str, row: list[str], line
         raise BAD_FILE(f"line {line} has a value under no heading")
     said = dict(zip(called, row, strict=False))
     if not said.get(whose):
-        raise BAD_FILE(f"line {line} says not whose it is")
+        raise BAD_FILE(f"line {line} names no participant")
     visit = f"{said[VISIT]}/" if said.get(VISIT) else ""
     by, reason = said.get(BY, ""), said.get(REASON, "")
     return [
@@ -79,5 +107,5 @@ def _text(raw: bytes) -> str:
     except UnicodeDecodeError:
         text = utf8.decode("cp1252", "replace")  # as spreadsheets on Windows still save it
     if "\0" in text:
-        raise BAD_FILE("it is no text: save it as CSV")
-    return text
+        raise BAD_FILE("it is not text: save it as CSV")
+    return text.replace("\r\n", "\n").replace("\r", "\n")

@@ -21,6 +21,7 @@ from consilium.client.terminal.files import private_folder, read_given
 from consilium.client.terminal.inputs import identifier, identity_id
 from consilium.client.terminal.nodes import Node, folder_of
 from consilium.ledger.errors import Refused
+from consilium.storage.encodings import as_utf8
 
 FOLDER: Final = "trials"
 """Beside a node's own files."""
@@ -97,7 +98,8 @@ def whose(book: Book, text: str) -> bytes:
 def number_in(path: Path) -> OfficialNumber:
     """An official number, in a file: an argument could be read by others of this machine. Raises Refused
     `patients.*`."""
-    scheme, _, written = read_given(path, NUMBER_BYTES_MAX).decode("utf-8", "replace").strip().partition(":")
+    text = as_utf8(read_given(path, NUMBER_BYTES_MAX)).decode("utf-8", "replace")
+    scheme, _, written = text.strip().partition(":")
     return official_number(scheme, written)
 
 

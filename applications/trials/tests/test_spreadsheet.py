@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from consilium.applications.trials import importing, spreadsheet
+from consilium.applications.trials import importing, results, spreadsheet, typed
 from consilium.applications.trials.book import Book, Person
 from consilium.applications.trials.tests.test_client import enrolled, running
 from consilium.ledger.errors import Refused
@@ -28,6 +28,20 @@ def test_a_table_is_the_same_however_it_was_saved(encoding: str, separator: str)
 
 
 @pytest.mark.parametrize(
+    "table",
+    [
+        f"sep=;\r\n{TABLE}",
+        f"Pain study, week 12;;;;\r\n\r\n{TABLE}",
+        TABLE.replace("\r\n", "\r"),
+        TABLE.replace("Participant", "Subject ID").replace(";", " | "),
+        TABLE.replace(";;;;", TABLE.partition("\r")[0]),
+    ],
+)
+def test_what_spreadsheets_and_people_add_changes_nothing(table: str) -> None:
+    assert spreadsheet.read(table.encode()) == spreadsheet.read(TABLE.encode())
+
+
+@pytest.mark.parametrize(
     ("table", "told"),
     [
         ("", "participant"),
@@ -35,6 +49,7 @@ def test_a_table_is_the_same_however_it_was_saved(encoding: str, separator: str)
         ("participant,pain,Pain\nP01,6,7\n", "two columns"),
         ("participant,pain\n,6\n", "line 2"),
         ("participant,pain\nP01,6,7\n", "line 2"),
+        ('participant,note\nP01,"fine\nP02,well\n', "quotation mark"),
         ("PK\x03\x04\0", "save it as CSV"),
     ],
 )
@@ -60,3 +75,22 @@ async def test_the_same_file_changes_nothing_and_what_differs_needs_its_reason(t
             assert await take("participant,pain\nP01,5\n") == ["trials.no_reason"]
             assert await take("participant,pain,reason\nP01,5,misread\n") == ["taken"]
         assert [(one.value, one.reason) for one in book.entries] == [("6", ""), ("5", "misread")]
+
+
+@pytest.mark.parametrize(
+    ("values", "count", "mean"),
+    [(["71,5", "70.5", ""], 2, "71.00"), (["8,500", "900"], 2, "None"), (["3,250", "2,75"], 2, "3.00")],
+)
+def test_a_mean_leaves_out_what_was_removed_and_guesses_no_thousands(
+    values: list[str], count: int, mean: str
+) -> None:
+    (row,) = results.summaries([("weight", 0, one) for one in values])
+    assert (row.arms[0].values, str(row.arms[0].mean)) == (count, mean)
+
+
+def test_an_official_number_is_read_as_windows_saves_it(tmp_path: Path) -> None:
+    found = set()
+    for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+        (tmp_path / "number.txt").write_text("gb-nhs: 943 476 5919\r\n", encoding)
+        found.add(typed.number_in(tmp_path / "number.txt").encoded)
+    assert len(found) == 1
