@@ -147,11 +147,14 @@ async def lock(session: Session, which: bytes) -> Committed:
 async def report(
     session: Session, which: bytes, content: bytes, outcomes: Sequence[str], media_type: MediaType = TEXT
 ) -> Committed:
-    """Publish results, with the texts of the primary outcomes that they answer. Others than the registered ones are
-    refused before anything is published."""
+    """Publish results, with the texts of the primary outcomes that they answer. What is refused is not
+    published."""
     asked = papers.outcomes_of(list(outcomes))
-    course = await looking.course(session, which)
-    if course.locked_ms is not None and course.outcomes != asked:
+    known = await looking.look(session, which)
+    if known.trial.owner != session.identity:
+        raise trial.NOT_YOURS(f"the sponsor is {known.trial.owner.hex()}")
+    recording.require_ready(known.trial, known.course)
+    if known.course.outcomes != asked:
         raise recording.OTHER_OUTCOMES()
     document = await publishing.publish(session, "report", content, media_type)
     return await _act(session, "report", recording.Report(which, document, asked))
@@ -259,6 +262,7 @@ async def record(session: Session, which: bytes, book: Book) -> list[Committed]:
         place = which + session.identity + place_of(kept.number)
         await letters.leave(session, (), recording.DATA_LETTER, place, kept.sealed)
     number, entered = site.batches, site.entries
+    await _require_of(session, which, book, entered)
     while entered < len(book.entries):
         number += 1
         batch = book.batches.get(number)
@@ -278,6 +282,14 @@ async def record(session: Session, which: bytes, book: Book) -> list[Committed]:
         done.append(await _tell(session, "record", body, recording.DATA_LETTER, place, batch.sealed))
         entered = batch.entries
     return done
+
+
+async def _require_of(session: Session, which: bytes, book: Book, entered: int) -> None:
+    """With the book of another trial, this sponsor would be given that one's data."""
+    ids = list({one.participant for one in book.entries[entered:]})
+    for one in await session.states(participants.PARTICIPANTS, ids) if ids else ():
+        if one is not None and one.trial != which:
+            raise BAD_BOOK(f"{book.path} has data of trial {one.trial.hex()}: each trial has its own book")
 
 
 async def _batch(

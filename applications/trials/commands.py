@@ -17,7 +17,7 @@ MODULES: Final = {
     ),
     "site": (
         *("consent", "enrol", "randomise", "discharge", "enter", "correct", "grown", "hand-over", "record"),
-        *("import", "export"),
+        *("people", "import", "export"),
     ),
     "drawing": (*("commit", "draw", "assign", "interim", "reveal", "arm", "stock", "open", "unblind"),),
     "recruiting": ("call", "count", "counts", "invite", "invitations", "answer", "volunteers"),

@@ -20,7 +20,7 @@ from consilium.applications.trials import (
     words,
 )
 from consilium.applications.trials.trial import drawing_of
-from consilium.applications.trials.typed import CodeArgument, TrialArgument
+from consilium.applications.trials.typed import CodeArgument, FormOption, TrialArgument
 from consilium.client.acts.carrying import carry
 from consilium.client.session import Session
 from consilium.client.terminal.commands import group
@@ -194,14 +194,13 @@ async def mine(session: Session, code: CodeArgument) -> Answer:
 
 @app.command("renew", epilog=example("consilium trials renew TRIAL-… --node https://node.example"))
 @unsigned
-async def renew(session: Session, code: CodeArgument) -> Answer:
-    """Consent to the form that is in force now, from home, with the code of your slip. Read it first: `show` names
+async def renew(session: Session, code: CodeArgument, form: FormOption = None) -> Answer:
+    """Consent to the form that is in force now, from home, with the code of your slip. Read it first: `mine` names
     it."""
     own = slip.read(code)
     who, one = await looking.speaker(session, own)
     now_ms = await session.tip_ms()
-    current = papers.in_force(await looking.course(session, one.trial), now_ms)
-    form = current.form if current else one.form
+    form = looking.form_to_sign(await looking.course(session, one.trial), form, now_ms)
     until_ms = now_ms + DAY_MS
     act = own.consent(session.chain_id, one.trial, one.site, form, until_ms=until_ms, participant=who)
     done = await carry(session.rpc, [act])

@@ -15,7 +15,6 @@ from consilium.client.session import Session
 from consilium.client.terminal.commands import group
 from consilium.client.terminal.files import read_given
 from consilium.client.terminal.inputs import digits, when
-from consilium.client.terminal.naming import Whole
 from consilium.client.terminal.nodes import Node
 from consilium.client.terminal.output import Answer, example, table
 from consilium.client.terminal.patient_lists import patients_in
@@ -52,7 +51,7 @@ async def call(session: Session, trial: TrialArgument, file: typed.Text) -> Answ
     """Publish who may take part, as the sponsor or a site: diagnoses, medicines, age and sex, and what excludes
     somebody. The README has an example."""
     digest = await recruiting.publish(session, trial, read_given(file, fitting.FILE_BYTES_MAX))
-    return Answer({"call": digest.hex()}, f"published: {Whole(digest.hex())}")
+    return Answer({"call": digest.hex()}, f"published: {digest.hex()}")
 
 
 @app.command("count", epilog=example("consilium trials count 5b0c… --charts patients --node demo/node-1"))

@@ -14,7 +14,6 @@ from consilium.applications.trials import (
     importing,
     looking,
     odm,
-    papers,
     slip,
     spreadsheet,
     typed,
@@ -23,18 +22,19 @@ from consilium.applications.trials import (
 from consilium.applications.trials.book import Person
 from consilium.applications.trials.participants import PARTICIPANTS
 from consilium.applications.trials.refusals import NAME_TAKEN
+from consilium.applications.trials.trial import UNKNOWN
 from consilium.applications.trials.typed import BookOption, PersonArgument, Reason, TrialArgument
 from consilium.client.official_numbers import OfficialNumber
 from consilium.client.session import Session
 from consilium.client.terminal.commands import group
 from consilium.client.terminal.files import SECRET_MODE, free_path, read_given, write_new
 from consilium.client.terminal.inputs import beginning, open_wallet
-from consilium.client.terminal.naming import Whole
 from consilium.client.terminal.nodes import FindNode, Node
 from consilium.client.terminal.output import Answer, example
 from consilium.client.terminal.signing import Made, anybody, committed, signed
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.ledger.errors import Refused
 
 app = group()
 
@@ -119,26 +119,31 @@ async def consent(
         bool,
         typer.Option("--lost", help="They have consented, and lost their slip: another takes its place."),
     ] = False,
+    form: typed.FormOption = None,
     book_file: BookOption = None,
 ) -> Answer:
     """Let somebody consent to the form in force, here at the site. They get a slip: with its code they sign a newer
     form, and leave, from anywhere."""
     async with typed.book_of(chosen, trial, book_file) as book:
-        course, now_ms = await looking.course(session, trial), await session.tip_ms()
-        current = papers.in_force(course, now_ms)
+        course, now_ms = (await looking.look(session, trial)).course, await session.tip_ms()
+        form = looking.form_to_sign(course, form, now_ms)
+        if of_age is not None and of_age <= now_ms:
+            raise Refused("cli.bad_value", "--of-age is the day on which they come of age, and has passed")
         known = book.person(name)
         is_there = known is not None and await session.state(PARTICIPANTS, known.participant) is not None
         if is_there and not lost:
             raise NAME_TAKEN(name)
+        if lost and not is_there:
+            raise UNKNOWN(f"{name!r} has not consented in {book.path}, and so has no slip to lose")
         own = slip.new()
         who = known.participant if known is not None and is_there else own.participant
-        form, until_ms = current.form if current else 1, now_ms + DAY_MS
+        until_ms = now_ms + DAY_MS
         act = own.consent(session.chain_id, trial, session.identity, form, until_ms=until_ms, participant=who)
         if not is_there:
             await book.know(Person(participant=who, name=name, of_age_ms=of_age))
         done = await client.consent(session, act)
     value = {"participant": who.hex(), "form": form, "code": own.code, **committed(done)}
-    told = f"{name} has consented to form {form}. Their slip, for them alone: {Whole(own.code)}"
+    told = f"{name} has consented to form {form}, with the id {who.hex()}. Their slip, for them alone: {own.code}"
     return Answer(value, told)
 
 
@@ -164,11 +169,14 @@ async def enrol(
     already, or is in a trial that excludes this one. Nobody found means *not known to be enrolled*."""
     async with typed.book_of(chosen, trial, book_file) as book:
         participant = typed.whose(book, who)
+        entering.require_own_consent(book, participant, await session.tip_ms())
     async with typed.tagging(session, number, [find(one) for one in custodian or ()]) as tag:
         done = await client.enrol(session, participant, tag)
     value = {"participant": participant.hex(), **committed(done)}
     return Answer(
-        value, f"{who} is enrolled" + ("" if number else "; without a number nobody can tell: twice?")
+        value,
+        f"{who} is enrolled"
+        + ("" if number else "; without a number, a second enrolment would not be noticed"),
     )
 
 
@@ -189,10 +197,25 @@ async def randomise(
     """Give a participant the next place in the list. The keeper tells the pharmacy what stands there."""
     async with typed.book_of(chosen, trial, book_file) as book:
         participant = typed.whose(book, who)
+        entering.require_own_consent(book, participant, await session.tip_ms())
     done = await client.randomise(session, participant, stratum)
     one = await looking.participant(session, participant)
     value = {"participant": participant.hex(), "stratum": stratum, "place": one.place, **committed(done)}
     return Answer(value, f"{who} has place {one.place} of stratum {stratum}")
+
+
+@app.command("people", epilog=example("consilium trials people 9f3e… --node demo/node-1"))
+@signed(by=anybody)
+async def people(
+    session: Session, chosen: Node, trial: TrialArgument, book_file: BookOption = None
+) -> Answer:
+    """List your site's participants with their ids, and who has to sign a newer form by when."""
+    course = (await looking.look(session, trial)).course
+    async with typed.book_of(chosen, trial, book_file) as book:
+        names = {who: one.name for who, one in book.people.items()}
+    found = await session.states(PARTICIPANTS, list(names)) if names else []
+    known = [(who, names[who], one) for who, one in zip(names, found, strict=True) if one is not None]
+    return words.people(known, course)
 
 
 @app.command("discharge", epilog=example("consilium trials discharge 9f3e… P01 --node demo/node-1"))
@@ -265,13 +288,14 @@ async def grown(
     trial: TrialArgument,
     who: PersonArgument,
     by: By,
+    form: typed.FormOption = None,
     book_file: BookOption = None,
 ) -> Answer:
     """Let somebody who came of age consent in person. That stays in the book, so that no date on the ledger tells a
     birthday; their own slip speaks there after `hand-over`."""
     async with typed.book_of(chosen, trial, book_file) as book:
-        own = await entering.grown(session, book, typed.whose(book, who), by=by)
-    return Answer({"code": own.code}, f"{who} has consented in person. Their own slip: {Whole(own.code)}")
+        own = await entering.grown(session, book, typed.whose(book, who), by=by, form=form)
+    return Answer({"code": own.code}, f"{who} has consented in person. Their own slip: {own.code}")
 
 
 @app.command("hand-over", epilog=example("consilium trials hand-over 9f3e… P02 P07 --node demo/node-1"))

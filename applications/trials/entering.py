@@ -11,15 +11,15 @@ from typing import Final
 
 from nacl.utils import random
 
-from consilium.applications.trials import looking, papers, participants, trail
+from consilium.applications.trials import looking, participants, trail
 from consilium.applications.trials import slip as slips
 from consilium.applications.trials.book import Book
 from consilium.applications.trials.recording import DATA_LETTER
-from consilium.applications.trials.refusals import BROKEN_TRAIL, ENTERED_ALREADY, OF_AGE
+from consilium.applications.trials.refusals import BAD_TEXT, BROKEN_TRAIL, ENTERED_ALREADY, NOT_OF_AGE, OF_AGE
 from consilium.applications.trials.sealed import DataText, Entry, unseal
 from consilium.applications.trials.slip import Slip
 from consilium.applications.trials.trail import OWN_CONSENT
-from consilium.applications.trials.trial import LOCKED, place_of
+from consilium.applications.trials.trial import LOCKED, NOT_YOURS, Course, place_of
 from consilium.client import letters
 from consilium.client.acts import carried
 from consilium.client.acts.carried import Carried
@@ -46,12 +46,9 @@ async def enter(
 ) -> Entry:
     """Write down a value of a participant. `by` is who enters it, `signer` their wallet, where they sign. Raises
     Refused `trials.locked`, `trials.left`, `trials.no_consent`, `trials.of_age`, `trials.entered_already`."""
-    one = await looking.participant(session, participant)
-    now_ms, course = await session.tip_ms(), await looking.course(session, one.trial)
-    if course.locked_ms is not None:
-        raise LOCKED(f"since {course.locked_ms} ms")
+    one, course, now_ms = await _own(session, participant)
     participants.require_taking_part(one, course, now_ms)
-    _require_own_consent(book, participant, what, now_ms)
+    require_own_consent(book, participant, now_ms)
     _require_new(book, participant, what)
     return await _add(book, signer, participant=participant, what=what, value=value, by=by, at_ms=now_ms)
 
@@ -66,15 +63,15 @@ async def correct(
     reason: str,
     signer: Wallet | None = None,
 ) -> Entry:
-    """Correct an entry, which stays. Raises Refused `trials.no_reason`, `trials.locked`, `trials.broken_trail`."""
+    """Correct an entry, which stays; the same correction twice counts once. Raises Refused
+    `trials.no_reason`, `trials.locked`, `trials.broken_trail`."""
     if not 0 < number <= len(book.entries):
         raise BROKEN_TRAIL(f"there are {len(book.entries)} entries, and no {number}")
     before = book.entries[number - 1]
-    one = await looking.participant(session, before.participant)
-    course = await looking.course(session, one.trial)
-    if course.locked_ms is not None:
-        raise LOCKED(f"since {course.locked_ms} ms")
-    now_ms = await session.tip_ms()
+    _, _, now_ms = await _own(session, before.participant)
+    last = book.standing[before.participant, before.what]
+    if (last.of, last.value, last.reason, last.by) == (number, value, reason.strip(), by):
+        return last
     return await _add(
         book,
         signer,
@@ -88,23 +85,33 @@ async def correct(
     )
 
 
-async def grown(session: Session, book: Book, participant: bytes, *, by: str) -> Slip:
+async def grown(
+    session: Session, book: Book, participant: bytes, *, by: str, form: int | None = None
+) -> Slip:
     """Let somebody who came of age consent in person to the form in force. Returns the slip that is theirs alone. It
     speaks on the ledger once `own_consent` is handed in: with those of others, on a quarter day, so that no date there
-    tells a birthday. Raises Refused as `enter`."""
-    one = await looking.participant(session, participant)
-    course, now_ms = await looking.course(session, one.trial), await session.tip_ms()
-    current = papers.in_force(course, now_ms)
+    tells a birthday. `form` is the version that they signed. Raises Refused `trials.locked`, `trials.left`,
+    `trials.form_over`, `trials.not_of_age`."""
+    one, course, now_ms = await _own(session, participant)
+    if one.state == "left":
+        raise participants.LEFT(f"at {one.since_ms} ms")
+    person = book.people.get(participant)
+    if person is None or person.of_age_ms is None:
+        raise NOT_OF_AGE("the book has no day on which they come of age")
+    if now_ms < person.of_age_ms:
+        raise NOT_OF_AGE(f"{person.name} comes of age at {person.of_age_ms} ms")
+    version = looking.form_to_sign(course, form, now_ms)
     fresh, until_ms = slips.new(), _quarter_day_after(now_ms + OWN_CONSENT_MS)
     signed = fresh.consent(
         session.chain_id,
         one.trial,
         one.site,
-        current.form if current else one.form,
+        version,
         until_ms=until_ms,
         participant=participant,
     )
-    await enter(session, book, participant, OWN_CONSENT, carried.write(signed).decode(), by=by)
+    value = carried.write(signed).decode()
+    await _add(book, None, participant=participant, what=OWN_CONSENT, value=value, by=by, at_ms=now_ms)
     return fresh
 
 
@@ -124,18 +131,32 @@ def own_consent(book: Book, participant: bytes) -> Carried[participants.Consent]
     return carried.read(found[-1].value.encode(), "trials.consent", participants.Consent)
 
 
-def _require_own_consent(book: Book, participant: bytes, what: str, now_ms: int) -> None:
+def require_own_consent(book: Book, participant: bytes, now_ms: int) -> None:
+    """That nobody who is of age goes on with a parent's consent alone. Raises Refused `trials.of_age`."""
     person = book.people.get(participant)
-    if person is None or person.of_age_ms is None or now_ms < person.of_age_ms or what == OWN_CONSENT:
+    if person is None or person.of_age_ms is None or now_ms < person.of_age_ms:
         return
-    if not any((one.participant, one.what) == (participant, OWN_CONSENT) for one in book.entries):
+    if (participant, OWN_CONSENT) not in book.standing:
         raise OF_AGE(person.name)
+
+
+async def _own(session: Session, participant: bytes) -> tuple[participants.Participant, Course, int]:
+    """A participant of this site, their trial's course while its data is open, and the time."""
+    one = await looking.participant(session, participant)
+    if one.site != session.identity:
+        raise NOT_YOURS(f"their site is {one.site.hex()}")
+    course = await looking.course(session, one.trial)
+    if course.locked_ms is not None:
+        raise LOCKED(f"since {course.locked_ms} ms")
+    return one, course, await session.tip_ms()
 
 
 def _require_new(book: Book, participant: bytes, what: str) -> None:
     """A second value beside the first would count twice, and change what stands without a reason."""
+    if what == OWN_CONSENT:
+        raise BAD_TEXT(f"`{what}` is written by `consilium trials grown`: give the value another name")
     known = book.standing.get((participant, what))
-    if known is not None and what != OWN_CONSENT:
+    if known is not None:
         raise ENTERED_ALREADY(f"{what}, by entry {known.number}")
 
 

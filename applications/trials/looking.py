@@ -52,6 +52,14 @@ async def course(session: Session, which: bytes) -> Course:
     return await session.state(trial.COURSES, which) or Course()
 
 
+def form_to_sign(known: Course, named: int | None, time_ms: int) -> int:
+    """The version that somebody names, or else the one in force. Raises Refused as `papers.require_form`."""
+    current = papers.in_force(known, time_ms)
+    form = named or (current.form if current else 1)
+    papers.require_form(known, form, time_ms)
+    return form
+
+
 async def people(session: Session, which: bytes) -> dict[bytes, Participant]:
     """Everybody who ever consented, by their ids, in the order in which they did. Raises Refused `rpc.behind` where the
     node's chain began after some of them."""

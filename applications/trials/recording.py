@@ -21,12 +21,14 @@ from consilium.applications.trials.trial import (
     TAKEN,
     UNKNOWN,
     Counted,
+    Course,
     Document,
     Number,
     Outcomes,
     Paper,
     Root,
     Told,
+    Trial,
     course_of,
     own_trial,
     place_of,
@@ -148,6 +150,12 @@ ALERTED: Final = EventKind("trials.alerted", Told)
 NOTIFIED: Final = EventKind("trials.notified", Told)
 
 
+def require_ready(trial: Trial, course: Course) -> None:
+    """That results may be reported. Raises Refused `trials.not_ready`."""
+    if course.locked_ms is None or (trial.drawing is not None and course.revealed_ms is None):
+        raise NOT_READY("the data is not locked" if course.locked_ms is None else "the arms are not revealed")
+
+
 def record(body: Record, context: OperationContext) -> None:
     """See `Record`."""
     state, who = context.state, context.sender
@@ -200,8 +208,7 @@ def report(body: Report, context: OperationContext) -> None:
     """See `Report`."""
     state, own = context.state, own_trial(context, body.trial)
     course = course_of(state, body.trial)
-    if course.locked_ms is None or (own.drawing is not None and course.revealed_ms is None):
-        raise NOT_READY("the data is not locked" if course.locked_ms is None else "the arms are not revealed")
+    require_ready(own, course)
     if documents.served(state, body.document).publisher != own.owner:
         raise NOT_YOURS("the sponsor publishes its report")
     if body.outcomes != course.outcomes:

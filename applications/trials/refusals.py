@@ -63,6 +63,11 @@ NOT_INVITED: Final = Refusal(
     "None of the invitations that stand is for this wallet.",
     "`consilium trials invitations` lists yours. Ask at the node of the institution that keeps your chart.",
 )
+NOT_OF_AGE: Final = Refusal(
+    "trials.not_of_age",
+    "This is for a participant for whom a parent signed, once they are of age.",
+    "Wait for that day. Adults sign a newer form with their slip (`consilium trials renew`).",
+)
 OF_AGE: Final = Refusal(
     "trials.of_age",
     "The participant is of age by now, and has not consented in person.",
@@ -90,6 +95,7 @@ REFUSALS: Final = declared(
     NAME_TAKEN,
     NO_REASON,
     NOT_INVITED,
+    NOT_OF_AGE,
     OF_AGE,
     OTHER_LIST,
     UNREADABLE,

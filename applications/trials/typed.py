@@ -57,6 +57,16 @@ BookOption = Annotated[
         help="The site's book, with its participants and data. Keep it like a chart.",
     ),
 ]
+FormOption = Annotated[
+    int | None,
+    typer.Option(
+        "--form",
+        metavar="N",
+        min=1,
+        show_default="the one in force",
+        help="The version that was read and signed: refused unless it is the one in force.",
+    ),
+]
 Text = Annotated[Path, typer.Argument(metavar="FILE", show_default=False, help="The file.")]
 Reason = Annotated[str, typer.Option("--reason", metavar="TEXT", show_default=False, help="Why.")]
 

@@ -10,9 +10,11 @@ from consilium.applications.trials import papers
 from consilium.applications.trials.importing import Taken
 from consilium.applications.trials.looking import Known
 from consilium.applications.trials.papers import TrialRegistration
+from consilium.applications.trials.participants import Participant
 from consilium.applications.trials.published import letters
 from consilium.applications.trials.recording import Reaction
 from consilium.applications.trials.results import Row, Summary
+from consilium.applications.trials.trial import Course
 from consilium.client.terminal.inputs import when
 from consilium.client.terminal.output import Answer, ExitStatus, table
 
@@ -78,6 +80,21 @@ def facts(known: Known, registered: Sequence[TrialRegistration], late: int) -> l
     if late:
         found.append(f"{late} serious reactions were reported late, or are overdue.")
     return found
+
+
+def people(known: Sequence[tuple[bytes, str, Participant]], course: Course) -> Answer:
+    """A site's participants, each with their id and name."""
+    value, rows = [], []
+    for who, name, one in known:
+        due = [each.again_by_ms for each in course.forms if each.form > one.form and each.again_by_ms]
+        by_ms = None if one.state == "left" else min(due, default=None)
+        said = {"name": name, "participant": who.hex(), "state": one.state, "form": one.form}
+        value.append({**said, "is_randomised": one.place is not None, "sign_by_ms": by_ms})
+        rows.append(
+            (*said.values(), "" if one.place is None else "yes", "" if by_ms is None else when(by_ms))
+        )
+    columns = ("name", "id", "state", "form", "randomised", "signs again by")
+    return Answer(value, table(f"{len(rows)} participants", columns, rows))
 
 
 def results(rows: Sequence[Row]) -> Answer:

@@ -100,7 +100,9 @@ async def test_from_the_first_participant_to_the_report(tmp_path: Path) -> None:
         assert await code_of(client.reveal(care.north, made)) == "trials.no_plan"
         await client.plan(care.north, made, b"We compare the means.")
         await client.lock(care.north, made)
+        height = care.node.executor.store.tip.height
         assert await code_of(client.report(care.north, made, b"It helps.", OUTCOMES)) == "trials.not_ready"
+        assert care.node.executor.store.tip.height == height  # nothing is published
         await client.reveal(care.north, made)
         assert await code_of(keeping.check(care.west, made)) == "trials.not_ready"
         await client.reveal(care.west, made, care.south.identity)  # the keeper, for who does not
@@ -119,6 +121,15 @@ async def test_what_is_typed_twice_counts_once(tmp_path: Path) -> None:
             await entering.enter(*what, "6", by="Dr Lee")
             assert await code_of(entering.enter(*what, "6", by="Dr Lee")) == "trials.entered_already"
             assert await code_of(entering.enter(*what, "5", by="Dr Lee")) == "trials.entered_already"
+            for _ in range(2):
+                assert (
+                    await entering.correct(care.south, book, 1, "5", by="Dr Lee", reason="misread")
+                ).number == 2
+            others = entering.enter(care.north, book, own.participant, "weight", "70", by="Dr Lee")
+            assert await code_of(others) == "trials.not_yours"
+            other, _ = await client.begin(care.west, care.north.identity, None)
+            await client.admit(care.west, other, care.south.identity)
+            assert await code_of(client.record(care.south, other, book)) == "trials.bad_book"
         for paper in ("protocol", "form"):
             version, _ = await client.submit(care.north, made, paper, b"Something new.")
             assert (
@@ -187,6 +198,9 @@ async def test_who_comes_of_age_consents_in_person_and_the_chain_shows_nothing(t
         own = await enrolled(care, made)
         before = care.node.executor.store.tip.height
         async with Book(tmp_path / "south.book") as book:
+            await book.know(Person(participant=own.participant, name="P01", of_age_ms=later(care)))
+            early = entering.grown(care.south, book, own.participant, by="Dr Lee")
+            assert await code_of(early) == "trials.not_of_age"
             await book.know(Person(participant=own.participant, name="P01", of_age_ms=later(care, -1)))
             late = entering.enter(care.south, book, own.participant, "pain", "6", by="Dr Lee")
             assert await code_of(late) == "trials.of_age"

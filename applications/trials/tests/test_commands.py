@@ -3,17 +3,24 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 
-from consilium.applications.trials import commands_looking, commands_site, slip
+from consilium.applications.trials import client, commands_looking, commands_site, slip
 from consilium.applications.trials.book import Book, Person
 from consilium.applications.trials.tests.test_client import begun, enrolled
 from consilium.applications.trials.tests.test_odm import FILE
 from consilium.client.wallet import Wallet
+from tests.unit.client.acting import later
 from tests.unit.client.terminal.memory import MemoryNode
 from tests.unit.node.care import Ward
 from tests.unit.node.harness import wallet_of
+
+
+class Site(MemoryNode):
+    def institution(self) -> Wallet:
+        return wallet_of("institution 1")
 
 
 @pytest.fixture(autouse=True)
@@ -56,10 +63,6 @@ def test_who_lost_their_slip_gets_another() -> None:
         async with Book(Path("site.book")) as book:
             await book.know(Person(participant=own.participant, name="P01"))
 
-    class Site(MemoryNode):
-        def institution(self) -> Wallet:
-            return wallet_of("institution 1")
-
     typed = ("consent", trial.hex(), "p01", "--book", "site.book")
     refused = Site(prepare).run(commands_site.app, *typed, status=1)
     assert refused["error"]["code"] == "trials.name_taken"
@@ -73,3 +76,29 @@ def test_files_that_are_none_are_refused_before_anything_is_written() -> None:
     refused = MemoryNode().run(commands_site.app, "import", "9f" * 16, "data.xml", status=2)
     assert refused["error"]["code"] == "bundle.not_xml"
     assert not Path("trials").exists()
+
+
+def test_a_site_sees_who_signs_again_and_takes_no_consent_that_does_not_hold(tmp_path: Path) -> None:
+    trial = bytes.fromhex("9f" * 16)
+
+    async def prepare(care: Ward) -> None:
+        own = await enrolled(care, await begun(care, identifier=trial))
+        await client.submit(care.north, trial, "form", b"I know of the new risk.")
+        await client.approve(care.south, trial, "form", 2)
+        await client.enforce(care.north, trial, 2, again_by_ms=later(care))
+        (tmp_path / "site.book").unlink(missing_ok=True)
+        async with Book(tmp_path / "site.book") as book:
+            await book.know(Person(participant=own.participant, name="P01", of_age_ms=later(care, -1)))
+
+    def run(verb: str, *typed: str, status: int = 1) -> Any:
+        return Site(prepare).run(
+            commands_site.app, verb, trial.hex(), *typed, "--book", "site.book", status=status
+        )
+
+    (one,) = run("people", status=0)
+    assert (one["name"], one["form"], one["sign_by_ms"] is None) == ("P01", 1, False)
+    old = run("consent", "P02", "--form", "1")["error"]
+    assert (old["code"], "form 2" in old["detail"]) == ("trials.form_over", True)
+    assert run("consent", "P10", "--lost")["error"]["code"] == "trials.unknown"
+    assert run("consent", "P02", "--of-age", "2011-02-15", status=2)["error"]["code"] == "cli.bad_value"
+    assert run("randomise", "P01")["error"]["code"] == "trials.of_age"
