@@ -39,7 +39,16 @@ from consilium.applications.trials.book import Asked, Batch, Book
 from consilium.applications.trials.numbers import Tagger
 from consilium.applications.trials.recruiting import Invited
 from consilium.applications.trials.refusals import BAD_BOOK, ELSEWHERE
-from consilium.applications.trials.sealed import DataText, Entry, ReachText, ReasonText, SeedText, seal
+from consilium.applications.trials.sealed import (
+    REPORT_CHARS_MAX,
+    DataText,
+    Entry,
+    ReachText,
+    ReportText,
+    SeedText,
+    require_text,
+    seal,
+)
 from consilium.applications.trials.trial import Apart, Drawing, place_of
 from consilium.client import letters
 from consilium.client.acts import carried
@@ -171,11 +180,12 @@ async def alert(
 
 
 async def notify(session: Session, reaction: bytes, text: str) -> Committed:
-    """Report a reaction to the ethics committee, or what became of it."""
+    """Report a reaction to the ethics committee, or what became of it. Raises Refused `trials.bad_text`."""
+    require_text("the report", text, REPORT_CHARS_MAX)
     known = await session.state(recording.REACTIONS, reaction)
     if known is None:
         raise trial.UNKNOWN(f"reaction {reaction.hex()}")
-    sealed = await _seal(session, [known.committee, known.owner], ReasonText(text))
+    sealed = await _seal(session, [known.committee, known.owner], ReportText(text))
     body = recording.Notify(reaction, letter_digest(sealed))
     return await _tell(session, "notify", body, recording.REACTION_LETTER, reaction, sealed)
 

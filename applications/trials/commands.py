@@ -21,7 +21,7 @@ MODULES: Final = {
     ),
     "drawing": (*("commit", "draw", "assign", "interim", "reveal", "arm", "stock", "open", "unblind"),),
     "recruiting": ("call", "count", "counts", "invite", "invitations", "answer", "volunteers"),
-    "looking": ("show", "data", "results", "check", "lots", "mine", "renew", "leave"),
+    "looking": ("show", "data", "results", "safety", "check", "lots", "mine", "renew", "leave"),
 }
 """Which commands stand where."""
 

@@ -15,6 +15,7 @@ from consilium.applications.trials import (
     papers,
     published,
     results,
+    safety,
     slip,
     trail,
     words,
@@ -93,6 +94,14 @@ async def data(
 async def results_(session: Session, trial: TrialArgument) -> Answer:
     """Show what was found by arm: on the way to the monitors alone, and to the sponsor once the arms are revealed."""
     return words.results(await results.look(session, trial))
+
+
+@app.command("safety", epilog=example("consilium trials safety 9f3e… --node demo/node-2"))
+@signed(by=anybody)
+async def safety_(session: Session, trial: TrialArgument) -> Answer:
+    """Show serious reactions with the day by which each is reported, and emergency openings of the blind. The ethics
+    committee reads the reports and the reasons here."""
+    return words.safety(await safety.look(session, trial), await session.tip_ms())
 
 
 @app.command(

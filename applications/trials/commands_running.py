@@ -6,7 +6,8 @@ from typing import Annotated, Literal
 
 import typer
 
-from consilium.applications.trials import client
+from consilium.applications.trials import client, spreadsheet
+from consilium.applications.trials.refusals import BAD_FILE
 from consilium.applications.trials.trial import Apart, Design, Drawing
 from consilium.applications.trials.typed import Text, TrialArgument, who_option
 from consilium.client.session import Session
@@ -281,6 +282,8 @@ async def alert(
 @app.command("notify", epilog=example("consilium trials notify 5b0c… report.txt --node demo/node-0"))
 @signed(by=anybody)
 async def notify(session: Session, reaction: ReactionArgument, content: Content) -> Answer:
-    """Report a reaction to the ethics committee, sealed; or what became of it."""
-    done = await client.notify(session, reaction, content[0].decode("utf-8", "replace"))
+    """Report a reaction to the ethics committee, in a sealed text; or what became of it."""
+    if content[0].startswith(b"%PDF"):
+        raise BAD_FILE("a report is plain text, not PDF")
+    done = await client.notify(session, reaction, spreadsheet.text_of(content[0]))
     return Answer({"reaction": reaction.hex(), **committed(done)}, "reported to the ethics committee")

@@ -80,7 +80,9 @@ def open_now(folder: Path, wallet: Wallet, participant: bytes, reason: str, now_
         raise NO_REASON("say in a few words what the emergency is")
     path = folder / f"{participant.hex()}.arm"
     if not path.is_file():
-        raise UNKNOWN(f"{folder} has nothing of {participant.hex()}")
+        raise UNKNOWN(
+            f"{folder} has nothing of {participant.hex()}: `consilium trials stock` copies who is new"
+        )
     copy = codec.decode(read_bounded(path, COPY_BYTES_MAX), Copy, COPY_BYTES_MAX)
     found = keeping.read_arm(wallet, copy.sealed, participant, copy.trial, copy.root)
     # In an emergency a reason that is too long is cut, not refused.
@@ -97,7 +99,9 @@ def open_now(folder: Path, wallet: Wallet, participant: bytes, reason: str, now_
 
 def openings(folder: Path) -> list[Opening]:
     """What the log has, each participant once: the first opening counts. An arm whose line a crash broke
-    off was not told."""
+    off was not told. Raises Refused `trials.unknown` where there is no such folder."""
+    if not folder.is_dir():
+        raise UNKNOWN(f"there is no folder {folder}: name the one that `consilium trials open` used")
     path = folder / LOG
     lines = read_bounded(path, LOG_BYTES_MAX).splitlines() if path.is_file() else []
     found: dict[bytes, Opening] = {}

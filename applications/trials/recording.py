@@ -85,7 +85,8 @@ class Report(codec.Wire, frozen=True):
 
 class Alert(codec.Wire, frozen=True):
     """`trials.alert`: by the sponsor, that it learnt of an unexpected serious reaction, which is to be reported within
-    so many days: 7 where it was fatal or threatened a life, else 15. Whose it was is not said."""
+    so many calendar days: 7 where it was fatal or threatened a life, else 15. Whose it was is not
+    said."""
 
     trial: fields.Id
     reaction: fields.Id
@@ -124,6 +125,10 @@ class Reaction(codec.Wire, frozen=True):
     committee: fields.Who
     told_ms: fields.Time | None = None
     sealed: fields.Letter | None = None
+
+    def is_late(self, time_ms: int) -> bool:
+        """Whether it was reported late, or is overdue at that block time."""
+        return (self.told_ms or time_ms) >= self.due_ms
 
 
 NOT_READY: Final = Refusal(
@@ -223,7 +228,7 @@ def alert(body: Alert, context: OperationContext) -> None:
     own = own_trial(context, body.trial)
     if REACTIONS.get(context.state, body.reaction) is not None:
         raise TAKEN(body.reaction.hex())
-    due_ms = context.time_ms + body.days * DAY_MS
+    due_ms = (context.time_ms // DAY_MS + body.days + 1) * DAY_MS  # calendar days: the last one counts whole
     learnt = Reaction(body.trial, context.time_ms, due_ms, own.owner, own.committee)
     REACTIONS.put(context.state, learnt, body.reaction)
     ALERTED.emit(context, [body.reaction, body.trial, own.owner, own.committee], Told(body.trial))

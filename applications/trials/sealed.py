@@ -26,6 +26,7 @@ READERS_MAX: Final = 4
 KEY_BOX_BYTES: Final = boxes.CIPHER_KEY_BYTES + boxes.BOX_OVERHEAD_BYTES
 LENGTHS: Final = tuple(length - 1 - READERS_MAX * KEY_BOX_BYTES for length in (4 * 1024, *texts.LENGTHS))
 REASON_CHARS_MAX: Final = 2_000
+REPORT_CHARS_MAX: Final = 20_000
 REACH_CHARS_MAX: Final = 500
 """Whatever the letters, it fits what somebody without an account may leave at a node."""
 ENTRIES_MAX: Final = 4_096
@@ -63,9 +64,15 @@ class ArmsText(codec.Wire, frozen=True):
 
 
 class ReasonText(codec.Wire, frozen=True):
-    """Why something was done, or what became of a reaction."""
+    """Why the blind was opened."""
 
     reason: _Text
+
+
+class ReportText(codec.Wire, frozen=True):
+    """The report of a reaction, or what became of it."""
+
+    report: Annotated[str, msgspec.Meta(max_length=REPORT_CHARS_MAX)]
 
 
 class ReachText(codec.Wire, frozen=True):
@@ -102,6 +109,7 @@ KINDS: Final[dict[type[codec.Wire], Tag]] = {
     ArmText: Tag("consilium/trials/arm/1"),
     ArmsText: Tag("consilium/trials/arms/1"),
     ReasonText: Tag("consilium/trials/reason/1"),
+    ReportText: Tag("consilium/trials/reaction/1"),
     ReachText: Tag("consilium/trials/reach/1"),
     DataText: Tag("consilium/trials/data/1"),
 }

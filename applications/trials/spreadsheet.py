@@ -42,7 +42,7 @@ def read(raw: bytes) -> list[Item]:
     `trials.bad_file`."""
     if len(raw) > FILE_BYTES_MAX:
         raise BAD_FILE(f"{len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
-    text = _text(raw)
+    text = text_of(raw)
     skipped, separator, whose = _heading(text)
     lines = islice(StringIO(text), skipped, None)
     reader = csv.reader(lines, delimiter=separator, skipinitialspace=True, strict=True)
@@ -100,12 +100,13 @@ def _items(names: list[str], called: list[str], whose: str, row: list[str], line
     ]
 
 
-def _text(raw: bytes) -> str:
+def text_of(raw: bytes) -> str:
+    """A text file, however it was saved. Raises Refused `trials.bad_file`."""
     utf8 = as_utf8(raw)
     try:
         text = utf8.decode()
     except UnicodeDecodeError:
         text = utf8.decode("cp1252", "replace")  # as spreadsheets on Windows still save it
     if "\0" in text:
-        raise BAD_FILE("it is not text: save it as CSV")
+        raise BAD_FILE("it is not text: save it as CSV, or as plain text")
     return text.replace("\r\n", "\n").replace("\r", "\n")

@@ -14,6 +14,7 @@ from consilium.applications.trials.participants import Participant
 from consilium.applications.trials.published import letters
 from consilium.applications.trials.recording import Reaction
 from consilium.applications.trials.results import Row, Summary
+from consilium.applications.trials.safety import Safety
 from consilium.applications.trials.trial import Course
 from consilium.client.terminal.inputs import when
 from consilium.client.terminal.output import Answer, ExitStatus, table
@@ -25,7 +26,7 @@ def shown(
     """A trial at a time."""
     trial, course = known.trial, known.course
     current = papers.in_force(course, now_ms)
-    overdue = [who.hex() for who, one in reactions.items() if (one.told_ms or now_ms) >= one.due_ms]
+    overdue = [who.hex() for who, one in reactions.items() if one.is_late(now_ms)]
     value: dict[str, Any] = {
         "trial": known.id.hex(),
         "sponsor": trial.owner.hex(),
@@ -95,6 +96,28 @@ def people(known: Sequence[tuple[bytes, str, Participant]], course: Course) -> A
         )
     columns = ("name", "id", "state", "form", "randomised", "signs again by")
     return Answer(value, table(f"{len(rows)} participants", columns, rows))
+
+
+def safety(found: Safety, now_ms: int) -> Answer:
+    """Reactions and openings, with the texts that the reader may see."""
+    reactions, openings, rows = [], [], []
+    for which, (one, text) in found.reactions.items():
+        is_late = one.is_late(now_ms)
+        times = {"learnt_ms": one.learnt_ms, "due_ms": one.due_ms, "told_ms": one.told_ms}
+        reactions.append({"reaction": which.hex(), **times, "is_late": is_late, "report": text})
+        told = "not reported" if one.told_ms is None else f"reported on {when(one.told_ms)[:10]}"
+        state = f"due by {when(one.due_ms - 1)[:10]}, {told}{': late' if is_late else ''}"
+        rows.append(("reaction", which.hex(), when(one.learnt_ms), state, text or ""))
+    for who, (opened, text) in found.openings.items():
+        openings.append({"participant": who.hex(), "hour_ms": opened.hour_ms, "reason": text})
+        rows.append(
+            ("opening", who.hex(), when(opened.hour_ms), f"entered {when(opened.entered_ms)}", text or "")
+        )
+    title = f"{len(reactions)} reactions, {len(openings)} openings"
+    return Answer(
+        {"reactions": reactions, "openings": openings},
+        table(title, ("what", "id", "when", "state", "text"), rows),
+    )
 
 
 def results(rows: Sequence[Row]) -> Answer:

@@ -18,8 +18,10 @@ from consilium.applications.trials import (
     looking,
     numbers,
     results,
+    safety,
     slip,
     trail,
+    words,
 )
 from consilium.applications.trials.book import Book, Person
 from consilium.applications.trials.trial import Apart, Design, Drawing
@@ -176,6 +178,19 @@ async def test_an_emergency_is_opened_without_a_node_and_entered_afterwards(tmp_
         entry = await care.north.state(drawing.OPENINGS, own.participant)
         assert entry.hour_ms % drawing.HOUR_MS == 0
         assert (await looking.course(care.north, made)).opened == 1
+        assert await code_of(client.unblind(care.west, tmp_path / "typo")) == "trials.unknown"
+
+        reaction, _ = await client.alert(care.north, made, fatal=True)
+        report = "Liver failure on day 3. " * 200
+        assert await code_of(client.notify(care.north, reaction, report * 5)) == "trials.bad_text"
+        await client.notify(care.north, reaction, report)
+        for reader, texts in (
+            (care.south, [report, "overdose"]),
+            (care.north, [report, None]),
+            (care.west, [None, "overdose"]),
+        ):
+            seen = words.safety(await safety.look(reader, made), at_ms).value
+            assert [seen["reactions"][0]["report"], seen["openings"][0]["reason"]] == texts
 
 
 async def test_nobody_is_in_two_trials_that_exclude_each_other() -> None:

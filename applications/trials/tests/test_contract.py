@@ -144,3 +144,10 @@ def test_a_late_report_of_a_reaction_is_taken(world: World) -> None:
     go(world, (NORTH, cases.NOTIFY))
     known = recording.REACTIONS.get(world.state, cases.REACTION)
     assert known.told_ms > known.due_ms
+
+
+def test_the_last_day_for_a_report_counts_whole(world: World) -> None:
+    go(world, (NORTH, cases.ALERT))
+    known = recording.REACTIONS.get(world.state, cases.REACTION)
+    eighth_ms = (known.learnt_ms // w.DAY_MS + 8) * w.DAY_MS
+    assert (known.is_late(eighth_ms - 1), known.is_late(eighth_ms)) == (False, True)
