@@ -85,7 +85,11 @@ async def begin(
     apart: Sequence[Apart] = (),
     identifier: bytes | None = None,
 ) -> tuple[bytes, Committed]:
-    """Begin a trial, as its sponsor. Returns its id (16 bytes)."""
+    """Begin a trial, as its sponsor. Returns its id (16 bytes). Raises Refused `trials.unknown` for a trial in `apart`
+    that does not exist: it would keep nobody out, and cannot be changed."""
+    for other in apart:
+        if await session.state(trial.TRIALS, other.trial) is None:
+            raise trial.UNKNOWN(f"trial {other.trial.hex()}")
     made = identifier or new_id()
     body = trial.Begin(made, committee, numbered, list(apart), drawn)
     return made, await _act(session, "begin", body)
@@ -232,18 +236,19 @@ async def enrol(
     `trials.elsewhere`."""
     one = await looking.participant(session, participant)
     known = await looking.look(session, one.trial)
-    made = None
+    made, others = None, []
     if tag is not None:
-        await numbers.require_apart(session, known.trial, tag, await session.tip_ms())
+        others = await numbers.excluding(session, one.trial, known.trial)
+        await numbers.require_apart(session, others, tag, await session.tip_ms())
         made = await tag(one.trial)
     newest = max(1, known.course.protocols)  # where none is approved the ledger says so
     body = participants.Enrol(participant, protocol or known.course.protocol or newest, made)
     await _rehearse(session, "enrol", body)
     done = await _act(session, "enrol", body)
-    if tag is not None and known.trial.apart:
+    if tag is not None and others:
         # Somebody may have been enrolled elsewhere at the same moment: whoever was second gives way.
         try:
-            await numbers.require_apart(session, known.trial, tag, done.time_ms, before_ms=done.time_ms)
+            await numbers.require_apart(session, others, tag, done.time_ms, before_ms=done.time_ms)
         except Refused as refusal:
             if refusal.code == ELSEWHERE.code:
                 await discharge(session, participant)

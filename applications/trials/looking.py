@@ -132,8 +132,8 @@ async def seeds(session: Session, known: Trial, which: bytes) -> list[drawing.Tr
     return [one for one in found if one is not None]
 
 
-async def subjects(session: Session, which: bytes, kind: str, place: int) -> list[bytes]:
-    """The subject at a place of all events of a kind about a trial or an institution, each once."""
+async def subjects(session: Session, which: bytes | None, kind: str, place: int) -> list[bytes]:
+    """The subject at a place of all events of a kind about a trial or an institution, or about any; each once."""
     base = int(((await session.rpc.status()).get("sync") or {}).get("base_height", 0))
     after = Cursor(base + 1, -1) if base else BEFORE_ALL
     found: dict[bytes, None] = {}

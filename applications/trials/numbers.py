@@ -9,9 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 
+from consilium.applications.trials import looking
 from consilium.applications.trials.participants import PARTICIPANTS, TAGS, Participant
 from consilium.applications.trials.refusals import ELSEWHERE
-from consilium.applications.trials.trial import Apart, Trial
+from consilium.applications.trials.trial import BEGUN, TRIALS, Apart, Trial
 from consilium.client.acts import patients
 from consilium.client.acts.patients import Member
 from consilium.client.official_numbers import OfficialNumber
@@ -38,21 +39,34 @@ async def enrolled(session: Session, trial: bytes, tag: Tagger) -> Participant |
     return None if found is None else await session.state(PARTICIPANTS, found.participant)
 
 
+async def excluding(session: Session, which: bytes, known: Trial) -> list[Apart]:
+    """The trials that this one names, and running ones that name it: a trial cannot name those that begin later."""
+    others = await looking.subjects(session, None, BEGUN.name, 0)
+    named = {one.trial for one in known.apart}
+    found = list(known.apart)
+    for other, one in zip(others, await session.states(TRIALS, others) if others else (), strict=True):
+        if one is not None and other not in named and any(each.trial == which for each in one.apart):
+            course = await looking.course(session, other)
+            if course.locked_ms is None:
+                found.append(Apart(other, 0))
+    return found
+
+
 async def require_apart(
-    session: Session, known: Trial, tag: Tagger, time_ms: int, *, before_ms: int | None = None
+    session: Session, others: Sequence[Apart], tag: Tagger, time_ms: int, *, before_ms: int | None = None
 ) -> None:
-    """That the person is not known to be in a trial that excludes this one; with `before_ms`, that they did not come
-    into it before then. Raises Refused `trials.elsewhere`."""
-    for apart in known.apart:
-        other = await enrolled(session, apart.trial, tag)
+    """That the person is not known to be in one of these trials; with `before_ms`, that they did not come into it
+    before then. A trial whose data is locked is over for all who were still in it. Raises Refused
+    `trials.elsewhere`."""
+    for apart in others:
+        course = await looking.course(session, apart.trial)
+        # Questions for tags are limited: none is spent on a trial that nobody has joined.
+        other = await enrolled(session, apart.trial, tag) if course.enrolled else None
         if other is None or (before_ms is not None and other.since_ms > before_ms):
             continue
-        if other.state != "left":
+        ended_ms = other.since_ms if other.state == "left" else course.locked_ms
+        if ended_ms is None:
             raise ELSEWHERE(f"they take part in {apart.trial.hex()}")
-        _require_long_ago(apart, time_ms - other.since_ms)
-
-
-def _require_long_ago(apart: Apart, since_ms: int) -> None:
-    if since_ms < apart.days * DAY_MS:
-        days = since_ms // DAY_MS
-        raise ELSEWHERE(f"they left {apart.trial.hex()} {days} days ago; {apart.days} are required")
+        days = time_ms // DAY_MS - ended_ms // DAY_MS
+        if days < apart.days:
+            raise ELSEWHERE(f"they left {apart.trial.hex()} {days} days ago; {apart.days} are required")

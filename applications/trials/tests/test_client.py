@@ -201,11 +201,17 @@ async def test_nobody_is_in_two_trials_that_exclude_each_other() -> None:
         assert await code_of(enrolled(care, first, ann)) == "trials.enrolled_already"
         assert await code_of(enrolled(care, second, ann)) == "trials.elsewhere"
         await enrolled(care, second, known_as("bob"))
+        assert await code_of(enrolled(care, first, known_as("bob"))) == "trials.elsewhere"
+        await enrolled(care, first, known_as("cleo"))
+        await client.lock(care.north, first)
+        assert await code_of(enrolled(care, second, known_as("cleo"))) == "trials.elsewhere"
+        assert await code_of(begun(care, apart=[Apart(bytes(16), 30)])) == "trials.unknown"
         await client.leave(care.west, own.leave(care.north.chain_id, until_ms=later(care)))
         assert await code_of(enrolled(care, second, ann)) == "trials.elsewhere"
         care.node.clock.wall_ms += 30 * DAY_MS + 60_000
         await reach([care.north], care.node.clock.now_ms())
         await enrolled(care, second, ann)
+        await enrolled(care, second, known_as("cleo"))
 
 
 async def test_who_comes_of_age_consents_in_person_and_the_chain_shows_nothing(tmp_path: Path) -> None:
