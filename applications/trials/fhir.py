@@ -5,19 +5,22 @@ A resource says where somebody is now, and not what happened: what follows from 
 
 from __future__ import annotations
 
-import json
 from dataclasses import dataclass
 from typing import Any, Final
 
 from consilium.applications.trials.refusals import BAD_FILE
 
-ENROLLED: Final = frozenset({"active", "follow-up", "off-study", "on-study", "on-study-intervention"})
-"""Statuses of who was enrolled. Candidates and who is screened are not."""
-LEFT: Final = frozenset({"withdrawn"})
-KNOWN: Final = ENROLLED | LEFT | {"candidate", "eligible", "in-prescreening", "ineligible", "screening"}
-KNOWN_TOO: Final = frozenset(
-    {"draft", "not-registered", "potential-candidate", "pending-on-study", "retired"}
+ENROLLED: Final = frozenset(
+    {"follow-up", "off-study", "on-study", "on-study-intervention", "on-study-observation"}
 )
+"""States of who was enrolled. Candidates and who is screened are not."""
+LEFT: Final = frozenset({"withdrawn"})
+BEFORE: Final = frozenset(
+    {"candidate", "eligible", "in-prescreening", "ineligible", "not-registered", "pending-on-study"}
+    | {"potential-candidate", "screening"}
+)
+OF_RESOURCE: Final = frozenset({"active", "draft", "retired", "unknown"})
+"""In R5 `status` is that of the resource, and the subject's state stands in `progress`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,28 +45,21 @@ class Subject:
         return self.status in LEFT
 
 
-def read(raw: bytes) -> Subject:
-    """A ResearchSubject. Raises Refused `trials.bad_file`."""
-    try:
-        resource = json.loads(raw.decode("utf-8-sig"))
-    except (ValueError, RecursionError) as error:
-        raise BAD_FILE(f"no JSON: {error}") from None
-    return subject(resource)
-
-
 def subject(resource: Any) -> Subject:
-    """The same of a decoded one."""
+    """A decoded ResearchSubject. Raises Refused `trials.bad_file`."""
     if not isinstance(resource, dict) or resource.get("resourceType") != "ResearchSubject":
         raise BAD_FILE("no ResearchSubject")
-    status = resource.get("status")
-    if status not in KNOWN | KNOWN_TOO:
-        raise BAD_FILE(f"status is {str(status)[:40]!r}: none of FHIR's")
+    status = str(resource.get("status"))
+    if status in OF_RESOURCE:
+        status = next(reversed(_codes(resource, "subjectState")), "candidate")
+    if status not in ENROLLED | LEFT | BEFORE:
+        raise BAD_FILE(f"status is {status[:40]!r}: none of FHIR's")
     consent = resource.get("consent")
     return Subject(
         study=_reference(resource.get("study")),
         identifier=_identifier(resource),
-        status=str(status),
-        has_consent=bool(consent) or _signed(resource.get("progress")),
+        status=status,
+        has_consent=bool(consent) or "informedConsentSigned" in _codes(resource, "reason"),
         assigned=resource.get("assignedArm") or resource.get("assignedComparisonGroup"),
         actual=resource.get("actualArm") or resource.get("actualComparisonGroup"),
     )
@@ -78,10 +74,10 @@ def _identifier(resource: dict[str, Any]) -> str:
     return str(named[0]["value"]) if named else str(resource.get("id", ""))
 
 
-def _signed(progress: Any) -> bool:
-    """R5 tells of a consent as a reason for progress."""
-    return any(
-        coding.get("code") == "informedConsentSigned"
-        for one in progress or ()
-        for coding in (one.get("reason") or {}).get("coding") or ()
-    )
+def _codes(resource: dict[str, Any], name: str) -> list[str]:
+    """Of a member of R5's `progress`, in the order in which they stand."""
+    return [
+        str(coding.get("code"))
+        for one in resource.get("progress") or ()
+        for coding in (one.get(name) or {}).get("coding") or ()
+    ]

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
+from datetime import date
 from hashlib import sha256
 from string import ascii_uppercase
 from typing import Final
@@ -18,7 +19,8 @@ import msgspec
 
 from consilium.applications.trials import lists
 from consilium.applications.trials.refusals import BAD_FILE, OTHER_LIST
-from consilium.applications.trials.trial import PLACES_MAX, Design
+from consilium.applications.trials.trial import BLOCK_PLACES_MAX, PLACES_MAX, SEEDERS, Design
+from consilium.storage.encodings import as_utf8
 
 FILE_BYTES_MAX: Final = 4 * 1024 * 1024
 HOW: Final = (
@@ -38,11 +40,13 @@ class File(msgspec.Struct, frozen=True):
     """See the module."""
 
     commitments: list[str]
-    revealed_seeds: list[str]
+    revealed_seeds: list[str | None]
     lists: dict[str, str]
     block: int | None = None
     blocks: tuple[int, ...] = ()
     shares: tuple[int, ...] = (1, 1)
+    committed_at: str = ""
+    first_enrolment: str = ""
 
 
 def write(
@@ -82,18 +86,27 @@ def check(raw: bytes) -> int:
     """Run a published randomisation again. Returns how many places it has. Raises Missing, and Refused
     `trials.other_list` with the first difference, `trials.bad_file`."""
     file = _read(raw)
-    seeds = [bytes.fromhex(one) for one in file.revealed_seeds]
-    if len(seeds) < len(file.commitments):
-        raise Missing(f"{len(file.commitments) - len(seeds)} of {len(file.commitments)} seeds are missing")
-    for number, (seed, commitment) in enumerate(zip(seeds, file.commitments, strict=True), start=1):
-        if sha256(seed).hexdigest() != commitment.lower():
+    committed = [bytes.fromhex(one) for one in file.commitments]
+    if len(set(committed)) < SEEDERS:
+        raise OTHER_LIST(f"it takes {SEEDERS} seeds: whoever gives the only one knows the list")
+    if file.committed_at[:10] > file.first_enrolment[:10] > "":
+        raise OTHER_LIST(f"the seeds were committed on {file.committed_at[:10]}, after the first enrolment")
+    revealed = [bytes.fromhex(one or "") for one in file.revealed_seeds]
+    for number, seed in enumerate(revealed, start=1):
+        if seed and sha256(seed).digest() not in committed:
             raise OTHER_LIST(f"seed {number} does not fit its commitment")
+    known = {sha256(one).digest(): one for one in revealed}
+    seeds = [known[one] for one in committed if one in known]
+    if len(seeds) < len(committed):
+        raise Missing(f"{len(committed) - len(seeds)} of {len(committed)} seeds are missing")
     secret = lists.secret_of(seeds)
     for stratum, given in file.lists.items():
         design = Design(list(file.shares), list(file.blocks or (file.block or 0,)), 1, len(given))
         drawn = letters(lists.stratum_list(secret, stratum, design))
         wrong = [
-            str(place) for place, pair in enumerate(zip(given, drawn, strict=True), 1) if len(set(pair)) > 1
+            str(place)
+            for place, pair in enumerate(zip(given.upper(), drawn, strict=True), 1)
+            if len(set(pair)) > 1
         ]
         if wrong:
             raise OTHER_LIST(f"{stratum}, places {', '.join(wrong[:8])}{', …' if len(wrong) > 8 else ''}")
@@ -101,16 +114,22 @@ def check(raw: bytes) -> int:
 
 
 def _read(raw: bytes) -> File:
+    if len(raw) > FILE_BYTES_MAX:
+        raise BAD_FILE(f"{len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
     try:
-        file = msgspec.json.decode(raw.removeprefix(b"\xef\xbb\xbf"), type=File)
+        file = msgspec.json.decode(as_utf8(raw), type=File)
         for text in (*file.revealed_seeds, *file.commitments):
-            bytes.fromhex(text)
-    except (msgspec.DecodeError, ValueError) as error:
+            bytes.fromhex(text or "")
+        for text in filter(None, (file.committed_at, file.first_enrolment)):
+            date.fromisoformat(text[:10])
+    except (msgspec.DecodeError, RecursionError, ValueError) as error:
         raise BAD_FILE(f"no randomisation: {error}") from None
     lengths = file.blocks or (file.block,)
     share = sum(file.shares)
     if not share or any(not one or one < 0 or one % share for one in lengths) or min(file.shares) < 1:
         raise BAD_FILE("a block is a multiple of the shares' sum")
+    if any((one or 0) > BLOCK_PLACES_MAX for one in lengths):
+        raise BAD_FILE(f"a block has at most {BLOCK_PLACES_MAX} places")
     if len(file.shares) > len(ascii_uppercase) or sum(map(len, file.lists.values())) > PLACES_MAX:
         raise BAD_FILE(f"at most {PLACES_MAX} places")
     if len(file.revealed_seeds) > len(file.commitments):

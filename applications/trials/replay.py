@@ -14,7 +14,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
-from consilium.applications.trials import fhir, lots, odm, published
+from consilium.applications.trials import fhir, lots, odm, published, spreadsheet
 from consilium.applications.trials.odm import Export
 from consilium.applications.trials.refusals import BAD_FILE
 from consilium.applications.trials.replay_course import Course, Parties
@@ -24,7 +24,6 @@ from consilium.client.replay import Adapter, Case, NotReplayable, Step, admit
 from consilium.client.wallet import Wallet
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import Refused
-from consilium.storage.encodings import as_utf8
 
 RULES: Final = frozenset({"approval", "consent", "random", "withdraw"})
 """Rules by which a file shows that it is about trials with people, where it names no application."""
@@ -66,15 +65,17 @@ class Replay(Adapter):
         if "steps" in document:
             return None
         if document.get("type") == "history":
-            return [
+            told = [one["resource"] for one in document["entry"] if "resource" in one]
+            steps = [
                 {
-                    "n": int(one["resource"]["meta"]["versionId"]),
+                    "n": int(one["meta"]["versionId"]),
                     "does": "tell_subject",
-                    "at": one["resource"]["meta"]["lastUpdated"],
-                    "subject": one["resource"],
+                    "at": one["meta"].get("lastUpdated"),
+                    "subject": one,
                 }
-                for one in document["entry"]
+                for one in told
             ]
+            return sorted(steps, key=lambda one: one["n"])  # servers tell the newest first
         if _does(document) is None:
             raise NotReplayable(NOT_OURS.format(file))
         return None
@@ -93,7 +94,7 @@ class Replay(Adapter):
             if not case.files[0].endswith(".csv") and not {"revealed_seeds", "sources"} & set(
                 _document(case)
             ):
-                case.notes["course"] = await Course.begin(self._parties, case.setting)
+                case.notes["course"] = await Course.begin(self._parties, _document(case))
 
     async def end(self) -> None:
         """Drop the sites' books."""
@@ -110,8 +111,10 @@ class Replay(Adapter):
         does = getattr(course, str(step.said.get("does")), None)
         if does is None:
             return await super().act(step)
-        await does(step.number, step.said)
-        await self._parties.heard()
+        try:
+            await does(step.number, step.said)
+        finally:
+            await self._parties.heard()
         return None
 
     async def do_check_list(self, step: Step) -> None:
@@ -148,13 +151,13 @@ class Replay(Adapter):
         """Take a value that another system exported."""
         course: Course = step.case.notes["course"]
         export = _export(step.case)
-        await course.take(export.items[step.said["item"]])
         step.case.notes["known"] = {
             "subjects": len(export.subjects),
             "forms": export.forms,
             "items": len(export.items),
             "protocol_versions": export.protocols,
         }
+        await course.take(export.items[step.said["item"]])
 
     async def do_enrol_pair(self, step: Step) -> None:
         """Enrol two people who may be one, by their official numbers: each pair in a trial of its own."""
@@ -191,7 +194,9 @@ def _does(document: Mapping[str, Any]) -> str | None:
 
 
 def _rows(case: Case) -> list[dict[str, str]]:
-    return list(csv.DictReader(io.StringIO(as_utf8(case.read(case.files[0])).decode())))
+    text = spreadsheet.text_of(case.read(case.files[0]))
+    separator = max(spreadsheet.SEPARATORS, key=text.partition("\n")[0].count)
+    return list(csv.DictReader(io.StringIO(text), delimiter=separator))
 
 
 def _export(case: Case) -> Export:
