@@ -88,7 +88,8 @@ async def test_the_walk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
     assert [one["value"] for one in told["data"]] == ["62", "6.2"]
     assert told["open"]["arm"] == told["arm"]["arm"] == told["check"]["arms"][known["WHO"]]
     assert json.loads((tmp_path / "randomisation.json").read_text())["participants"] == {known["WHO"]: [0, 0]}
-    assert told["renew"]["form"] == 2
+    assert (told["people"][0]["form"], told["renew"]["form"]) == (1, 2)
+    assert [one["reason"] for one in told["safety"]["openings"]] == ["overdose"]
     assert (told["count"]["least"], told["invite"]["asked"]) == (0, 1)
     assert [one["reach"] for one in told["volunteers"]] == ["Ada, 020 7946 0000"]
     facts = told["show"]
