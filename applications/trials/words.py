@@ -53,7 +53,9 @@ def shown(
             "monitors": drawing.monitors.hex(),
         }
     rows = [
-        (name.replace("_", " "), _cell(name, one)) for name, one in value.items() if one not in (None, [])
+        (name.removesuffix("_ms").replace("_", " "), _cell(name, one))
+        for name, one in value.items()
+        if one not in (None, [])
     ]
     return Answer(
         {**value, "facts": facts(known, registered, len(overdue))}, _page(known, registered, overdue, rows)

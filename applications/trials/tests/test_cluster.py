@@ -75,10 +75,9 @@ async def test_the_walk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
                 (tmp_path / typed[3]).write_text(f"{typed[1]}\n")
                 continue
             verb = typed[2]
-            yes = ["--yes"] if verb in ("data",) and "--yes" not in typed else []
             if verb == "open":  # at night no node answers
                 await cluster.stop_node(3)
-            told[verb] = await desk.run(*typed[1:], *yes)
+            told[verb] = await desk.run(*typed[1:])
             if verb == "open":
                 await cluster.restart(3)
             known |= {name: told[verb][field] for name, field in NAMED.get(verb, {}).items()}

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -102,3 +104,10 @@ def test_a_site_sees_who_signs_again_and_takes_no_consent_that_does_not_hold(tmp
     assert run("consent", "P10", "--lost")["error"]["code"] == "trials.unknown"
     assert run("consent", "P02", "--of-age", "2011-02-15", status=2)["error"]["code"] == "cli.bad_value"
     assert run("randomise", "P01")["error"]["code"] == "trials.of_age"
+
+
+def test_who_only_looks_is_told_a_refusal() -> None:
+    """In a process of its own: this one has imported the contract, and with it all codes."""
+    program = f"import {commands_looking.__name__} as commands; print(commands.looking.trial.UNKNOWN())"
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
+    assert done.stdout.startswith("trials.unknown: "), done.stderr
