@@ -6,6 +6,7 @@ themselves. What was entered before can still be corrected, with a reason, until
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
 from typing import Final
 
@@ -32,6 +33,22 @@ from consilium.contracts.people import identity
 
 OWN_CONSENT_MS: Final = 400 * DAY_MS
 """So long at least what somebody signed who came of age can be handed in."""
+RECENT_S: Final = 1.0
+
+
+class Recent:
+    """What the ledger said of one participant within the last second: an import does not ask again for each value."""
+
+    def __init__(self) -> None:
+        self._said: dict[bytes, tuple[participants.Participant, Course, int]] = {}
+        self._until_s = 0.0
+
+    async def of(self, session: Session, participant: bytes) -> tuple[participants.Participant, Course, int]:
+        """The participant, their trial's course, and the time. Raises Refused `trials.not_yours`, `trials.locked`."""
+        if participant not in self._said or time.monotonic() >= self._until_s:
+            self._said = {participant: await _own(session, participant)}
+            self._until_s = time.monotonic() + RECENT_S
+        return self._said[participant]
 
 
 async def enter(
@@ -43,10 +60,11 @@ async def enter(
     *,
     by: str,
     signer: Wallet | None = None,
+    recent: Recent | None = None,
 ) -> Entry:
     """Write down a value of a participant. `by` is who enters it, `signer` their wallet, where they sign. Raises
     Refused `trials.locked`, `trials.left`, `trials.no_consent`, `trials.of_age`, `trials.entered_already`."""
-    one, course, now_ms = await _own(session, participant)
+    one, course, now_ms = await (recent or Recent()).of(session, participant)
     participants.require_taking_part(one, course, now_ms)
     require_own_consent(book, participant, now_ms)
     _require_new(book, participant, what)
@@ -62,13 +80,14 @@ async def correct(
     by: str,
     reason: str,
     signer: Wallet | None = None,
+    recent: Recent | None = None,
 ) -> Entry:
     """Correct an entry, which stays; the same correction twice counts once. Raises Refused
     `trials.no_reason`, `trials.locked`, `trials.broken_trail`."""
     if not 0 < number <= len(book.entries):
         raise BROKEN_TRAIL(f"there are {len(book.entries)} entries, and no {number}")
     before = book.entries[number - 1]
-    _, _, now_ms = await _own(session, before.participant)
+    _, _, now_ms = await (recent or Recent()).of(session, before.participant)
     last = book.standing[before.participant, before.what]
     if (last.of, last.value, last.reason, last.by) == (number, value, reason.strip(), by):
         return last

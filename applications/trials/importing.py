@@ -38,6 +38,7 @@ async def take(session: Session, book: Book, items: Iterable[Item]) -> list[Take
     for entry in book.entries:
         trails[entry.participant, entry.what].append(entry)
     found: list[Taken] = []
+    recent = entering.Recent()
     for item in told:
         left[item.subject, item.what] -= 1
         who = _whose(book, item)
@@ -47,7 +48,7 @@ async def take(session: Session, book: Book, items: Iterable[Item]) -> list[Take
             continue
         for one in _parts(book, who, item):
             try:
-                found.append(Taken(one, await take_one(session, book, one)))
+                found.append(Taken(one, await _take(session, book, one, recent)))
             except Refused as refusal:
                 if not refusal.code.startswith("trials."):
                     raise
@@ -55,8 +56,8 @@ async def take(session: Session, book: Book, items: Iterable[Item]) -> list[Take
     return found
 
 
-async def take_one(session: Session, book: Book, item: Item) -> Entry | None:
-    """The same of one value. Raises Refused as `entering.enter` and `entering.correct`, `trials.unknown`."""
+async def _take(session: Session, book: Book, item: Item, recent: entering.Recent) -> Entry | None:
+    """One value. Raises Refused as `entering.enter` and `entering.correct`, `trials.unknown`."""
     who = _whose(book, item)
     if who is None:
         raise UNKNOWN(f"subject {item.subject!r} is nobody in {book.path}")
@@ -64,8 +65,10 @@ async def take_one(session: Session, book: Book, item: Item) -> Entry | None:
     if value == ("" if before is None else before.value):
         return None
     if before is None:
-        return await entering.enter(session, book, who, item.what, value, by=_by(item))
-    return await entering.correct(session, book, before.number, value, by=_by(item), reason=item.reason)
+        return await entering.enter(session, book, who, item.what, value, by=_by(item), recent=recent)
+    return await entering.correct(
+        session, book, before.number, value, by=_by(item), reason=item.reason, recent=recent
+    )
 
 
 def _whose(book: Book, item: Item) -> bytes | None:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
-from consilium.applications.trials import importing, results, spreadsheet, typed
+from consilium.applications.trials import entering, importing, looking, results, spreadsheet, typed
 from consilium.applications.trials.book import Book, Person
 from consilium.applications.trials.tests.test_client import enrolled, running
 from consilium.ledger.errors import Refused
@@ -94,3 +95,14 @@ def test_an_official_number_is_read_as_windows_saves_it(tmp_path: Path) -> None:
         (tmp_path / "number.txt").write_text("gb-nhs: 943 476 5919\r\n", encoding)
         found.add(typed.number_in(tmp_path / "number.txt").encoded)
     assert len(found) == 1
+
+
+async def test_the_ledger_is_asked_once_for_a_participants_values(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running() as (care, made), Book(tmp_path / "south.book") as book:
+        await book.know(Person(participant=(await enrolled(care, made)).participant, name="P01"))
+        monkeypatch.setattr(entering, "RECENT_S", 600)
+        monkeypatch.setattr(looking, "participant", asked := AsyncMock(wraps=looking.participant))
+        await importing.take(care.south, book, spreadsheet.read(b"participant,a,b,c\nP01,1,2,3\n"))
+        assert (len(book.entries), asked.await_count) == (3, 1)
