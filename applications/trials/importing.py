@@ -32,7 +32,12 @@ class Taken:
 
 async def take(session: Session, book: Book, items: Iterable[Item]) -> list[Taken]:
     """Take values, each of a participant whom the book has by the system's name for them, or by their id."""
-    told = list(items)
+    # In a spreadsheet `Pain` is the `pain` of last week: as a value of its own it would need no reason to differ.
+    called = {what.casefold(): what for _, what in book.standing}
+    told = [
+        one if one.study else replace(one, what=called.setdefault(one.what.casefold(), one.what))
+        for one in items
+    ]
     left = Counter((one.subject, one.what) for one in told)
     trails: dict[tuple[bytes, str], deque[Entry]] = defaultdict(deque)
     for entry in book.entries:

@@ -73,7 +73,7 @@ async def test_the_same_file_changes_nothing_and_what_differs_needs_its_reason(t
 
             assert await take("participant,pain\np01,6\nP09,5\n") == ["taken", "trials.unknown"]
             assert await take("participant,pain\nP01,6\n") == ["known"]
-            assert await take("participant,pain\nP01,5\n") == ["trials.no_reason"]
+            assert await take("participant,Pain\nP01,5\n") == ["trials.no_reason"]
             assert await take("participant,pain,reason\nP01,5,misread\n") == ["taken"]
         assert [(one.value, one.reason) for one in book.entries] == [("6", ""), ("5", "misread")]
 
