@@ -27,10 +27,10 @@ from consilium.applications.claims.forms import Bill, Names
 from consilium.applications.claims.marks import mark_of
 from consilium.applications.claims.refusals import ANOTHERS_BOOK, BOOK_UNUSABLE
 from consilium.applications.claims.sealed import BillText, CoverText, PaymentText, SignedReply
+from consilium.client.books import execute_all, open_book
 from consilium.client.sealing.texts import OPEN_BYTES_MAX
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused, refused_by_others
-from consilium.storage.files import SECRET_MODE
 
 BOOK_FILE: Final = "claims.sqlite"
 """How the file is called beside a wallet."""
@@ -461,23 +461,9 @@ class Book:
             raise BOOK_UNUSABLE(f"{self.path}: {error}") from None
 
     def _open(self) -> sqlite3.Connection:
-        self.path.touch(SECRET_MODE)
-        file = sqlite3.connect(self.path, timeout=LOCK_TIMEOUT_S, isolation_level=None)
-        try:
-            (version,) = file.execute("PRAGMA user_version").fetchone()
-            codec.require_known(f"{self.path}", version, BOOK_VERSION)
-            file.execute("PRAGMA journal_mode = WAL")
-            file.execute("PRAGMA synchronous = FULL")
-            file.execute("BEGIN IMMEDIATE")
-            if not file.execute("PRAGMA user_version").fetchone()[0]:
-                for statement in _TABLES.strip().split(";\n"):
-                    file.execute(statement)
-                file.execute(f"PRAGMA user_version = {BOOK_VERSION}")
-            file.execute("COMMIT")
-        except BaseException:
-            file.close()
-            raise
-        return file
+        return open_book(
+            self.path, BOOK_VERSION, lambda file: execute_all(file, _TABLES), timeout_s=LOCK_TIMEOUT_S
+        )
 
 
 def _naming(kind: Kind, names: Names, thing: bytes) -> list[Write]:

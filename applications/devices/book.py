@@ -29,7 +29,7 @@ from consilium.applications.devices.deciding import Outcome
 from consilium.applications.devices.readings import ClockNote, Reading
 from consilium.applications.devices.refusals import ANOTHERS_BOOK, BOOK_UNUSABLE
 from consilium.applications.devices.taking import Taking
-from consilium.ledger import codec
+from consilium.client.books import execute_all, open_book
 from consilium.storage.files import SECRET_MODE
 
 BOOK_FILE: Final = "devices.sqlite"
@@ -188,24 +188,13 @@ class Book:
             raise BOOK_UNUSABLE(f"{self.path}: {error}") from None
 
     def _open(self) -> sqlite3.Connection:
-        self.path.touch(SECRET_MODE)
-        file = sqlite3.connect(self.path, timeout=LOCK_TIMEOUT_S, isolation_level=None)
-        try:
-            (version,) = file.execute("PRAGMA user_version").fetchone()
-            codec.require_known(f"{self.path}", version, BOOK_VERSION)
-            file.execute("PRAGMA journal_mode = WAL")
-            file.execute("PRAGMA synchronous = FULL")
-            file.execute(f"PRAGMA cache_size = -{CACHE_KIB}")
-            file.execute("BEGIN IMMEDIATE")
-            if not file.execute("PRAGMA user_version").fetchone()[0]:
-                for statement in _TABLES.strip().split(";\n"):
-                    file.execute(statement)
-                file.execute(f"PRAGMA user_version = {BOOK_VERSION}")
-            file.execute("COMMIT")
-        except BaseException:
-            file.close()
-            raise
-        return file
+        return open_book(
+            self.path,
+            BOOK_VERSION,
+            lambda file: execute_all(file, _TABLES),
+            timeout_s=LOCK_TIMEOUT_S,
+            settings=[f"PRAGMA cache_size = -{CACHE_KIB}"],
+        )
 
 
 async def _hold(opened: int) -> None:

@@ -25,8 +25,7 @@ from typing import Final, Literal, NamedTuple, TypeVar
 
 from consilium.applications.supply import keys
 from consilium.applications.supply.refusals import ANOTHERS_BOOK, BOOK_UNUSABLE
-from consilium.ledger import codec
-from consilium.storage.files import SECRET_MODE
+from consilium.client.books import execute_all, open_book
 
 BOOK_FILE: Final = "supply.sqlite"
 """How the file is called beside a wallet."""
@@ -316,37 +315,22 @@ class Book:
             raise BOOK_UNUSABLE(f"{self.path}: {error}") from None
 
     def _open(self) -> sqlite3.Connection:
-        self.path.touch(SECRET_MODE)
-        file = sqlite3.connect(self.path, timeout=LOCK_TIMEOUT_S, isolation_level=None)
-        try:
-            (version,) = file.execute("PRAGMA user_version").fetchone()
-            codec.require_known(f"{self.path}", version, BOOK_VERSION)
-            self._prepare(file)
-        except BaseException:
-            file.close()
-            raise
-        return file
+        settings = (
+            "PRAGMA temp_store = MEMORY",  # what can be taken back is written down there
+            f"PRAGMA cache_size = -{CACHE_KIB}",
+            "CREATE TEMP TABLE named (gtin TEXT, serial TEXT, inside TEXT)",
+        )
+        return open_book(self.path, BOOK_VERSION, self._create, timeout_s=LOCK_TIMEOUT_S, settings=settings)
 
     @staticmethod
-    def _prepare(file: sqlite3.Connection) -> None:
-        file.execute("PRAGMA journal_mode = WAL")
-        file.execute("PRAGMA synchronous = FULL")
-        file.execute("PRAGMA temp_store = MEMORY")  # what can be taken back is written down there
-        file.execute(f"PRAGMA cache_size = -{CACHE_KIB}")
-        file.execute("CREATE TEMP TABLE named (gtin TEXT, serial TEXT, inside TEXT)")
-        file.execute("BEGIN IMMEDIATE")
-        (version,) = file.execute("PRAGMA user_version").fetchone()
-        if not version:
-            for name, columns in _TABLES.items():
-                file.execute(f"CREATE TABLE {name} ({columns})")
-            for statement in _OTHERS.strip().split(";\n"):
+    def _create(file: sqlite3.Connection) -> None:
+        for name, columns in _TABLES.items():
+            file.execute(f"CREATE TABLE {name} ({columns})")
+        execute_all(file, _OTHERS)
+        for name in _TABLES:
+            columns = ", ".join(row[1] for row in file.execute(f"PRAGMA table_info({name})"))
+            for statement in _noting(name, columns):
                 file.execute(statement)
-            for name in _TABLES:
-                columns = ", ".join(row[1] for row in file.execute(f"PRAGMA table_info({name})"))
-                for statement in _noting(name, columns):
-                    file.execute(statement)
-            file.execute(f"PRAGMA user_version = {BOOK_VERSION}")
-        file.execute("COMMIT")
 
     def _begin(self) -> None:
         self._file.execute("BEGIN IMMEDIATE")
