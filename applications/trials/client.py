@@ -39,7 +39,16 @@ from consilium.applications.trials.book import Asked, Batch, Book
 from consilium.applications.trials.numbers import Tagger
 from consilium.applications.trials.recruiting import Invited
 from consilium.applications.trials.refusals import BAD_BOOK, ELSEWHERE
-from consilium.applications.trials.sealed import DataText, Entry, ReachText, ReasonText, SeedText, seal
+from consilium.applications.trials.sealed import (
+    REPORT_CHARS_MAX,
+    DataText,
+    Entry,
+    ReachText,
+    ReportText,
+    SeedText,
+    require_text,
+    seal,
+)
 from consilium.applications.trials.trial import Apart, Drawing, place_of
 from consilium.client import letters
 from consilium.client.acts import carried
@@ -76,7 +85,11 @@ async def begin(
     apart: Sequence[Apart] = (),
     identifier: bytes | None = None,
 ) -> tuple[bytes, Committed]:
-    """Begin a trial, as its sponsor. Returns its id (16 bytes)."""
+    """Begin a trial, as its sponsor. Returns its id (16 bytes). Raises Refused `trials.unknown` for a trial in `apart`
+    that does not exist: it would keep nobody out, and cannot be changed."""
+    for other in apart:
+        if await session.state(trial.TRIALS, other.trial) is None:
+            raise trial.UNKNOWN(f"trial {other.trial.hex()}")
     made = identifier or new_id()
     body = trial.Begin(made, committee, numbered, list(apart), drawn)
     return made, await _act(session, "begin", body)
@@ -147,11 +160,14 @@ async def lock(session: Session, which: bytes) -> Committed:
 async def report(
     session: Session, which: bytes, content: bytes, outcomes: Sequence[str], media_type: MediaType = TEXT
 ) -> Committed:
-    """Publish results, with the texts of the primary outcomes that they answer. Others than the registered ones are
-    refused before anything is published."""
+    """Publish results, with the texts of the primary outcomes that they answer. What is refused is not
+    published."""
     asked = papers.outcomes_of(list(outcomes))
-    course = await looking.course(session, which)
-    if course.locked_ms is not None and course.outcomes != asked:
+    known = await looking.look(session, which)
+    if known.trial.owner != session.identity:
+        raise trial.NOT_YOURS(f"the sponsor is {known.trial.owner.hex()}")
+    recording.require_ready(known.trial, known.course)
+    if known.course.outcomes != asked:
         raise recording.OTHER_OUTCOMES()
     document = await publishing.publish(session, "report", content, media_type)
     return await _act(session, "report", recording.Report(which, document, asked))
@@ -168,11 +184,12 @@ async def alert(
 
 
 async def notify(session: Session, reaction: bytes, text: str) -> Committed:
-    """Report a reaction to the ethics committee, or what became of it."""
+    """Report a reaction to the ethics committee, or what became of it. Raises Refused `trials.bad_text`."""
+    require_text("the report", text, REPORT_CHARS_MAX)
     known = await session.state(recording.REACTIONS, reaction)
     if known is None:
         raise trial.UNKNOWN(f"reaction {reaction.hex()}")
-    sealed = await _seal(session, [known.committee, known.owner], ReasonText(text))
+    sealed = await _seal(session, [known.committee, known.owner], ReportText(text))
     body = recording.Notify(reaction, letter_digest(sealed))
     return await _tell(session, "notify", body, recording.REACTION_LETTER, reaction, sealed)
 
@@ -219,18 +236,19 @@ async def enrol(
     `trials.elsewhere`."""
     one = await looking.participant(session, participant)
     known = await looking.look(session, one.trial)
-    made = None
+    made, others = None, []
     if tag is not None:
-        await numbers.require_apart(session, known.trial, tag, await session.tip_ms())
+        others = await numbers.excluding(session, one.trial, known.trial)
+        await numbers.require_apart(session, others, tag, await session.tip_ms())
         made = await tag(one.trial)
     newest = max(1, known.course.protocols)  # where none is approved the ledger says so
     body = participants.Enrol(participant, protocol or known.course.protocol or newest, made)
     await _rehearse(session, "enrol", body)
     done = await _act(session, "enrol", body)
-    if tag is not None and known.trial.apart:
+    if tag is not None and others:
         # Somebody may have been enrolled elsewhere at the same moment: whoever was second gives way.
         try:
-            await numbers.require_apart(session, known.trial, tag, done.time_ms, before_ms=done.time_ms)
+            await numbers.require_apart(session, others, tag, done.time_ms, before_ms=done.time_ms)
         except Refused as refusal:
             if refusal.code == ELSEWHERE.code:
                 await discharge(session, participant)
@@ -259,6 +277,7 @@ async def record(session: Session, which: bytes, book: Book) -> list[Committed]:
         place = which + session.identity + place_of(kept.number)
         await letters.leave(session, (), recording.DATA_LETTER, place, kept.sealed)
     number, entered = site.batches, site.entries
+    await _require_of(session, which, book, entered)
     while entered < len(book.entries):
         number += 1
         batch = book.batches.get(number)
@@ -278,6 +297,14 @@ async def record(session: Session, which: bytes, book: Book) -> list[Committed]:
         done.append(await _tell(session, "record", body, recording.DATA_LETTER, place, batch.sealed))
         entered = batch.entries
     return done
+
+
+async def _require_of(session: Session, which: bytes, book: Book, entered: int) -> None:
+    """With the book of another trial, this sponsor would be given that one's data."""
+    ids = list({one.participant for one in book.entries[entered:]})
+    for one in await session.states(participants.PARTICIPANTS, ids) if ids else ():
+        if one is not None and one.trial != which:
+            raise BAD_BOOK(f"{book.path} has data of trial {one.trial.hex()}: each trial has its own book")
 
 
 async def _batch(

@@ -17,11 +17,11 @@ MODULES: Final = {
     ),
     "site": (
         *("consent", "enrol", "randomise", "discharge", "enter", "correct", "grown", "hand-over", "record"),
-        *("import", "export"),
+        *("people", "import", "export"),
     ),
     "drawing": (*("commit", "draw", "assign", "interim", "reveal", "arm", "stock", "open", "unblind"),),
     "recruiting": ("call", "count", "counts", "invite", "invitations", "answer", "volunteers"),
-    "looking": ("show", "data", "results", "check", "lots", "mine", "renew", "leave"),
+    "looking": ("show", "data", "results", "safety", "check", "lots", "mine", "renew", "leave"),
 }
 """Which commands stand where."""
 

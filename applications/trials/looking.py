@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from consilium.applications.trials import contract as contract  # the catalogue has its refusals from then on
 from consilium.applications.trials import drawing, papers, participants, recording, trial
 from consilium.applications.trials.participants import Participant
 from consilium.applications.trials.recording import Reaction, TrialBatch
@@ -50,6 +51,14 @@ async def look(session: Session, which: bytes) -> Known:
 async def course(session: Session, which: bytes) -> Course:
     """How far a trial is."""
     return await session.state(trial.COURSES, which) or Course()
+
+
+def form_to_sign(known: Course, named: int | None, time_ms: int) -> int:
+    """The version that somebody names, or else the one in force. Raises Refused as `papers.require_form`."""
+    current = papers.in_force(known, time_ms)
+    form = named or (current.form if current else 1)
+    papers.require_form(known, form, time_ms)
+    return form
 
 
 async def people(session: Session, which: bytes) -> dict[bytes, Participant]:
@@ -124,8 +133,8 @@ async def seeds(session: Session, known: Trial, which: bytes) -> list[drawing.Tr
     return [one for one in found if one is not None]
 
 
-async def subjects(session: Session, which: bytes, kind: str, place: int) -> list[bytes]:
-    """The subject at a place of all events of a kind about a trial or an institution, each once."""
+async def subjects(session: Session, which: bytes | None, kind: str, place: int) -> list[bytes]:
+    """The subject at a place of all events of a kind about a trial or an institution, or about any; each once."""
     base = int(((await session.rpc.status()).get("sync") or {}).get("base_height", 0))
     after = Cursor(base + 1, -1) if base else BEFORE_ALL
     found: dict[bytes, None] = {}

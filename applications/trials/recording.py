@@ -21,12 +21,14 @@ from consilium.applications.trials.trial import (
     TAKEN,
     UNKNOWN,
     Counted,
+    Course,
     Document,
     Number,
     Outcomes,
     Paper,
     Root,
     Told,
+    Trial,
     course_of,
     own_trial,
     place_of,
@@ -83,7 +85,8 @@ class Report(codec.Wire, frozen=True):
 
 class Alert(codec.Wire, frozen=True):
     """`trials.alert`: by the sponsor, that it learnt of an unexpected serious reaction, which is to be reported within
-    so many days: 7 where it was fatal or threatened a life, else 15. Whose it was is not said."""
+    so many calendar days: 7 where it was fatal or threatened a life, else 15. Whose it was is not
+    said."""
 
     trial: fields.Id
     reaction: fields.Id
@@ -123,6 +126,10 @@ class Reaction(codec.Wire, frozen=True):
     told_ms: fields.Time | None = None
     sealed: fields.Letter | None = None
 
+    def is_late(self, time_ms: int) -> bool:
+        """Whether it was reported late, or is overdue at that block time."""
+        return (self.told_ms or time_ms) >= self.due_ms
+
 
 NOT_READY: Final = Refusal(
     "trials.not_ready",
@@ -146,6 +153,12 @@ LOCKED_DATA: Final = EventKind("trials.locked", Told)
 REPORTED: Final = EventKind("trials.reported", Told)
 ALERTED: Final = EventKind("trials.alerted", Told)
 NOTIFIED: Final = EventKind("trials.notified", Told)
+
+
+def require_ready(trial: Trial, course: Course) -> None:
+    """That results may be reported. Raises Refused `trials.not_ready`."""
+    if course.locked_ms is None or (trial.drawing is not None and course.revealed_ms is None):
+        raise NOT_READY("the data is not locked" if course.locked_ms is None else "the arms are not revealed")
 
 
 def record(body: Record, context: OperationContext) -> None:
@@ -200,8 +213,7 @@ def report(body: Report, context: OperationContext) -> None:
     """See `Report`."""
     state, own = context.state, own_trial(context, body.trial)
     course = course_of(state, body.trial)
-    if course.locked_ms is None or (own.drawing is not None and course.revealed_ms is None):
-        raise NOT_READY("the data is not locked" if course.locked_ms is None else "the arms are not revealed")
+    require_ready(own, course)
     if documents.served(state, body.document).publisher != own.owner:
         raise NOT_YOURS("the sponsor publishes its report")
     if body.outcomes != course.outcomes:
@@ -216,7 +228,7 @@ def alert(body: Alert, context: OperationContext) -> None:
     own = own_trial(context, body.trial)
     if REACTIONS.get(context.state, body.reaction) is not None:
         raise TAKEN(body.reaction.hex())
-    due_ms = context.time_ms + body.days * DAY_MS
+    due_ms = (context.time_ms // DAY_MS + body.days + 1) * DAY_MS  # calendar days: the last one counts whole
     learnt = Reaction(body.trial, context.time_ms, due_ms, own.owner, own.committee)
     REACTIONS.put(context.state, learnt, body.reaction)
     ALERTED.emit(context, [body.reaction, body.trial, own.owner, own.committee], Told(body.trial))

@@ -27,6 +27,11 @@ BAD_FILE: Final = Refusal(
     "The file is not what it is to be.",
     "The message says what is wrong. Take it as its program wrote it.",
 )
+BAD_TEXT: Final = Refusal(
+    "trials.bad_text",
+    "A name, a value or a reason is missing, too long, or not plain text.",
+    "The message says which, and how long it may be.",
+)
 BROKEN_TRAIL: Final = Refusal(
     "trials.broken_trail",
     "What a site sealed is not what it entered on the ledger, or something is missing in it.",
@@ -58,6 +63,11 @@ NOT_INVITED: Final = Refusal(
     "None of the invitations that stand is for this wallet.",
     "`consilium trials invitations` lists yours. Ask at the node of the institution that keeps your chart.",
 )
+NOT_OF_AGE: Final = Refusal(
+    "trials.not_of_age",
+    "This is for a participant for whom a parent signed, once they are of age.",
+    "Wait for that day. Adults sign a newer form with their slip (`consilium trials renew`).",
+)
 OF_AGE: Final = Refusal(
     "trials.of_age",
     "The participant is of age by now, and has not consented in person.",
@@ -78,12 +88,14 @@ REFUSALS: Final = declared(
     BAD_CODE,
     BAD_CRITERIA,
     BAD_FILE,
+    BAD_TEXT,
     BROKEN_TRAIL,
     ELSEWHERE,
     ENTERED_ALREADY,
     NAME_TAKEN,
     NO_REASON,
     NOT_INVITED,
+    NOT_OF_AGE,
     OF_AGE,
     OTHER_LIST,
     UNREADABLE,

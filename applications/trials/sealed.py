@@ -5,6 +5,7 @@ letter = how many readers || for each, the text's key sealed to them || the seal
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Annotated, Final, TypeVar
@@ -12,7 +13,7 @@ from typing import Annotated, Final, TypeVar
 import msgspec
 from nacl.utils import random
 
-from consilium.applications.trials.refusals import UNREADABLE
+from consilium.applications.trials.refusals import BAD_TEXT, UNREADABLE
 from consilium.applications.trials.trial import PLACES_MAX, STRATA_MAX
 from consilium.client.sealing import boxes, texts
 from consilium.client.wallet import Wallet
@@ -25,9 +26,13 @@ READERS_MAX: Final = 4
 KEY_BOX_BYTES: Final = boxes.CIPHER_KEY_BYTES + boxes.BOX_OVERHEAD_BYTES
 LENGTHS: Final = tuple(length - 1 - READERS_MAX * KEY_BOX_BYTES for length in (4 * 1024, *texts.LENGTHS))
 REASON_CHARS_MAX: Final = 2_000
+REPORT_CHARS_MAX: Final = 20_000
 REACH_CHARS_MAX: Final = 500
 """Whatever the letters, it fits what somebody without an account may leave at a node."""
 ENTRIES_MAX: Final = 4_096
+
+_NO_TEXT: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
+"""What XML cannot hold, and so no export could."""
 
 _W = TypeVar("_W", bound=codec.Wire)
 _Text = Annotated[str, msgspec.Meta(max_length=REASON_CHARS_MAX)]
@@ -59,9 +64,15 @@ class ArmsText(codec.Wire, frozen=True):
 
 
 class ReasonText(codec.Wire, frozen=True):
-    """Why something was done, or what became of a reaction."""
+    """Why the blind was opened."""
 
     reason: _Text
+
+
+class ReportText(codec.Wire, frozen=True):
+    """The report of a reaction, or what became of it."""
+
+    report: Annotated[str, msgspec.Meta(max_length=REPORT_CHARS_MAX)]
 
 
 class ReachText(codec.Wire, frozen=True):
@@ -98,9 +109,23 @@ KINDS: Final[dict[type[codec.Wire], Tag]] = {
     ArmText: Tag("consilium/trials/arm/1"),
     ArmsText: Tag("consilium/trials/arms/1"),
     ReasonText: Tag("consilium/trials/reason/1"),
+    ReportText: Tag("consilium/trials/reaction/1"),
     ReachText: Tag("consilium/trials/reach/1"),
     DataText: Tag("consilium/trials/data/1"),
 }
+
+
+def require_text(
+    name: str, text: str, chars_max: int = REASON_CHARS_MAX, *, may_be_empty: bool = False
+) -> None:
+    """Limits are checked when a text is decoded: one that breaks them could be written, and never read again. Raises
+    Refused `trials.bad_text`."""
+    if not may_be_empty and not text.strip():
+        raise BAD_TEXT(f"{name} is empty")
+    if len(text) > chars_max:
+        raise BAD_TEXT(f"{name} has {len(text)} characters; the limit is {chars_max}")
+    if found := _NO_TEXT.search(text):
+        raise BAD_TEXT(f"{name} has the character U+{ord(found[0]):04X}, which is not text")
 
 
 def seal(readers: Sequence[bytes], text: codec.Wire) -> bytes:

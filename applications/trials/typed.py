@@ -21,6 +21,7 @@ from consilium.client.terminal.files import private_folder, read_given
 from consilium.client.terminal.inputs import identifier, identity_id
 from consilium.client.terminal.nodes import Node, folder_of
 from consilium.ledger.errors import Refused
+from consilium.storage.encodings import as_utf8
 
 FOLDER: Final = "trials"
 """Beside a node's own files."""
@@ -54,6 +55,16 @@ BookOption = Annotated[
         metavar="FILE",
         show_default="in the node's folder",
         help="The site's book, with its participants and data. Keep it like a chart.",
+    ),
+]
+FormOption = Annotated[
+    int | None,
+    typer.Option(
+        "--form",
+        metavar="N",
+        min=1,
+        show_default="the one in force",
+        help="The version that was read and signed: refused unless it is the one in force.",
     ),
 ]
 Text = Annotated[Path, typer.Argument(metavar="FILE", show_default=False, help="The file.")]
@@ -97,7 +108,8 @@ def whose(book: Book, text: str) -> bytes:
 def number_in(path: Path) -> OfficialNumber:
     """An official number, in a file: an argument could be read by others of this machine. Raises Refused
     `patients.*`."""
-    scheme, _, written = read_given(path, NUMBER_BYTES_MAX).decode("utf-8", "replace").strip().partition(":")
+    text = as_utf8(read_given(path, NUMBER_BYTES_MAX)).decode("utf-8", "replace")
+    scheme, _, written = text.strip().partition(":")
     return official_number(scheme, written)
 
 

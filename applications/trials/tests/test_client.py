@@ -18,8 +18,10 @@ from consilium.applications.trials import (
     looking,
     numbers,
     results,
+    safety,
     slip,
     trail,
+    words,
 )
 from consilium.applications.trials.book import Book, Person
 from consilium.applications.trials.trial import Apart, Design, Drawing
@@ -100,7 +102,9 @@ async def test_from_the_first_participant_to_the_report(tmp_path: Path) -> None:
         assert await code_of(client.reveal(care.north, made)) == "trials.no_plan"
         await client.plan(care.north, made, b"We compare the means.")
         await client.lock(care.north, made)
+        height = care.node.executor.store.tip.height
         assert await code_of(client.report(care.north, made, b"It helps.", OUTCOMES)) == "trials.not_ready"
+        assert care.node.executor.store.tip.height == height  # nothing is published
         await client.reveal(care.north, made)
         assert await code_of(keeping.check(care.west, made)) == "trials.not_ready"
         await client.reveal(care.west, made, care.south.identity)  # the keeper, for who does not
@@ -119,6 +123,15 @@ async def test_what_is_typed_twice_counts_once(tmp_path: Path) -> None:
             await entering.enter(*what, "6", by="Dr Lee")
             assert await code_of(entering.enter(*what, "6", by="Dr Lee")) == "trials.entered_already"
             assert await code_of(entering.enter(*what, "5", by="Dr Lee")) == "trials.entered_already"
+            for _ in range(2):
+                assert (
+                    await entering.correct(care.south, book, 1, "5", by="Dr Lee", reason="misread")
+                ).number == 2
+            others = entering.enter(care.north, book, own.participant, "weight", "70", by="Dr Lee")
+            assert await code_of(others) == "trials.not_yours"
+            other, _ = await client.begin(care.west, care.north.identity, None)
+            await client.admit(care.west, other, care.south.identity)
+            assert await code_of(client.record(care.south, other, book)) == "trials.bad_book"
         for paper in ("protocol", "form"):
             version, _ = await client.submit(care.north, made, paper, b"Something new.")
             assert (
@@ -165,6 +178,19 @@ async def test_an_emergency_is_opened_without_a_node_and_entered_afterwards(tmp_
         entry = await care.north.state(drawing.OPENINGS, own.participant)
         assert entry.hour_ms % drawing.HOUR_MS == 0
         assert (await looking.course(care.north, made)).opened == 1
+        assert await code_of(client.unblind(care.west, tmp_path / "typo")) == "trials.unknown"
+
+        reaction, _ = await client.alert(care.north, made, fatal=True)
+        report = "Liver failure on day 3. " * 200
+        assert await code_of(client.notify(care.north, reaction, report * 5)) == "trials.bad_text"
+        await client.notify(care.north, reaction, report)
+        for reader, texts in (
+            (care.south, [report, "overdose"]),
+            (care.north, [report, None]),
+            (care.west, [None, "overdose"]),
+        ):
+            seen = words.safety(await safety.look(reader, made), at_ms).value
+            assert [seen["reactions"][0]["report"], seen["openings"][0]["reason"]] == texts
 
 
 async def test_nobody_is_in_two_trials_that_exclude_each_other() -> None:
@@ -175,11 +201,17 @@ async def test_nobody_is_in_two_trials_that_exclude_each_other() -> None:
         assert await code_of(enrolled(care, first, ann)) == "trials.enrolled_already"
         assert await code_of(enrolled(care, second, ann)) == "trials.elsewhere"
         await enrolled(care, second, known_as("bob"))
+        assert await code_of(enrolled(care, first, known_as("bob"))) == "trials.elsewhere"
+        await enrolled(care, first, known_as("cleo"))
+        await client.lock(care.north, first)
+        assert await code_of(enrolled(care, second, known_as("cleo"))) == "trials.elsewhere"
+        assert await code_of(begun(care, apart=[Apart(bytes(16), 30)])) == "trials.unknown"
         await client.leave(care.west, own.leave(care.north.chain_id, until_ms=later(care)))
         assert await code_of(enrolled(care, second, ann)) == "trials.elsewhere"
         care.node.clock.wall_ms += 30 * DAY_MS + 60_000
         await reach([care.north], care.node.clock.now_ms())
         await enrolled(care, second, ann)
+        await enrolled(care, second, known_as("cleo"))
 
 
 async def test_who_comes_of_age_consents_in_person_and_the_chain_shows_nothing(tmp_path: Path) -> None:
@@ -187,6 +219,9 @@ async def test_who_comes_of_age_consents_in_person_and_the_chain_shows_nothing(t
         own = await enrolled(care, made)
         before = care.node.executor.store.tip.height
         async with Book(tmp_path / "south.book") as book:
+            await book.know(Person(participant=own.participant, name="P01", of_age_ms=later(care)))
+            early = entering.grown(care.south, book, own.participant, by="Dr Lee")
+            assert await code_of(early) == "trials.not_of_age"
             await book.know(Person(participant=own.participant, name="P01", of_age_ms=later(care, -1)))
             late = entering.enter(care.south, book, own.participant, "pain", "6", by="Dr Lee")
             assert await code_of(late) == "trials.of_age"

@@ -75,10 +75,9 @@ async def test_the_walk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
                 (tmp_path / typed[3]).write_text(f"{typed[1]}\n")
                 continue
             verb = typed[2]
-            yes = ["--yes"] if verb in ("data",) and "--yes" not in typed else []
             if verb == "open":  # at night no node answers
                 await cluster.stop_node(3)
-            told[verb] = await desk.run(*typed[1:], *yes)
+            told[verb] = await desk.run(*typed[1:])
             if verb == "open":
                 await cluster.restart(3)
             known |= {name: told[verb][field] for name, field in NAMED.get(verb, {}).items()}
@@ -88,7 +87,8 @@ async def test_the_walk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
     assert [one["value"] for one in told["data"]] == ["62", "6.2"]
     assert told["open"]["arm"] == told["arm"]["arm"] == told["check"]["arms"][known["WHO"]]
     assert json.loads((tmp_path / "randomisation.json").read_text())["participants"] == {known["WHO"]: [0, 0]}
-    assert told["renew"]["form"] == 2
+    assert (told["people"][0]["form"], told["renew"]["form"]) == (1, 2)
+    assert [one["reason"] for one in told["safety"]["openings"]] == ["overdose"]
     assert (told["count"]["least"], told["invite"]["asked"]) == (0, 1)
     assert [one["reach"] for one in told["volunteers"]] == ["Ada, 020 7946 0000"]
     facts = told["show"]

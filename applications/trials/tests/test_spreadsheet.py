@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
-from consilium.applications.trials import importing, spreadsheet
+from consilium.applications.trials import entering, importing, looking, results, spreadsheet, typed
 from consilium.applications.trials.book import Book, Person
 from consilium.applications.trials.tests.test_client import enrolled, running
 from consilium.ledger.errors import Refused
@@ -28,6 +29,20 @@ def test_a_table_is_the_same_however_it_was_saved(encoding: str, separator: str)
 
 
 @pytest.mark.parametrize(
+    "table",
+    [
+        f"sep=;\r\n{TABLE}",
+        f"Pain study, week 12;;;;\r\n\r\n{TABLE}",
+        TABLE.replace("\r\n", "\r"),
+        TABLE.replace("Participant", "Subject ID").replace(";", " | "),
+        TABLE.replace(";;;;", TABLE.partition("\r")[0]),
+    ],
+)
+def test_what_spreadsheets_and_people_add_changes_nothing(table: str) -> None:
+    assert spreadsheet.read(table.encode()) == spreadsheet.read(TABLE.encode())
+
+
+@pytest.mark.parametrize(
     ("table", "told"),
     [
         ("", "participant"),
@@ -35,6 +50,7 @@ def test_a_table_is_the_same_however_it_was_saved(encoding: str, separator: str)
         ("participant,pain,Pain\nP01,6,7\n", "two columns"),
         ("participant,pain\n,6\n", "line 2"),
         ("participant,pain\nP01,6,7\n", "line 2"),
+        ('participant,note\nP01,"fine\nP02,well\n', "quotation mark"),
         ("PK\x03\x04\0", "save it as CSV"),
     ],
 )
@@ -57,6 +73,36 @@ async def test_the_same_file_changes_nothing_and_what_differs_needs_its_reason(t
 
             assert await take("participant,pain\np01,6\nP09,5\n") == ["taken", "trials.unknown"]
             assert await take("participant,pain\nP01,6\n") == ["known"]
-            assert await take("participant,pain\nP01,5\n") == ["trials.no_reason"]
+            assert await take("participant,Pain\nP01,5\n") == ["trials.no_reason"]
             assert await take("participant,pain,reason\nP01,5,misread\n") == ["taken"]
         assert [(one.value, one.reason) for one in book.entries] == [("6", ""), ("5", "misread")]
+
+
+@pytest.mark.parametrize(
+    ("values", "count", "mean"),
+    [(["71,5", "70.5", ""], 2, "71.00"), (["8,500", "900"], 2, "None"), (["3,250", "2,75"], 2, "3.00")],
+)
+def test_a_mean_leaves_out_what_was_removed_and_guesses_no_thousands(
+    values: list[str], count: int, mean: str
+) -> None:
+    (row,) = results.summaries([("weight", 0, one) for one in values])
+    assert (row.arms[0].values, str(row.arms[0].mean)) == (count, mean)
+
+
+def test_an_official_number_is_read_as_windows_saves_it(tmp_path: Path) -> None:
+    found = set()
+    for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+        (tmp_path / "number.txt").write_text("gb-nhs: 943 476 5919\r\n", encoding)
+        found.add(typed.number_in(tmp_path / "number.txt").encoded)
+    assert len(found) == 1
+
+
+async def test_the_ledger_is_asked_once_for_a_participants_values(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running() as (care, made), Book(tmp_path / "south.book") as book:
+        await book.know(Person(participant=(await enrolled(care, made)).participant, name="P01"))
+        monkeypatch.setattr(entering, "RECENT_S", 600)
+        monkeypatch.setattr(looking, "participant", asked := AsyncMock(wraps=looking.participant))
+        await importing.take(care.south, book, spreadsheet.read(b"participant,a,b,c\nP01,1,2,3\n"))
+        assert (len(book.entries), asked.await_count) == (3, 1)
