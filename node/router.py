@@ -45,7 +45,7 @@ SPENT_REST_S_MAX: Final = 0.25
 INLINE_PROPOSAL_BATCHES: Final = 64
 """A proposal that names no more, and needs no justification, is checked where it arrives: one signature."""
 INLINE_BATCH_BYTES: Final = 128 * 1024
-"""A batch that is no longer is opened where it arrives, within a millisecond: a thread and back takes as long as most."""
+"""A batch up to this size is opened where it arrives, within a millisecond: most take less than a thread and back."""
 
 
 def _is_light(message: Message) -> bool:
@@ -78,6 +78,9 @@ class Router:
         self._synchroniser = synchroniser
         self._peers = peers
         self._read_throttle = read_throttle or ReadThrottle()
+        self._checking: set[bytes] = set()
+        """Batches whose signatures are being checked, one of each peer at most. A proposal often names one, and the
+        copy that is then asked for comes before the first is through."""
         self._passed_on: dict[bytes, int] = {}
         """Of each validator, the height at which it passed on another's batch last."""
 
@@ -124,7 +127,7 @@ class Router:
                 batch, digest = await checked(open_batch, body, self._executor.context.chain_id)
         except Refused as refusal:
             raise PeerFault(str(refusal), FORGED_WEIGHT) from None
-        if self._mempool.batch(digest) is not None:
+        if digest in self._checking or self._mempool.batch(digest) is not None:
             return
         passed_on = False
         if not self._mempool.is_wanted(digest):
@@ -141,10 +144,13 @@ class Router:
             elif not self._mempool.may_add(batch.author, len(body), self._parts_of(batch.author)):
                 return  # its author offers it again, once blocks have made room
         began_s = asyncio.get_running_loop().time()
+        self._checking.add(digest)
         try:
             verified = await self._checker.batch(batch, digest, body)
         except Refused as refusal:
             raise PeerFault(f"a batch with a bad transaction: {refusal}", FORGED_WEIGHT) from None
+        finally:
+            self._checking.discard(digest)
         if not self._mempool.is_wanted(digest):
             if is_spent(verified, self._executor.context.parent.time_ms, self._executor.seen):
                 # Two clients' hosts may seal the same; who seals what is decided again and again waits for it himself.
