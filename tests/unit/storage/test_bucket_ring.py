@@ -26,14 +26,21 @@ def test_the_newest_bucket_of_a_place_comes_back_and_no_file_is_seen(tmp_path) -
         assert not list(tmp_path.iterdir())
 
 
-def test_it_begins_again_at_a_share_of_the_free_space(tmp_path, monkeypatch) -> None:
-    monkeypatch.setattr(shutil, "disk_usage", lambda folder: SimpleNamespace(free=1_000 * FREE_PARTS))
+def test_it_keeps_to_a_share_of_the_free_space_and_gives_that_back(tmp_path, monkeypatch) -> None:
+    room = 1_000 * FREE_PARTS
+    monkeypatch.setattr(shutil, "disk_usage", lambda folder: SimpleNamespace(free=room - ring._size))
     with closing(BucketRing(tmp_path)) as ring:
         for number in range(50):
             ring.put_all({bytes([2, number]): bytes([number]) * 300})
             assert ring.get(bytes([2, number])) == bytes([number]) * 300
         ring.put_all({b"\x00": bytes(1_001)})
         assert size(ring) == 900
+        room = 1_500
+        ring.put_all({b"\x00": bytes(300)})
+        assert ring._file is None
+        room = 10**9
+        ring.put_all({b"\x00": bytes(1_001)})
+        assert size(ring) == 1_001
 
 
 def test_a_disk_that_refuses_leaves_it_without_the_bucket(tmp_path, monkeypatch) -> None:
@@ -45,8 +52,8 @@ def test_a_disk_that_refuses_leaves_it_without_the_bucket(tmp_path, monkeypatch)
         assert ring.get(b"\x00") is None
     with closing(BucketRing(tmp_path)) as ring:
         ring.put_all({b"\x00": b"bucket"})
-        monkeypatch.setattr(os, "pwrite", refuse)
-        ring.put_all({b"\x01\x00": b"another"})
-        assert (ring.get(b"\x00"), ring.get(b"\x01\x00")) == (b"bucket", None)
         monkeypatch.setattr(os, "pread", refuse)
         assert ring.get(b"\x00") is None
+        monkeypatch.setattr(os, "pwrite", refuse)
+        ring.put_all({b"\x01\x00": b"another"})
+        assert ring._file is None

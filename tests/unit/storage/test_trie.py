@@ -248,7 +248,7 @@ def test_a_state_beyond_the_cache_has_the_same_roots_and_proofs(tmp_path, ring_b
     """`History.add` holds every root against the twin's."""
     with closing(BucketRing(tmp_path, ring_bytes)) as ring:
         made = history(cache_bytes=SMALL_CACHE_BYTES, ring=ring)
-        assert ring._file is not None
+        assert (ring._file is not None) == bool(ring_bytes)
     assert not list(made.store.iterate(schema.BUCKET))
     for height in (1, 20, 25, 50, HEIGHTS - 1):
         for number in range(0, 900, 91):
