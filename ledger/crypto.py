@@ -68,7 +68,7 @@ class Tag:
         return _sha256(b"".join((self._prefix, *parts))).digest()  # type: ignore[return-value]
 
     def digest_of(self, part: bytes) -> bytes:
-        """As `digest`, of one part, for who asks by the thousand."""
+        """As `digest`, of one part, and quicker: for callers that hash thousands."""
         if compiled.loops is not None:
             return compiled.loops.digest(self._prefix, part)
         return _sha256(self._prefix + part).digest()

@@ -98,6 +98,11 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     for name in COUNTED:
         if getattr(options, name, 1) < 1:
             commands.choices[options.command].error(f"--{name}: at least 1")
+    if getattr(options, "seconds", 1) <= 0:
+        commands.choices[options.command].error("--seconds: more than 0")
+    for name in ("rate", "prefilled"):
+        if getattr(options, name, 0) < 0:
+            commands.choices[options.command].error(f"--{name}: at least 0")
     if options.command == "cluster" and not 0 <= options.dead < options.nodes:
         commands.choices["cluster"].error(f"--dead: 0 to {options.nodes - 1}, of so many nodes")
     return options
@@ -135,6 +140,9 @@ def _steady(parser: argparse.ArgumentParser) -> None:
 
 
 def _steps(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--patients", type=int, default=32, help="whose records are anchored, in turn (default 32)"
+    )
     parser.add_argument("--transactions", type=int, default=1_000, help="in a block (default 1,000)")
     parser.add_argument("--operations", type=int, default=1, help="operations in a transaction (default 1)")
     parser.add_argument("--blocks", type=int, default=10, help="blocks that are measured (default 10)")

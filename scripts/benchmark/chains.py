@@ -85,7 +85,8 @@ class LoneChain:
     def settle_in(self, patients: int = PATIENTS) -> None:
         """Enrol patients and open their compartments."""
         wallets = [Wallet.create("patient") for _ in range(patients)]
-        self.decide([self.sign([self._enrolment(one) for one in wallets])])
+        for first in range(0, patients, PATIENTS):
+            self.decide([self.sign([self._enrolment(one) for one in wallets[first : first + PATIENTS]])])
         for one in wallets:
             fresh = sorted((os.urandom(ID_BYTES), code) for code in CLASSES)
             new = [self._compartment(identifier, code) for identifier, code in fresh]

@@ -25,21 +25,22 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
         peak = await rounds.one_round(progress, **common)
         rate = options.times * peak["committed_tps"]
         flooded = await rounds.one_round(progress, rate=rate, warm_up=FILLING_S, **common)
-        found.append(compared(peak, flooded, rate))
+        found.append(compared(peak, flooded))
     median = rounds.median(found)
     return {
         "options": given(options),
         "rounds": found,
         "median": median,
-        "summary": f"At {options.times} times the peak, {median['goodput_to_peak']:.2f} of the peak is committed.",
+        "summary": f"While {median['answered_to_peak']:.1f} times the peak is answered, "
+        f"{median['goodput_to_peak']:.2f} of the peak is committed.",
     }
 
 
-def compared(peak: dict[str, Any], flooded: dict[str, Any], rate: float) -> dict[str, Any]:
+def compared(peak: dict[str, Any], flooded: dict[str, Any]) -> dict[str, Any]:
     """A round in figures, from those of `scripts/bench cluster` without and with overload."""
     return {
         "peak_tps": peak["committed_tps"],
-        "offered_tps": rate,
+        "answered_to_peak": flooded["answered_tps"] / peak["committed_tps"],
         "goodput_tps": flooded["committed_tps"],
         "goodput_to_peak": flooded["committed_tps"] / peak["committed_tps"],
         "node_cpu_us": {

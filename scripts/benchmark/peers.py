@@ -31,6 +31,10 @@ GO: Final = Path("/usr/local/go/bin")
 LATENCY_CLIENTS: Final = 4
 LATENCY_TPS_MAX: Final = 1_000
 """So many transactions are signed for each second of these."""
+LEFT_AS_THEY_ARE: Final = frozenset(
+    ("INDEX", "APP_SYNC", "TX_BYTES", "WARM_S", "TIMEOUT_COMMIT", "GOSSIP_SLEEP", "FLUSH_THROTTLE", "MEMPOOL")
+)
+"""Settings that the peer's driver would take from the environment, where they may mean something else."""
 PEER_MAX_S: Final = 900.0
 """The first run builds the peer."""
 
@@ -112,7 +116,7 @@ async def _asked(options: argparse.Namespace, progress: Progress, clients: int, 
         str(PEERS / PEER / "run"),
         str(options.seconds),
         str(clients),
-        env={**os.environ, **settings},
+        env={name: value for name, value in os.environ.items() if name not in LEFT_AS_THEY_ARE} | settings,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
     )
@@ -126,7 +130,7 @@ async def _asked(options: argparse.Namespace, progress: Progress, clients: int, 
         raise RuntimeError(
             f"{PEER} ended with {process.returncode}: {complaints.decode(errors='replace')[-1_000:]}"
         )
-    progress(said.decode().strip())
+    progress((complaints + said).decode(errors="replace").strip())
     result: dict[str, Any] = json.loads(said)
     return result
 

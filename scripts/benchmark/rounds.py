@@ -236,8 +236,8 @@ def figures(
     seconds = ended.at_s - begun.at_s
     committed = sum(counts)
     at_best = (before.tps(nodes) + after.tps(nodes)) / 2
-    inside = [a for a in window.tally.answers if begun.at_s <= a.done_s <= ended.at_s and a.committed]
-    latencies = sorted((a.done_s - a.due_s) * 1e3 for a in inside for _ in range(a.committed))
+    answered = [a for a in window.tally.answers if begun.at_s <= a.done_s <= ended.at_s]
+    latencies = sorted((a.done_s - a.due_s) * 1e3 for a in answered for _ in range(a.committed))
     per_tx = 1e6 / committed if committed else 0.0
     verify_us = (before.verify_cpu_us + after.verify_cpu_us) / 2
     cpu = {node: (ended.cpu_s[node] - begun.cpu_s.get(node, 0.0)) * per_tx for node in ended.cpu_s}
@@ -254,6 +254,7 @@ def figures(
     found: dict[str, Any] = {
         "seconds": seconds,
         "committed_tps": committed / seconds,
+        "answered_tps": sum(one.committed + one.refused for one in answered) / seconds,
         "committed_ops": committed * operations / seconds,
         "latency_ms": {
             name: at(latencies, share) for name, share in (("p50", 0.5), ("p95", 0.95), ("p99", 0.99))
@@ -281,7 +282,7 @@ def figures(
             "p50": scaled(probe.quantile(execute, 0.5)),
             "p99": scaled(probe.quantile(execute, 0.99)),
         },
-        "view_changes": max(ended.grown(begun, "consilium_view_changes_total").values()),
+        "views_demanded": max(ended.grown(begun, "consilium_view_changes_total").values()),
         "blocks_per_s": len(counts) / seconds,
         "transactions_per_block": committed / len(counts) if counts else 0.0,
         "wire_bytes_per_transaction": {
@@ -372,11 +373,14 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
 
 
 async def one_round(progress: Progress, **changed: float) -> dict[str, Any]:
-    """The figures of one round on a new cluster, with these options other than usual."""
+    """The figures of one round on a new cluster, with these options other than usual. Raises RuntimeError where they
+    are nothing to compare: no transaction was committed, or the ledger refused some, which costs less."""
     parser = argparse.ArgumentParser()
     add_options(parser)
     parser.set_defaults(rounds=1, **changed)
     found: dict[str, Any] = (await run(parser.parse_args([]), progress))["rounds"][0]
+    if found["failed"] or not found["committed_tps"] or found["latency_ms"]["p50"] is None:
+        raise RuntimeError(f"{found['committed_tps']:.0f} tx/s were committed, and {found['failed']} failed")
     return found
 
 

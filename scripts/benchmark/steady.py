@@ -44,16 +44,23 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
             asyncio.Event(),
         )
         every_s, first_s = options.batch * CLIENTS / rate, time.perf_counter()
-        async with asyncio.TaskGroup() as group:
-            for place in range(CLIENTS):
-                url = f"{cluster.nodes[place % NODES].url()}/rpc"
-                client = Client(session, url, _requests(signer, place % NODES, options.batch), tally)
-                group.create_task(client.open(stop, every_s, first_s + every_s * place / CLIENTS))
+        offering = []
+        for place in range(CLIENTS):
+            url = f"{cluster.nodes[place % NODES].url()}/rpc"
+            client = Client(session, url, _requests(signer, place % NODES, options.batch), tally)
+            offering.append(
+                asyncio.create_task(client.open(stop, every_s, first_s + every_s * place / CLIENTS))
+            )
+        try:
             windows = await _windows(cluster, session, tally, options, progress)
-            stop.set()
+        finally:
+            for task in offering:
+                task.cancel()
+            ended = await asyncio.gather(*offering, return_exceptions=True)
     return {
         "options": given(options),
         "offered_tps": rate,
+        "clients_lost": [repr(one) for one in ended if isinstance(one, Exception)],
         "rounds": windows,
         "median": rounds.median(windows),
     }

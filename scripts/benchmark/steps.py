@@ -102,7 +102,7 @@ def run(options: argparse.Namespace, progress: Callable[[str], None]) -> dict[st
     with tempfile.TemporaryDirectory(prefix="consilium-") as folder:
         chain = LoneChain(Path(folder) / "chain", Metered)
         progress("filling the chain")
-        chain.settle_in()
+        chain.settle_in(options.patients)
         for _ in range(options.fill // options.transactions):
             chain.decide(
                 [chain.anchoring(place, options.operations) for place in range(options.transactions)]

@@ -266,6 +266,28 @@ async def test_a_batch_that_is_offered_again_is_not_opened_again(
     assert opened == [other.raw]
 
 
+async def test_a_copy_that_comes_while_a_batch_is_checked_is_not_checked_again(
+    routed: Routed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    batch, begun, through = one_batch(routed), asyncio.Event(), asyncio.Event()
+
+    async def checking(*_: object) -> VerifiedBatch:
+        assert not begun.is_set()
+        begun.set()
+        await through.wait()
+        return batch
+
+    monkeypatch.setattr(routed.router._checker, "batch", checking)
+    first = asyncio.create_task(routed.handle(Kind.BATCH, batch.raw))
+    await begun.wait()
+    routed.node.mempool.want([batch.digest])
+    await routed.handle(Kind.BATCH, batch.raw, sender=2)
+    through.set()
+    await first
+    assert routed.node.mempool.batch(batch.digest) is batch
+    assert not routed.router._checking
+
+
 async def test_anothers_batch_is_welcome_only_where_it_is_wanted(
     routed: Routed, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -57,6 +57,9 @@ def test_a_cluster_is_measured_without_delay_and_faults_unless_it_is_said() -> N
         ["steps", "--blocks", "0"],
         ["steps", "--transactions", "-1"],
         ["rpc", "--clients", "0"],
+        ["peers", "--seconds", "0"],
+        ["steady", "--rate", "-5"],
+        ["steady", "--prefilled", "-1"],
     ],
 )
 def test_what_measures_nothing_is_refused_before_anything_starts(

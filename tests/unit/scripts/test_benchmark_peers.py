@@ -13,7 +13,7 @@ from scripts.benchmark.load import Answered, Tally
 
 DRIVER = f"""#!{sys.executable}
 import json, os, sys
-assert os.environ["SIGNATURES"] == "once" and os.environ["STATE"] == "plain"
+assert os.environ["SIGNATURES"] == "once" and os.environ["STATE"] == "plain" and "INDEX" not in os.environ
 slow = os.environ["BATCH"] == "64" and sys.argv[2] == "32"
 latency = dict(p50=900 if slow else 80, p99=1_000 if slow else 150)
 print(json.dumps(dict(committed_tps=2_000 if slow else 50, cpu_s_per_tx=0.0008 if slow else 0.01, latency_ms=latency)))
@@ -22,6 +22,7 @@ print(json.dumps(dict(committed_tps=2_000 if slow else 50, cpu_s_per_tx=0.0008 i
 
 @pytest.fixture
 def driver(tmp_path, monkeypatch):
+    monkeypatch.setenv("INDEX", "kv")
     monkeypatch.setattr(peers, "PEERS", tmp_path)
     monkeypatch.setattr(peers, "_go", lambda: str(tmp_path))
     path = tmp_path / peers.PEER / "run"
@@ -66,6 +67,16 @@ async def test_cpu_is_of_all_nodes_under_load_and_latency_of_few_clients(driver,
     assert "0.75 of CometBFT's CPU time" in found["summary"]
 
 
+@pytest.mark.parametrize(("tps", "failed"), [(0, 0), (3_000, 1)])
+async def test_a_round_that_did_less_than_the_work_is_not_compared(monkeypatch, tps, failed) -> None:
+    async def run(options, progress):
+        return {"rounds": [{**round_of(tps, 150), "failed": failed}]}
+
+    monkeypatch.setattr(rounds, "run", run)
+    with pytest.raises(RuntimeError, match="were committed"):
+        await rounds.one_round(lambda text: None)
+
+
 async def test_a_peer_that_fails_is_quoted(driver) -> None:
     driver.write_text(f"#!{sys.executable}\nraise SystemExit('no free ports')\n")
     with pytest.raises(RuntimeError, match="no free ports"):
@@ -74,11 +85,11 @@ async def test_a_peer_that_fails_is_quoted(driver) -> None:
 
 async def test_overload_offers_a_multiple_of_the_peak_of_its_own_round(monkeypatch) -> None:
     async def one_round(progress, *, rate=0, **_):
-        return round_of(rate / 10 if rate else 2_000, 150)
+        return {**round_of(rate / 10 if rate else 2_000, 150), "answered_tps": rate * 0.75}
 
     monkeypatch.setattr(rounds, "one_round", one_round)
     found = await overload.run(_bench.parse(["overload", "--times", "4"]), lambda text: None)
-    assert (found["median"]["offered_tps"], found["median"]["goodput_to_peak"]) == (8_000, 0.4)
+    assert (found["median"]["answered_to_peak"], found["median"]["goodput_to_peak"]) == (3, 0.4)
 
 
 def test_a_window_counts_only_what_took_effect() -> None:

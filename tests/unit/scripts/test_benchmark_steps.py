@@ -16,7 +16,9 @@ from scripts.benchmark import observers, report, state, steps
 
 
 def test_each_step_of_a_transactions_life_has_its_time() -> None:
-    options = Namespace(command="steps", transactions=4, operations=2, blocks=2, fill=8, json=False)
+    options = Namespace(
+        command="steps", transactions=4, operations=2, blocks=2, fill=8, patients=3, json=False
+    )
     told: list[str] = []
     found = steps.run(options, told.append)["median"]
     assert told == ["filling the chain"]
