@@ -84,6 +84,18 @@ class KeyValue(KeyValueReader, Protocol):
         ...
 
 
+def sought(reader: KeyValueReader, key: bytes) -> bytes | None:
+    """As `reader.get`, for a key among millions that are spread evenly.
+
+    LevelDB counts each `get` that passes a table in vain, and after a thousand merges that table with those below it:
+    some 200 MB of work, which evenly spread keys call for without end. It does not count where an iterator begins.
+    """
+    for found, value in reader.iterate(key, limit=1):
+        if found == key:
+            return value
+    return None
+
+
 def prefix_end(prefix: bytes) -> bytes | None:
     """The least key above all keys with this prefix; None when there is none."""
     stripped = prefix.rstrip(b"\xff")

@@ -26,7 +26,7 @@ from consilium.storage import schema
 from consilium.storage.bucket_ring import BucketRing
 from consilium.storage.cache import GenerationCache
 from consilium.storage.known import EVERYTHING, KnownKeys
-from consilium.storage.kv import KeyValue, KeyValueReader, Write
+from consilium.storage.kv import KeyValue, KeyValueReader, Write, sought
 from consilium.storage.snapshot import StateSnapshot
 from consilium.storage.trie import Later, Moves, TrieAt, TrieStore, Undo, Waiting, last_height, read_moves
 
@@ -36,7 +36,9 @@ VALUE_CACHE_BYTES: Final = 64 * 1024 * 1024
 HEIGHTS_CACHED_MAX: Final = 16
 """So many heights' undo and moves are kept decoded for readers of the past: some 1 MB each of a large block."""
 LEARNT_PER_COMMIT: Final = 2_048
-"""After a start each commit notes so many of the keys that were here before, until all are: some 5 ms each."""
+"""After a start each commit learns so many of the keys that were here before, in some 5 ms, until all are known."""
+LEARNT_PER_CHANGE: Final = 16
+"""And so many more for each key that it changed: to look one up costs as much as to learn fifty in their order."""
 
 _MISSING: Final = b"missing"
 _LENGTHS: Final = tuple(bytes((length,)) for length in range(256))
@@ -101,7 +103,7 @@ class StateStore:
             epoch = self._epoch
             value = self._values.get(path, _MISSING)
         if value is _MISSING:
-            value = _value_in(self._store.get(schema.STATE + path), key)
+            value = _value_in(sought(self._store, schema.STATE + path), key)
             with self._lock:
                 # A commit since then has put its own values here, and this one may be older.
                 if epoch == self._epoch:
@@ -145,7 +147,7 @@ class StateStore:
             self._values.put_all(paths, [value for _, value in ordered])
             self._block, self._new = _Sorted((), [], []), []
         if self._known.upto != EVERYTHING:
-            self._learn()
+            self._learn(LEARNT_PER_COMMIT + LEARNT_PER_CHANGE * len(changes))
 
     def root_at(self, height: int, source: KeyValueReader | None = None) -> NodeRef | None:
         """The trie's root after a height. Raises Refused `chain.height_pruned`, `chain.unknown_height`."""
@@ -211,13 +213,14 @@ class StateStore:
         for stored, row in self._store.iterate(schema.STATE, start=start, limit=limit):
             yield stored[1:], row[1 : 1 + row[0]], row[1 + row[0] :]
 
-    def _learn(self) -> None:
-        """Note some more of the keys that were stored before this began. By whoever commits, so that none is missed."""
-        start = schema.STATE + self._known.upto
-        found = self._store.iterate(schema.STATE, start=start, limit=LEARNT_PER_COMMIT)
+    def _learn(self, count: int) -> None:
+        """Note more of the keys that were stored before this began, and their buckets. By whoever commits, so that none
+        is missed."""
+        found = list(self._store.iterate(schema.STATE, start=schema.STATE + self._known.upto, limit=count))
         paths = [stored[1:] for stored, _ in found]
         self._known.note(paths)
-        self._known.upto = paths[-1] if len(paths) == LEARNT_PER_COMMIT else EVERYTHING
+        self._known.upto = paths[-1] if len(paths) == count else EVERYTHING
+        self._trie.learn(paths, [row[1 + row[0] :] for _, row in found])
 
     def _value_at(self, key: bytes, height: int, snapshot: KeyValueReader) -> bytes | None:
         path = KEY_TAG.digest_of(key)

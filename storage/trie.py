@@ -26,13 +26,13 @@ import msgspec
 from consilium.ledger import trie_nodes
 from consilium.ledger.errors import InvariantBroken
 from consilium.ledger.trie import TrieUpdate
-from consilium.ledger.trie_nodes import BRANCH_HEAD, NodeRef
+from consilium.ledger.trie_nodes import BRANCH_HEAD, BUCKET_HEAD, NodeRef
 from consilium.ledger.trie_parts import bucket_of
 from consilium.ledger.trie_proof import DEPTH_MAX, VALUE_TAG
 from consilium.storage import schema
 from consilium.storage.bucket_ring import BucketRing
 from consilium.storage.cache import NodeCache
-from consilium.storage.kv import KeyValue, KeyValueReader, Write
+from consilium.storage.kv import KeyValue, KeyValueReader, Write, sought
 
 WAITING_BRANCHES_MAX: Final = 32_768
 """Some 20 MB of branches that are not written yet; beyond that all are."""
@@ -83,6 +83,9 @@ class TrieStore:
         """Takes up the branches that were not written. Raises InvariantBroken where they do not fit the roots."""
         self._store = store
         self._ring = ring
+        self._began_large = (
+            ring is not None and store.size_bytes(schema.STATE) > cache_bytes // BRANCHES_OF_CACHE
+        )
         heights = min(schema.BRANCH_HEIGHTS_MAX, proof_heights)
         self._stride = max(1, heights // TURNS)
         self._turns = heights // self._stride
@@ -158,8 +161,32 @@ class TrieStore:
         self.waiting = self._next
         _install(self._branches, update.branches)
         standing = _install(self._buckets, update.buckets)
-        if self._ring is not None and standing and self._buckets.has_forgotten:
+        if self._ring is not None and standing and (self._began_large or self._buckets.has_forgotten):
             self._ring.put_all(standing)
+
+    def learn(self, paths: Sequence[bytes], values: Sequence[bytes]) -> None:
+        """Fill the ring from a run of the state's rows, where the cache will not hold them all. A bucket that the run
+        cuts is not believed later."""
+        if self._ring is None or not self._began_large:
+            return
+        pairs = list(map(bytes.__add__, paths, VALUE_TAG.digests(values)))
+        buckets: dict[bytes, bytes] = {}
+        low = 0
+        while low < len(paths):
+            key = self._place_of(paths[low])
+            high = bisect_right(paths, _bounds(key)[1], low)
+            buckets[key] = BUCKET_HEAD + b"".join(pairs[low:high])
+            low = high
+        self._ring.put_all(buckets)
+
+    def _place_of(self, path: bytes) -> bytes:
+        """Of the bucket that holds a key's hash."""
+        depth, is_branch = 0, self.root is not None and self.root.branch
+        while is_branch:
+            _, below = trie_nodes.branch_head(self.branch(trie_nodes.node_key(depth, path)))
+            is_branch = bool(below >> (path[depth >> 1] >> (0 if depth & 1 else 4) & 15) & 1)
+            depth += 1
+        return trie_nodes.node_key(depth, path)
 
     def _recovered(self, tip: int) -> dict[bytes, bytes | None]:
         """The branches that the last heights changed, whether they were written or not."""
@@ -292,7 +319,7 @@ def _set(children: dict[int, NodeRef], slot: int, ref: NodeRef | None) -> None:
 
 
 def _branch_in(source: KeyValueReader, key: bytes) -> bytes | None:
-    row = source.get(schema.BRANCH + key)
+    row = sought(source, schema.BRANCH + key)
     return None if row is None else BRANCH_HEAD + row
 
 

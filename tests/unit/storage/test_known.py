@@ -65,6 +65,10 @@ class Counted(MemoryKV):
         self.asked += 1
         return super().get(key)
 
+    def iterate(self, prefix: bytes, **how):
+        self.asked += 1
+        return super().iterate(prefix, **how)
+
 
 def test_a_state_learns_what_was_here_before() -> None:
     draw, store = random.Random(7), Counted()

@@ -64,7 +64,7 @@ def test_a_read_that_is_overtaken_by_a_commit_leaves_no_old_value_behind() -> No
     chain = Chain(MemoryKV(), 10**6)
     chain.add([(b"key", b"old")])
     overtaken = StateStore(chain.store)
-    read = chain.store.get
+    read = chain.store.iterate
 
     class Slow:
         """Answers the first read of a value only after a commit has gone by."""
@@ -72,17 +72,15 @@ def test_a_read_that_is_overtaken_by_a_commit_leaves_no_old_value_behind() -> No
         def __init__(self) -> None:
             self.waiting = True
 
-        def get(self, key: bytes) -> bytes | None:
-            row = read(key)
+        def iterate(self, key: bytes, **how) -> list[tuple[bytes, bytes]]:
+            rows = list(read(key, **how))
             if self.waiting and key.startswith(schema.STATE):
                 self.waiting = False
                 changes: list[Change] = [(b"key", b"new")]
                 update = overtaken.prepare(changes)
                 chain.store.write(overtaken.writes(1, changes, update), sync=True)
                 overtaken.committed(changes, update)
-            return row
-
-        iterate = staticmethod(chain.store.iterate)
+            return rows
 
     overtaken._store = Slow()  # type: ignore[assignment]
     assert overtaken.get(b"key") == b"old"

@@ -279,6 +279,30 @@ def test_a_bucket_that_was_written_is_read_and_not_put_together(
     assert len(scanned) > 30
 
 
+def test_after_a_start_the_ring_is_filled_in_the_order_of_the_rows(ring, monkeypatch) -> None:
+    made = history(cache_bytes=SMALL_CACHE_BYTES, ring=ring)
+    made.add(900, deleted=0)
+    ring.close()
+    made.add(0, reopen=True)
+    monkeypatch.setattr(trie_module, "_bucket_in", None)
+    made.add(300)
+
+
+def test_no_block_asks_for_an_evenly_spread_key_in_the_way_that_makes_tables_merge(ring) -> None:
+    made, asked = history(cache_bytes=SMALL_CACHE_BYTES, ring=ring), set()
+
+    class Watched(MemoryKV):
+        def get(self, key):
+            asked.add(key[:1])
+            return super().get(key)
+
+    rows, made.store = list(made.store.iterate(b"")), Watched()
+    made.store.write(rows, sync=True)
+    made.add(300, reopen=True)
+    assert schema.ROOT in asked
+    assert not asked & {schema.STATE, schema.BRANCH}
+
+
 def test_old_and_damaged_buckets_are_not_believed(ring) -> None:
     made = history(cache_bytes=SMALL_CACHE_BYTES, ring=ring)
     made.add(800, deleted=0)
