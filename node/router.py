@@ -131,6 +131,8 @@ class Router:
             return
         passed_on = False
         if not self._mempool.is_wanted(digest):
+            if self._mempool.was_decided(digest):
+                return  # it waited in its lane while this node caught up: to check it would keep the node behind
             if batch.author != peer:
                 if self._mempool.was_wanted(digest):
                     return  # an answer that comes when the height is decided

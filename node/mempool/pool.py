@@ -39,6 +39,8 @@ WANTED_MAX: Final = 1_024
 """So many digests are asked for at a time; beyond it the oldest wish is given up."""
 WANTED_BEFORE_MAX: Final = 4_096
 """So many digests are remembered as asked for at an earlier height: an answer that comes late is nobody's fault."""
+DECIDED_MAX: Final = 4_096
+"""So many digests of batches are remembered as decided: those of some minutes."""
 LEADERS_MAX: Final = 1_024
 """Of so many authors it is remembered when they led a full block: more than a set of validators has."""
 OVERDUE_MAX: Final = 16
@@ -111,6 +113,7 @@ class Mempool:
         """How many of pending and batches hold it, where it is more than one."""
         self._wanted: OrderedDict[bytes, int] = OrderedDict()
         self._wanted_before: OrderedDict[bytes, None] = OrderedDict()
+        self._decided: OrderedDict[bytes, None] = OrderedDict()
         self._pinned: dict[bytes, VerifiedBatch] = {}
         self._pinned_height = 0
         self._led_at: dict[bytes, int] = {}
@@ -255,6 +258,10 @@ class Mempool:
         """Whether a proposal waited for it not long ago: whoever answers now is late, and no more."""
         return digest in self._wanted_before
 
+    def was_decided(self, digest: bytes) -> bool:
+        """Whether a block had this batch not long ago."""
+        return digest in self._decided
+
     def overdue(self) -> list[VerifiedBatch]:
         """Our own batches that peers may have missed: held for four ticks, then eight, sixteen, … Asked once a tick.
         Under load a batch waits for a second or two, and is no sooner decided for being sent again."""
@@ -284,6 +291,9 @@ class Mempool:
         oldest = self._oldest()
         for digest in batches:
             self._drop_batch(digest)
+            self._decided[digest] = None
+        while len(self._decided) > DECIDED_MAX:
+            self._decided.popitem(last=False)
         for identifier in filter(self._pending.__contains__, transactions):
             self._drop_pending(identifier)
         for digest, held in list(self._batches.items()):

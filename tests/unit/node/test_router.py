@@ -29,7 +29,7 @@ from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX, Operation
 from consilium.ledger.weight import BATCH_WEIGHT_MAX
 from consilium.node import router as routers
 from consilium.node.agreement.censorship import TAKEN_EVERY_HEIGHTS
-from consilium.node.mempool.pool import MempoolLimits
+from consilium.node.mempool.pool import DECIDED_MAX, MempoolLimits
 from consilium.node.mempool.signatures import Checker
 from consilium.node.peer_messages import BatchRequest, Blocks, BlocksRequest, Kind, Tip
 from consilium.node.peers import BulkLane
@@ -288,6 +288,22 @@ async def test_a_copy_that_comes_while_a_batch_is_checked_is_not_checked_again(
     assert not routed.router._checking
 
 
+async def test_a_batch_that_comes_after_its_block_is_checked_only_for_a_proposal(
+    routed: Routed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    batch, pool = one_batch(routed), routed.node.mempool
+    pool.committed([batch.digest], [], 1, 0, ())
+    with monkeypatch.context() as patch:
+        patch.setattr(routed.router._checker, "batch", None)
+        await routed.handle(Kind.BATCH, batch.raw)
+    assert pool.batch_count == 0
+    pool.want([batch.digest])
+    await routed.handle(Kind.BATCH, batch.raw)
+    assert pool.batch_count == 1
+    pool.committed([b"%32d" % number for number in range(DECIDED_MAX)], [], 2, 0, ())
+    assert not pool.was_decided(batch.digest)
+
+
 async def test_anothers_batch_is_welcome_only_where_it_is_wanted(
     routed: Routed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -352,7 +368,7 @@ async def test_an_answer_that_comes_too_late_is_nobodys_fault(routed: Routed) ->
     batch = one_batch(routed, author=2)
     mempool = routed.node.mempool
     mempool.want([batch.digest])
-    mempool.committed([batch.digest], [], 1, START_MS, frozenset())
+    mempool.committed([], [], 1, START_MS, frozenset())  # by another proposal
     await routed.handle(Kind.BATCH, batch.raw, sender=3)
     assert mempool.batch(batch.digest) is None
     # Its author may still offer it.
