@@ -42,6 +42,7 @@ from consilium.node.agreement.membership import (
     members,
     reached,
 )
+from consilium.node.agreement.parting import Parting
 from consilium.node.agreement.quorum_watch import QuorumWatch
 from consilium.node.agreement.restart import KINDS as RESTART_KINDS
 from consilium.node.agreement.restart import Restart
@@ -168,10 +169,12 @@ class _Node:
         self._metrics = Metrics()
         self._checker = Checker(config.node.checking_processes)
         self._read_throttle = ReadThrottle()
+        first = members(parts.executor, config.p2p.peers)
+        self._parting = Parting(first)
         self._mesh = mesh(
             key=parts.key,
             chain_id=parts.genesis.chain_id,
-            members=members(parts.executor, config.p2p.peers),
+            members=first,
             listen=Address(config.p2p.host, config.p2p.port),
             limits=LIMITS,
             handler=self._receive,
@@ -613,7 +616,12 @@ class _Node:
         self._config = msgspec.structs.replace(self._config, p2p=p2p)
         self._names.update({bytes(one.key): one.name for one in fresh.p2p.peers})
         self._know_names()
-        self._mesh.set_members(members(self._parts.executor, fresh.p2p.peers))
+        self._admit_members()
+
+    def _admit_members(self) -> None:
+        executor = self._parts.executor
+        known = members(executor, self._config.p2p.peers)
+        self._mesh.set_members(self._parting.admitted(known, executor.store.state, self._loop.time()))
 
     async def _read_peers(self) -> Config:
         """Take the addresses that were added to this node's files."""
@@ -673,7 +681,7 @@ class _Node:
         with apart("waiting for commits"):
             self._submissions.committed(commit)
         if may_change_members(commit):
-            self._mesh.set_members(members(self._parts.executor, self._config.p2p.peers))
+            self._admit_members()
             self._know_names(voted_now(commit.outcome.events, self._parts.executor.store.state))
             self._key_watch.members_changed()
             self._standing.look()
@@ -700,6 +708,8 @@ class _Node:
             await asyncio.sleep(TICK_S)
             self._driver.tick()
             self._broadcasts.say_tip()
+            if self._parting.is_due(self._loop.time()):
+                self._admit_members()
             with self._supervisor.apart("metrics"):
                 self._quorum_watch.look()
                 self._twin_watch.look(self._mesh.displaced, len(self._mesh.peers()))
