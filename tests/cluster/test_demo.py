@@ -104,5 +104,5 @@ def test_a_second_demo_waits_its_turn(home: Path) -> None:
             assert second.returncode == 1
             assert "demo.busy" in second.stderr
         first.send_signal(signal.SIGCONT)
-        first.communicate(timeout=STOP_TIMEOUT_S)
-    assert first.returncode == 0
+        _, complaint = first.communicate(timeout=STOP_TIMEOUT_S)
+    assert first.returncode == 0, complaint
