@@ -17,7 +17,6 @@ from consilium.gateway.following.opening import opened
 from consilium.gateway.following.source import Source
 from consilium.gateway.person import says_who
 from consilium.gateway.server.smart.clients import is_safe
-from consilium.gateway.server.writing.road import Delivery, Road, Taken
 from consilium.ledger.crypto import Tag
 from consilium.node.beside import Beside, end_task, joined
 from consilium.node.intake.journal import JOURNAL_FILE, IntakeJournal
@@ -67,12 +66,10 @@ async def _follow(
     config = beside.config
     async with AsyncExitStack() as stack:
         at_node = await stack.enter_async_context(joined(beside))
-        road = at_node.road
-        watched = _Watched(road)
         rounds = await stack.enter_async_context(
             opened(
                 source,
-                watched if is_once else road,
+                at_node.road,
                 config.data_dir,
                 _SECRET.digest(beside.institution.root),
                 OptedOut(
@@ -88,8 +85,7 @@ async def _follow(
 
         async def once() -> int:
             changed = await rounds.once()
-            await watched.settled()
-            await rounds.look_back()
+            await rounds.settle()
             return changed
 
         _log.info("following.begins", url=source.base)
@@ -132,25 +128,3 @@ class OptedOut:
             return []  # no valid Patient: the road refuses it
         found = (one.identity for key in said.keys for one in self._journal.known_by(key))
         return list(dict.fromkeys(filter(None, found)))
-
-
-class _Watched:
-    """A road that remembers all that it was given. Implements `gateway.following.handing.Takes`."""
-
-    def __init__(self, road: Road) -> None:
-        self._road = road
-        self._taken: list[bytes] = []
-
-    async def take(self, delivery: Delivery) -> object:
-        """See `Road`."""
-        self._taken.append(delivery.key)
-        return await self._road.take(delivery)
-
-    async def standing(self, key: bytes) -> Taken | None:
-        """See `Road`."""
-        return await self._road.standing(key)
-
-    async def settled(self) -> None:
-        """Once the ledger has decided on all of it."""
-        while self._taken:
-            await self._road.settled(self._taken.pop())

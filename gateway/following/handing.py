@@ -55,6 +55,10 @@ class Takes(Protocol):
         """What became of it."""
         ...
 
+    async def settled(self, key: bytes) -> Taken | None:
+        """The same, once the ledger has decided on it."""
+        ...
+
 
 @dataclass(frozen=True, slots=True)
 class _News:
@@ -74,7 +78,7 @@ class _News:
 
     @property
     def is_there(self) -> bool:
-        """Whether the road has an earlier version."""
+        """Whether the road may have an earlier version."""
         return self.before is not None and self.before.is_there
 
     @property
@@ -88,7 +92,12 @@ class _News:
         patient = (
             self.before.patient if self.before is not None and self.is_there and not went else self.patient
         )
-        return Thing(self.name, patient, self.mark, fate, self.times if went else self.times - 1)
+        times = self.times if went else max(self.times - 1, int(self.is_there))
+        return Thing(self.name, patient, self.mark, fate, times)
+
+    def leaving(self) -> Thing:
+        """What is known of a resource that the road has not, before it goes. Without a mark, so that it comes again."""
+        return Thing(self.name, self.patient, b"", Fate.LEAVING, self.times - 1)
 
 
 @dataclass(slots=True)
@@ -174,13 +183,14 @@ class Handing:
         await asyncio.to_thread(self._known.note, never)
         return await self._apart([one for one in news if one.is_there])
 
-    async def look_back(self) -> None:
-        """What the ledger refused since, though the road took it, is left out and named; it is tried again later."""
-        after = b""
+    async def look_back(self, *, waits: bool = False) -> None:
+        """What the ledger refused since, though the road took it, is left out and named; it is tried again later.
+        `waits` until the ledger has decided on all, whichever process handed it over."""
+        after, ask = b"", self._road.settled if waits else self._road.standing
         while some := await asyncio.to_thread(self._known.handed, after, LOOKED_AT):
             after, decided = some[-1][0], []
             for key, names in some:
-                taken = await self._road.standing(key)
+                taken = await ask(key)
                 if taken is not None and taken.standing is Standing.PENDING:
                     continue
                 decided.append(key)
@@ -225,6 +235,8 @@ class Handing:
         theirs: dict[str, list[_News]] = {}
         for one in news:
             theirs.setdefault(one.patient, []).append(one)
+        if leaving := [one.leaving() for one in news if not one.is_there]:
+            await asyncio.to_thread(self._known.note, leaving)
 
         async def of(patient: str) -> None:
             async with self._turns:

@@ -1,7 +1,8 @@
 """What came from a hospital's server before, and how far it was read: one SQLite file for each server.
 
 It has what the server calls its resources, whose they are there, and marks of their versions, under a secret of the
-institution's; nothing of what they say. A row is written only once the road has what it is about.
+institution's; nothing of what they say. A version counts as taken only once the road has it. But its name is written
+before it leaves: were the process killed in between and the resource deleted meanwhile, nobody would take it out.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ CREATE INDEX IF NOT EXISTS thing_unsettled ON thing (name) WHERE fate IN (1, 2);
 CREATE INDEX IF NOT EXISTS thing_patient ON thing (patient);
 CREATE TEMP TABLE met (name TEXT PRIMARY KEY) WITHOUT ROWID;
 """
-_STANDS: Final = "name > ? AND name < ? AND fate <> 3 AND times > 0"
+_STANDS: Final = "name > ? AND name < ? AND fate <> 3 AND (times > 0 OR fate = 4)"
 _UNMET: Final = "name NOT IN (SELECT name FROM met)"
 
 
@@ -46,6 +47,8 @@ class Fate(IntEnum):
     """Its patient opted out."""
     REFUSED = 2
     GONE = 3
+    LEAVING = 4
+    """It is being handed over: the road may have it or not."""
 
 
 class Thing(NamedTuple):
@@ -59,8 +62,8 @@ class Thing(NamedTuple):
 
     @property
     def is_there(self) -> bool:
-        """Whether the road has a version of it that stands."""
-        return self.times > 0 and self.fate is not Fate.GONE
+        """Whether the road may have a version of it that stands."""
+        return self.fate is Fate.LEAVING or (self.times > 0 and self.fate is not Fate.GONE)
 
 
 class Known:

@@ -104,9 +104,9 @@ class Rounds:
         await asyncio.to_thread(parts.status.whole, self._left_out)
         return changed
 
-    async def look_back(self) -> None:
-        """Learn what the ledger decided on what was handed over."""
-        await self._parts.handing.look_back()
+    async def settle(self) -> None:
+        """Wait until the ledger has decided on all that was ever handed over, and learn how."""
+        await self._parts.handing.look_back(waits=True)
         await asyncio.to_thread(self._parts.status.whole, self._left_out)
 
     async def _each(

@@ -31,6 +31,7 @@ class KeepingRoad:
         self.stands: dict[str, dict[str, Any]] = {}
         self.taken_out: list[tuple[str, bool]] = []
         self.refused_later: set[str] = set()
+        self.undecided: set[bytes] = set()
         self.refuses: Callable[[dict[str, Any]], str] = lambda resource: ""
 
     async def take(self, delivery: Delivery) -> Taken:
@@ -58,9 +59,15 @@ class KeepingRoad:
     async def standing(self, key: bytes) -> Taken | None:
         if key not in self.deliveries:
             return None
+        if key in self.undecided:
+            return Taken(key, (), Standing.PENDING)
         is_refused = any(one.reference in self.refused_later for one in self.deliveries[key].changes)
         standing = Standing.REFUSED if is_refused else Standing.ANCHORED
         return Taken(key, (), standing, code="records.other_custodian" if is_refused else "")
+
+    async def settled(self, key: bytes) -> Taken | None:
+        self.undecided.discard(key)
+        return await self.standing(key)
 
     @property
     def came(self) -> list[str]:

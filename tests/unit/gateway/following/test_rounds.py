@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
 from datetime import timedelta
 
 import pytest
 from aiohttp import web
 
 from consilium.gateway.following import searching
-from consilium.gateway.following.known import Known, Thing
 from tests.hospital_server import Hospital
 from tests.unit.gateway.following.conftest import KeepingRoad, allergy, patient
 
@@ -171,7 +169,7 @@ async def test_what_the_ledger_refuses_later_is_named_and_tried_again(
     road.refused_later.add("Condition/one")
     async with follow() as rounds:
         await rounds.once()
-        await rounds.look_back()
+        await rounds.settle()
         assert "records.other_custodian" in rounds._parts.handing.told.left_out["Condition/one"]
         road.refused_later.clear()
         rounds._parts.known.say("again", 0.0)
@@ -179,16 +177,54 @@ async def test_what_the_ledger_refuses_later_is_named_and_tried_again(
     assert road.came == ["Patient/1", "Condition/one", "Condition/one"]
 
 
-async def test_a_process_that_dies_before_it_notes_doubles_nothing(
-    hospital: Hospital, road: KeepingRoad, follow, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    hospital.put(patient())
-    hospital.put(allergy("one"))
-    with monkeypatch.context() as patched:
-        patched.setattr("consilium.gateway.following.known.Known.note", _dies)
+async def dies_once_the_road_has_something(road: KeepingRoad, follow) -> None:
+    async def take(delivery):
+        await KeepingRoad.take(road, delivery)
+        raise ZeroDivisionError
+
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setattr(road, "take", take)
         async with follow() as rounds:
             with pytest.raises(ZeroDivisionError):
                 await rounds.once()
+
+
+@pytest.mark.parametrize("noticed_by", ["history", "comparing"])
+async def test_what_is_deleted_while_nobody_knows_that_it_went_is_taken_out(
+    hospital: Hospital, road: KeepingRoad, follow, noticed_by: str
+) -> None:
+    hospital.put(patient())
+    async with follow() as rounds:
+        await rounds.once()
+    hospital.put(allergy("one"))
+    await dies_once_the_road_has_something(road, follow)
+    assert "Condition/one" in road.stands
+    hospital.delete("Condition/one")
+    async with follow() as rounds:
+        await (rounds.once() if noticed_by == "history" else rounds._parts.comparing.compare("Condition"))
+    assert list(road.stands) == ["Patient/1"]
+
+
+async def test_one_run_waits_for_what_an_earlier_process_handed_over(
+    hospital: Hospital, road: KeepingRoad, follow
+) -> None:
+    hospital.put(patient())
+    async with follow() as rounds:
+        await rounds.once()
+    road.undecided.update(road.deliveries)
+    async with follow() as rounds:
+        assert await rounds.once() == 0
+        assert road.undecided
+        await rounds.settle()
+    assert not road.undecided
+
+
+async def test_a_process_that_dies_before_it_notes_doubles_nothing(
+    hospital: Hospital, road: KeepingRoad, follow
+) -> None:
+    hospital.put(patient())
+    hospital.put(allergy("one"))
+    await dies_once_the_road_has_something(road, follow)
     assert road.came == ["Patient/1"]
     async with follow() as rounds:
         await rounds.once()
@@ -250,11 +286,6 @@ async def test_another_clock_at_the_hospital_makes_no_difference(
         assert await rounds.once() == 1
         hospital.delete("Condition/one")
         assert await rounds.once() == 1
-
-
-def _dies(known: Known, things: Sequence[Thing], delivery: bytes = b"") -> None:
-    if things:
-        raise ZeroDivisionError
 
 
 async def _never(comparing: object, kind: str) -> bool:
