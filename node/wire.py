@@ -91,6 +91,7 @@ from consilium.node.stores.backup import backup
 from consilium.node.stores.disk import OpenStores, note_contradiction, open_stores
 from consilium.node.stores.housekeeping import Housekeeper
 from consilium.node.stores.promises import PromiseKeeper
+from consilium.node.stores.searching import search
 from consilium.node.submitter import Submitter
 from consilium.node.supervision import Supervisor, is_contradiction
 from consilium.node.sync.read_throttle import ReadThrottle
@@ -587,15 +588,16 @@ class _Node:
     async def _read_names(self) -> None:
         """Those of members whom this node's files do not name."""
         while True:
-            self._know_names(await asyncio.to_thread(self._voted_names))
+            self._know_names(await self._voted_names())
             await asyncio.sleep(NAMES_EVERY_S)
 
-    def _voted_names(self) -> dict[bytes, str]:
+    async def _voted_names(self) -> dict[bytes, str]:
         executor = self._parts.executor
-        others = members(executor, self._config.p2p.peers).keys() - {self._parts.key.public}
+        known = await asyncio.to_thread(members, executor, self._config.p2p.peers)
+        others = known.keys() - {self._parts.key.public}
         if all(self._names.get(key) for key in others):
             return {}  # as in most networks: the whole state is read for nobody's sake
-        return voted_ever(executor.store.state_rows())
+        return dict(await search(executor.store, lambda rows: voted_ever(rows).items()))
 
     def _know_names(self, voted: Mapping[bytes, str] | None = None) -> None:
         """What nodes are called, by the keys that they have by now too. The operator's word goes before a vote's."""

@@ -78,6 +78,8 @@ class BucketRing:
         if self._file is None:
             self._file = tempfile.TemporaryFile(buffering=0, dir=self._folder)  # noqa: SIM115 - until `close`
             self._index = array("Q", [0]) * PLACES
+            if hasattr(os, "posix_fadvise"):  # or each read of a kilobyte brings its neighbours too
+                os.posix_fadvise(self._file.fileno(), 0, 0, os.POSIX_FADV_RANDOM)
         at = self._end if self._end + len(joined) <= limit else 0
         os.pwrite(self._file.fileno(), joined, at)
         self._end = at + len(joined)

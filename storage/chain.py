@@ -10,6 +10,7 @@ Everything read from here was written here, so bytes that do not decode are dama
 from __future__ import annotations
 
 import itertools
+import threading
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TypeVar
 
@@ -35,7 +36,7 @@ from consilium.storage.events import (
     read_events_of_kinds,
 )
 from consilium.storage.height import TIP_BYTES_MAX, SeenAt, Tip, height_writes, place_in, seen_in
-from consilium.storage.kv import KeyValue, Write
+from consilium.storage.kv import KeyValue, Write, sought
 from consilium.storage.snapshot import StateSnapshot
 from consilium.storage.state import NODE_CACHE_BYTES, VALUE_CACHE_BYTES, StateAt, StateStore
 
@@ -66,6 +67,7 @@ class ChainStore:
         """
         self._store = store
         self.chain_id = chain_id
+        self._applying = threading.Lock()
         self._validators: ValidatorSet | None = None
         """The set that was asked for last: each height asks, and it seldom changes."""
         schema.check_format(store, schema.STORE_FORMAT)
@@ -91,7 +93,8 @@ class ChainStore:
 
     def prepare(self, outcome: Outcome) -> TrieUpdate:
         """What an outcome does to the state trie on top of the tip: to be given to `commit`, or dropped."""
-        return self._state.prepare(outcome.changes)
+        with self._applying:
+            return self._state.prepare(outcome.changes)
 
     def commit(
         self,
@@ -113,11 +116,23 @@ class ChainStore:
             update = self.prepare(outcome)
         writes, tip = height_writes(block, batches, outcome, update, self._tip.history)
         writes.append((schema.at_height(schema.CERTIFICATE, block.height), codec.encode(certificate)))
-        writes += self._state.writes(block.height, outcome.changes, update)
-        self._store.write(writes, sync=sync)
-        self._state.committed(outcome.changes, update)
-        self._tip = tip
+        with self._applying:
+            writes += self._state.writes(block.height, outcome.changes, update)
+            self._store.write(writes, sync=sync)
+            self._state.committed(outcome.changes, update)
+            self._tip = tip
         return tip
+
+    @property
+    def is_warm(self) -> bool:
+        """Whether the state was read once since the start. Until then a changed key costs ten times as much."""
+        return self._state.is_warm
+
+    def warm(self) -> None:
+        """Read a little more of it, as each commit does. May run beside `commit`, which waits some milliseconds."""
+        with self._applying:
+            if not self._state.is_warm:
+                self._state.learn()
 
     def prune(self, keep_blocks: int, heights_max: int = pruning.PRUNE_HEIGHTS_MAX) -> int:
         """Forget the payload of heights more than `keep_blocks` below the tip, and out of the window of repetition.
@@ -210,7 +225,7 @@ class ChainStore:
     def place_of(self, transaction: bytes) -> Place | None:
         """Where a transaction was executed; the index is its receipt leaf's. None where it was not, or not since the
         window of repetition before `base`."""
-        raw = self._store.get(schema.TRANSACTION + transaction)
+        raw = sought(self._store, schema.TRANSACTION + transaction)
         return None if raw is None else place_in(raw)
 
     def seen_since(self, time_ms: int) -> Iterator[SeenAt]:

@@ -28,10 +28,11 @@ from consilium.storage.cache import GenerationCache
 from consilium.storage.known import EVERYTHING, KnownKeys
 from consilium.storage.kv import KeyValue, KeyValueReader, Write, sought
 from consilium.storage.snapshot import StateSnapshot
-from consilium.storage.trie import Later, Moves, TrieAt, TrieStore, Undo, Waiting, last_height, read_moves
+from consilium.storage.trie import Later, Moves, TrieAt, TrieStore, Undo, last_height, read_moves
+from consilium.storage.waiting import Waiting
 
 NODE_CACHE_BYTES: Final = 256 * 1024 * 1024
-"""Where nobody asks for another size: the branches over twenty million keys, and the buckets over one."""
+"""Where nobody asks for another size: all nodes over two million keys."""
 VALUE_CACHE_BYTES: Final = 64 * 1024 * 1024
 HEIGHTS_CACHED_MAX: Final = 16
 """So many heights' undo and moves are kept decoded for readers of the past: some 1 MB each of a large block."""
@@ -146,8 +147,8 @@ class StateStore:
             self._epoch += 1
             self._values.put_all(paths, [value for _, value in ordered])
             self._block, self._new = _Sorted((), [], []), []
-        if self._known.upto != EVERYTHING:
-            self._learn(LEARNT_PER_COMMIT + LEARNT_PER_CHANGE * len(changes))
+        if not self.is_warm:
+            self.learn(LEARNT_PER_COMMIT + LEARNT_PER_CHANGE * len(changes))
 
     def root_at(self, height: int, source: KeyValueReader | None = None) -> NodeRef | None:
         """The trie's root after a height. Raises Refused `chain.height_pruned`, `chain.unknown_height`."""
@@ -177,16 +178,17 @@ class StateStore:
 
         Raises Refused `chain.height_pruned`, `chain.unknown_height`.
         """
-        waiting = self._trie.waiting
+        path = KEY_TAG.digest_of(key)
+        waiting = self._trie.waiting.copy(path)
         with self._store.snapshot() as snapshot:
-            root, path = self.root_at(height, snapshot), KEY_TAG.digest_of(key)
+            root = self.root_at(height, snapshot)
             proof = trie.prove_hash(self.trie_at(height, snapshot, waiting, path), root, path)
             return self._value_at(key, height, snapshot), proof
 
     @property
     def waiting(self) -> Waiting:
         """Of the trie, what the store has not: to be asked for before a snapshot of the store is taken."""
-        return self._trie.waiting
+        return self._trie.waiting.copy()
 
     def trie_at(
         self, height: int, snapshot: KeyValueReader, waiting: Waiting, path: bytes | None = None
@@ -197,7 +199,7 @@ class StateStore:
 
     def snapshot(self, height: int) -> StateSnapshot:
         """The state after a height that is the tip, held still. To be closed."""
-        waiting = self._trie.waiting
+        waiting = self.waiting
         held = self._store.snapshot()
         try:
             return StateSnapshot(
@@ -213,9 +215,14 @@ class StateStore:
         for stored, row in self._store.iterate(schema.STATE, start=start, limit=limit):
             yield stored[1:], row[1 : 1 + row[0]], row[1 + row[0] :]
 
-    def _learn(self, count: int) -> None:
-        """Note more of the keys that were stored before this began, and their buckets. By whoever commits, so that none
-        is missed."""
+    @property
+    def is_warm(self) -> bool:
+        """Whether all that was stored before this began is learnt."""
+        return self._known.upto == EVERYTHING
+
+    def learn(self, count: int = LEARNT_PER_COMMIT) -> None:
+        """Note more of the keys that were stored before this began, and their buckets. Never while a block is prepared
+        or committed, so that none is missed."""
         found = list(self._store.iterate(schema.STATE, start=schema.STATE + self._known.upto, limit=count))
         paths = [stored[1:] for stored, _ in found]
         self._known.note(paths)
@@ -228,7 +235,7 @@ class StateStore:
             undo = self._undo_of(later, snapshot)
             if path in undo.values:
                 return undo.values[path]
-        return _value_in(snapshot.get(schema.STATE + path), key)
+        return _value_in(sought(snapshot, schema.STATE + path), key)
 
     def _undo_of(self, height: int, snapshot: KeyValueReader) -> Undo:
         return _remembered(self._undos, height, snapshot, _read_undo)

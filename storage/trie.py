@@ -7,10 +7,10 @@ since. Backwards the same moves lead to the trie as of an earlier height. A buck
 rows are in the trie's order, so a bucket is read off a short range of them.
 
 Reading it off takes a look into each level of the store, and a state that the cache does not hold has it read for
-nearly each key that changes. So once the cache has forgotten something, changed buckets go to a ring on the disk too
-(`storage.bucket_ring`). Its parent's branch has a bucket's hash, and what differs from that is not believed.
+nearly each key that changes. So buckets that the cache gives up go to a ring on the disk (`storage.bucket_ring`). Its
+parent's branch has a bucket's hash, and what differs from that is not believed.
 
-Memory: two caches, and the branches that wait (WAITING_BRANCHES_MAX).
+Memory: the cache, and the branches that wait (`storage.waiting`).
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Mapping, Sequence
 from hashlib import sha256
 from types import MappingProxyType
-from typing import Final, NamedTuple, cast
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -31,21 +31,15 @@ from consilium.ledger.trie_parts import bucket_of
 from consilium.ledger.trie_proof import DEPTH_MAX, VALUE_TAG
 from consilium.storage import schema
 from consilium.storage.bucket_ring import BucketRing
-from consilium.storage.cache import NodeCache
 from consilium.storage.kv import KeyValue, KeyValueReader, Write, sought
+from consilium.storage.node_cache import NodeCache
+from consilium.storage.waiting import Waiting, WaitingBranches
 
-WAITING_BRANCHES_MAX: Final = 32_768
-"""Some 20 MB of branches that are not written yet; beyond that all are."""
-TURNS: Final = 8
-"""Branches are written in so many groups, one after the other: looking through all that wait is not free."""
 BRANCHES_OF_CACHE: Final = 2
-"""One part of so many of the cache is for branches: a key has 2 to 38 bytes in them, by how full buckets are, and 70 in
-its bucket. But a branch that is missing comes from the store, and a bucket from the ring."""
+"""Branches take one of so many parts of the cache at most, and buckets all that they leave: a key has 2 to 38 bytes in
+branches, by how full buckets are, and 70 to 150 in its bucket. But a branch that is missing comes from the store."""
 OLD_BUCKETS_PER_COMMIT: Final = 512
 """So many rows of `schema.BUCKET` go with each height, until there are none."""
-BRANCH_BYTES: Final = 600
-BUCKET_BYTES: Final = 1_000
-"""Of a node on average, with Python's own: a full bucket has half as many more."""
 
 Moves = Mapping[bytes, bytes]
 
@@ -58,13 +52,6 @@ class Undo(NamedTuple):
 
     values: Mapping[bytes, bytes | None]
     paths: Sequence[bytes]
-
-
-class Waiting(NamedTuple):
-    """The branches that changed since they were written, as of a height; None where none stands any more."""
-
-    height: int
-    branches: Mapping[bytes, bytes | None]
 
 
 class Later(NamedTuple):
@@ -83,29 +70,25 @@ class TrieStore:
         """Takes up the branches that were not written. Raises InvariantBroken where they do not fit the roots."""
         self._store = store
         self._ring = ring
-        self._began_large = (
-            ring is not None and store.size_bytes(schema.STATE) > cache_bytes // BRANCHES_OF_CACHE
-        )
-        heights = min(schema.BRANCH_HEIGHTS_MAX, proof_heights)
-        self._stride = max(1, heights // TURNS)
-        self._turns = heights // self._stride
-        self._branches = NodeCache(cache_bytes // BRANCHES_OF_CACHE, BRANCH_BYTES)
-        self._buckets = NodeCache(cache_bytes - cache_bytes // BRANCHES_OF_CACHE, BUCKET_BYTES)
+        self._cache_bytes = cache_bytes
+        self._branches, self._buckets = NodeCache(), NodeCache()
         height = last_height(store)
         row = store.get(schema.at_height(schema.ROOT, height)) if height >= 0 else b""
         self.root = schema.root_of(row or b"")
         self._old_buckets: bytes | None = schema.BUCKET
         """From which key on the store may have such rows."""
-        self.waiting = Waiting(height, self._recovered(height))
-        self._next = self.waiting
+        self.waiting = WaitingBranches(
+            min(schema.BRANCH_HEIGHTS_MAX, proof_heights), Waiting(height, self._recovered(height))
+        )
+        self._written = height
 
     # ---- as of the tip, for whoever applies blocks
 
     def branch(self, key: bytes) -> bytes:
         """The branch at a place. Raises InvariantBroken."""
-        node = self._branches.young.get(key) or self._branches.get(key)
+        node = self._branches.get(key)
         if node is None:
-            waits = self.waiting.branches.get(key, _MISSING)
+            waits = self.waiting.get(key, _MISSING)
             node = waits if waits is not _MISSING else _branch_in(self._store, key)
             if node is None:
                 raise InvariantBroken(f"the state trie's branch {key.hex()} is not in the store")
@@ -114,14 +97,10 @@ class TrieStore:
 
     def bucket(self, key: bytes) -> bytes:
         """The bucket at a place. Raises InvariantBroken."""
-        node = self._buckets.young.get(key) or self._buckets.get(key) or self._kept_bucket(key)
-        if node is None:
-            node = _bucket_in(self._store, key, {})
-            self._buckets.put_all({key: node})
-        return node
+        return self._buckets.get(key) or self._kept_bucket(key) or _bucket_in(self._store, key, {})
 
     def _kept_bucket(self, key: bytes) -> bytes | None:
-        """The bucket as it was written last, unless it has changed since."""
+        """The bucket as the cache gave it up, unless it has changed since."""
         node = None if self._ring is None else self._ring.get(key)
         if node is None or self.root is None:
             return None
@@ -132,19 +111,11 @@ class TrieStore:
 
     def writes(self, height: int, update: TrieUpdate) -> list[Write]:
         """What a height writes of the trie, to be part of its batch."""
-        waiting = {**self.waiting.branches, **update.branches}
-        due: list[bytes] = []
-        if height == 0 or len(waiting) > WAITING_BRANCHES_MAX:
-            due = sorted(waiting)
-        elif height % self._stride == 0:
-            turn, turns = height // self._stride % self._turns, self._turns
-            due = sorted([key for key in waiting if key[len(key) >> 1] % turns == turn])
-        head, branch = len(BRANCH_HEAD), schema.BRANCH
+        due, head = self.waiting.due(height, update.branches), len(BRANCH_HEAD)
         writes: list[Write] = [
-            (branch + key, node if node is None else node[head:])
-            for key, node in zip(due, map(waiting.pop, due), strict=True)
+            (schema.BRANCH + key, None if (node := due[key]) is None else node[head:]) for key in sorted(due)
         ]
-        self._next = Waiting(height, waiting)
+        self._written = height
         writes.append((schema.at_height(schema.ROOT, height), schema.root_row(update.root)))
         if self._old_buckets is not None:
             rows = self._store.iterate(schema.BUCKET, start=self._old_buckets, limit=OLD_BUCKETS_PER_COMMIT)
@@ -158,35 +129,39 @@ class TrieStore:
     def committed(self, update: TrieUpdate) -> None:
         """The batch with what `writes` gave last is durable."""
         self.root = update.root
-        self.waiting = self._next
-        _install(self._branches, update.branches)
-        standing = _install(self._buckets, update.buckets)
-        if self._ring is not None and standing and (self._began_large or self._buckets.has_forgotten):
-            self._ring.put_all(standing)
+        self.waiting.committed(self._written, update.branches)
+        self._branches.put_all(update.branches)
+        self._buckets.put_all(update.buckets)
+        self._evict()
 
     def learn(self, paths: Sequence[bytes], values: Sequence[bytes]) -> None:
-        """Fill the ring from a run of the state's rows, where the cache will not hold them all. A bucket that the run
-        cuts is not believed later."""
-        if self._ring is None or not self._began_large:
+        """Take in the buckets over a run of the state's rows, but for those that the run cuts."""
+        if self.root is None or not paths:
             return
         pairs = list(map(bytes.__add__, paths, VALUE_TAG.digests(values)))
         buckets: dict[bytes, bytes] = {}
-        low = 0
-        while low < len(paths):
-            key = self._place_of(paths[low])
-            high = bisect_right(paths, _bounds(key)[1], low)
-            buckets[key] = BUCKET_HEAD + b"".join(pairs[low:high])
-            low = high
-        self._ring.put_all(buckets)
+        below = [(trie_nodes.ROOT_KEY, self.root, 0, len(paths))]
+        while below:
+            key, ref, low, high = below.pop()
+            if not ref.branch:
+                node = BUCKET_HEAD + b"".join(pairs[low:high])
+                if sha256(node).digest() == ref.hash:
+                    buckets[key] = node
+                continue
+            places = trie_nodes.child_keys(key)
+            for slot, child in trie_nodes.children_of(self.branch(key)):
+                end = bisect_right(paths, _bounds(places[slot])[1], low, high)
+                if end > low:
+                    below.append((places[slot], child, low, end))
+                low = end
+        self._buckets.put_all(buckets)
+        self._evict()
 
-    def _place_of(self, path: bytes) -> bytes:
-        """Of the bucket that holds a key's hash."""
-        depth, is_branch = 0, self.root is not None and self.root.branch
-        while is_branch:
-            _, below = trie_nodes.branch_head(self.branch(trie_nodes.node_key(depth, path)))
-            is_branch = bool(below >> (path[depth >> 1] >> (0 if depth & 1 else 4) & 15) & 1)
-            depth += 1
-        return trie_nodes.node_key(depth, path)
+    def _evict(self) -> None:
+        self._branches.evict(self._cache_bytes // BRANCHES_OF_CACHE)
+        oldest = self._buckets.evict(self._cache_bytes - self._branches.bytes_held)
+        if oldest and self._ring is not None:
+            self._ring.put_all(oldest)
 
     def _recovered(self, tip: int) -> dict[bytes, bytes | None]:
         """The branches that the last heights changed, whether they were written or not."""
@@ -295,20 +270,6 @@ def _along(path: bytes | None, moves: Moves) -> Moves:
         depth += 1
         key = trie_nodes.node_key(depth, path)
     return found
-
-
-def _install(cache: NodeCache, nodes: dict[bytes, bytes | None]) -> dict[bytes, bytes]:
-    """Returns those that stand."""
-    gone = [key for key, node in nodes.items() if node is None] if None in nodes.values() else []
-    for key in gone:
-        cache.drop(key)
-    standing = (
-        {key: node for key, node in nodes.items() if node is not None}
-        if gone
-        else cast(dict[bytes, bytes], nodes)
-    )
-    cache.put_all(standing)
-    return standing
 
 
 def _set(children: dict[int, NodeRef], slot: int, ref: NodeRef | None) -> None:

@@ -26,7 +26,7 @@ def voted_now(events: Iterable[Event], state: StateReader) -> dict[bytes, str]:
 
 
 def voted_ever(rows: Iterator[tuple[bytes, bytes, bytes]]) -> dict[bytes, str]:
-    """The same of all who were ever admitted. Reads the whole state."""
+    """The same of all who were ever admitted, as far as these rows of the state have them."""
     found: dict[bytes, str] = {}
     for _, key, value in rows:
         if key[:1] == keys.PROPOSAL:

@@ -26,6 +26,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.ledger.validators import ValidatorSet
 from consilium.node.config import Config
+from consilium.node.stores.searching import Row, search
 from consilium.storage.chain import ChainStore
 from consilium.storage.files import read_bounded
 
@@ -107,24 +108,28 @@ def of_governance(
                 yield Ending("proposal", name, said, begins_ms, found.expires_ms)
 
 
-def of_credentials(chain: ChainStore, institution: bytes, tip_ms: int) -> list[Ending]:
-    """Of the institution and its staff, the last one of each kind and holder. Reads the whole state."""
-    last: dict[tuple[bytes, str, bytes | None], Ending] = {}
-    for _, key, value in chain.state_rows():
+async def of_credentials(chain: ChainStore, institution: bytes, tip_ms: int) -> list[Ending]:
+    """Of the institution and its staff, the last one of each kind and holder. Searches the whole state."""
+    found = await search(chain, lambda rows: _credentials_in(rows, chain.state, institution, tip_ms))
+    return list(dict(sorted(found, key=lambda one: one[1].ends_ms)).values())
+
+
+def _credentials_in(
+    rows: Iterator[Row], state: StateReader, institution: bytes, tip_ms: int
+) -> Iterator[tuple[tuple[bytes, str, bytes | None], Ending]]:
+    """Each after its subject, kind and holder."""
+    for _, key, value in rows:
         if key[:1] != keys.CREDENTIAL:
             continue
         one = credentials.CREDENTIALS.decode(value)
-        subject = identity.IDENTITIES.get(chain.state, one.subject)
+        subject = identity.IDENTITIES.get(state, one.subject)
         if subject is None or institution not in (one.subject, subject.sponsor) or one.revoked_ms is not None:
             continue
         if subject.status != "active" or one.not_after + AHEAD_MS < tip_ms:
             continue  # nobody misses it
         detail = f"{one.kind} {key[1:].hex()} of {subject.kind} {one.subject.hex()}"
         found = Ending("credential", key[1:].hex(), detail, one.issued_ms, one.not_after)
-        place = (one.subject, one.kind, one.holder)
-        if place not in last or last[place].ends_ms < found.ends_ms:
-            last[place] = found
-    return list(last.values())
+        yield (one.subject, one.kind, one.holder), found
 
 
 class EndingWatch:
@@ -144,7 +149,6 @@ class EndingWatch:
         self._institution = institution
         self._wall_ms = wall_ms
         self._credentials: list[Ending] = []
-        self._searched_s: float | None = None
         self._known: list[tuple[Ending, int]] = []
         """Each with the time now by the clock that it goes by."""
 
@@ -172,18 +176,21 @@ class EndingWatch:
 
     async def run(self) -> None:
         """Look for ever."""
+        due_s = time.monotonic()
         while True:
             await asyncio.to_thread(self.look)
+            if self._institution is not None and time.monotonic() >= due_s:
+                tip_ms = self._chain.tip.time_ms
+                self._credentials = await of_credentials(self._chain, self._institution, tip_ms)
+                due_s = time.monotonic() + SEARCH_EVERY_S
+                continue
             await asyncio.sleep(LOOK_EVERY_S)
 
     def look(self) -> None:
-        """Make the list anew. Blocks for disk."""
+        """Make the list anew, with the credentials that were found last. Blocks for disk."""
         known = [(one, self._wall_ms()) for one in certificates(self._config())]
         if self._institution is not None:
-            tip_ms, now_s = self._chain.tip.time_ms, time.monotonic()
-            if self._searched_s is None or now_s - self._searched_s > SEARCH_EVERY_S:
-                self._credentials = of_credentials(self._chain, self._institution, tip_ms)
-                self._searched_s = now_s
+            tip_ms = self._chain.tip.time_ms
             governed = of_governance(self._chain.state, self._validators(), self._institution, tip_ms)
             known += [(one, tip_ms) for one in (*governed, *self._credentials)]
         self._known = sorted(known, key=lambda one: one[0].ends_ms - one[1])

@@ -1,4 +1,5 @@
-"""What a node does for its disk beside the chain's work: forgets old blocks, measures, and reads what nobody reads.
+"""What a node does for its disk beside the chain's work: reads the state after a start, forgets old blocks, measures,
+and reads what nobody reads.
 
 A task of its own, in threads, in small pieces: a commit never waits long behind it. A flipped bit shows when its row
 is read, and an old row may never be: so all of the chain's store is read, a little at a time, over and over. Damage
@@ -69,7 +70,15 @@ class Housekeeper:
             except OSError as error:
                 self.usage = {**self.usage, "error": f"not measured: {error}"}
             await asyncio.to_thread(self._scrub)
-            await asyncio.sleep(PAUSE_S)
+            await self._rest()
+
+    async def _rest(self) -> None:
+        """Until the next round. After a start the time goes into reading the state, before load needs it."""
+        loop = asyncio.get_running_loop()
+        until_s = loop.time() + PAUSE_S
+        while not self._chain.is_warm and loop.time() < until_s:
+            await asyncio.to_thread(self._chain.warm)
+        await asyncio.sleep(max(0.0, until_s - loop.time()))
 
     def _warn(self, usage: dict[str, Any]) -> None:
         """Say once what is about to fail, or has failed without ending the node."""
@@ -111,6 +120,7 @@ def measure(chain: ChainStore, store: KeyValue, data_dir: Path, keep_blocks: int
         "warning": space.warning,
         "keep_blocks": keep_blocks,
         "lowest_height": chain.lowest_whole,
+        "warm": chain.is_warm,
     }
 
 

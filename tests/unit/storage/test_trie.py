@@ -19,6 +19,7 @@ from consilium.storage.bucket_ring import RING_BYTES_MAX, BucketRing
 from consilium.storage.kv import MemoryKV
 from consilium.storage.state import NODE_CACHE_BYTES, StateStore
 from consilium.storage.trie import OLD_BUCKETS_PER_COMMIT
+from consilium.storage.waiting import Waiting, WaitingBranches
 from tests.compiled_path import in_python, needs_compiled
 
 HEIGHTS = 90
@@ -142,12 +143,23 @@ def test_a_start_finds_what_waited() -> None:
 
 
 def test_too_many_do_not_wait(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(trie_module, "WAITING_BRANCHES_MAX", 5)
+    monkeypatch.setattr("consilium.storage.waiting.WAITING_BRANCHES_MAX", 5)
     made = History(4)
     made.add(800, deleted=0)
     for count in (3, 700, 2, 300):
         made.add(count)
         assert len(made.state.waiting.branches) <= 5
+
+
+def test_a_branch_has_the_turn_that_the_first_release_gave_it() -> None:
+    """Or one could wait for longer than a start looks back, across an upgrade."""
+    places = [b"\x00", b"\x01\x30", b"\x02\x35", b"\x03\x36\x70", b"\x04\x37\x71", b"\x05\x37\x72\x10"]
+    waiting = WaitingBranches(schema.BRANCH_HEIGHTS_MAX, Waiting(63, dict.fromkeys(places, b"branch")))
+    written = {}
+    for height in range(64, 128):
+        written |= dict.fromkeys(waiting.due(height, {}), height)
+        waiting.committed(height, {})
+    assert [written[place] for place in places] == [64, 64, 104, 112, 120, 80]
 
 
 def test_a_proof_from_before_or_amid_a_commit() -> None:
@@ -258,12 +270,12 @@ def test_a_state_beyond_the_cache_has_the_same_roots_and_proofs(tmp_path, ring_b
             assert trie_proof.verify_state(made.root(height), key, value, proof)
 
 
-def test_a_bucket_that_was_written_is_read_and_not_put_together(
+def test_a_bucket_that_the_cache_gave_up_is_read_and_not_put_together(
     ring, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     made = history(cache_bytes=SMALL_CACHE_BYTES, ring=ring)
     for _ in range(2):
-        made.add(800, deleted=0)  # every bucket is written now
+        made.add(800, deleted=0)  # every bucket is in the cache or in the ring now
     scanned: list[bytes] = []
     scan = trie_module._bucket_in
 
@@ -272,10 +284,10 @@ def test_a_bucket_that_was_written_is_read_and_not_put_together(
         return scan(source, key, before)  # type: ignore[arg-type]
 
     monkeypatch.setattr(trie_module, "_bucket_in", counted)
-    made.add(300, reopen=True)
-    assert len(scanned) < 10  # a few keys were never drawn
+    made.add(300)
+    assert not scanned
     ring.close()
-    made.add(300, reopen=True)
+    made.add(300)
     assert len(scanned) > 30
 
 

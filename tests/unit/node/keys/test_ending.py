@@ -62,7 +62,7 @@ class Chain:
     def tip(self) -> Any:
         return SimpleNamespace(time_ms=self._world.time_ms)
 
-    def state_rows(self) -> Any:
+    def state_rows(self, after, limit) -> Any:
         return [(b"", key, value) for key, value in self._world.state.values.items()]
 
 
@@ -77,7 +77,7 @@ def credential(subject: w.Actor, days: int, **more: Any) -> credentials.Credenti
     )
 
 
-def test_the_last_credential_of_each_kind_counts() -> None:
+async def test_the_last_credential_of_each_kind_counts() -> None:
     world = w.World()
     world.ok(w.NORTH, world.enrolment(w.DAN, w.NORTH, "practitioner"))
     for number, one in enumerate(
@@ -92,7 +92,7 @@ def test_the_last_credential_of_each_kind_counts() -> None:
     ):
         world.state.apply([(credentials.CREDENTIALS.key(bytes([number]) * 16), codec.encode(one))])
     chain = cast(ChainStore, Chain(world))
-    listed = ending.of_credentials(chain, w.NORTH.id, w.START_MS)
+    listed = await ending.of_credentials(chain, w.NORTH.id, w.START_MS)
     assert sorted((one.detail.split()[0], (one.ends_ms - w.START_MS) // DAY_MS) for one in listed) == [
         ("auditor", 10),
         ("licence", 400),

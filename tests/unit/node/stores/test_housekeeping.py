@@ -27,6 +27,7 @@ from consilium.node.stores.housekeeping import (
     folder_bytes,
     measure,
 )
+from consilium.storage.chain import ChainStore
 from consilium.storage.leveldb import LevelKV
 from tests.unit.storage.test_chain import Run
 from tests.unit.storage.test_pruning import STEP_MS
@@ -147,3 +148,15 @@ async def test_damage_that_nobody_read_is_found_and_ends_the_node(tmp_path: Path
     with pytest.raises(InvariantBroken, match="Corruption"):
         keeper._scrub()
     store.close()
+
+
+async def test_after_a_start_the_state_is_read_though_no_block_comes(run: Run, tmp_path: Path) -> None:
+    chain = ChainStore(run.store, run.chain.chain_id)
+    assert not measure(chain, run.store, tmp_path, 0)["warm"]
+    task = asyncio.create_task(Housekeeper(chain, run.store, tmp_path, 0).run())
+    async with asyncio.timeout(10):
+        while not chain.is_warm:  # noqa: ASYNC110  # nobody is told
+            await asyncio.sleep(0.001)
+    task.cancel()
+    await asyncio.gather(task, return_exceptions=True)
+    assert measure(chain, run.store, tmp_path, 0)["warm"]
