@@ -55,9 +55,11 @@ from consilium.node.local.clock import CLOCK_FILE, clock_environment, on_loopbac
 from consilium.node.local.ports import (
     LOOPBACK,
     Reservation,
+    held_for_nodes,
     is_free,
 )
 from consilium.node.local.processes import ProcessMark
+from consilium.node.threads import entered
 from consilium.storage import files
 from consilium.storage.clock import ForwardClock, begin_clock, wall_ms
 
@@ -194,6 +196,14 @@ async def start_cluster(
     chosen = [node for node in nodes if only is None or node.index in only]
     starting = [node for node in chosen if node.running() is None]
     await asyncio.to_thread(_settle_ports, nodes, starting)
+    async with entered(lambda: held_for_nodes([one for node in starting for one in _ports(node.config())])):
+        await _start_all(folder, starting, timeout_s, progress)
+    return starting
+
+
+async def _start_all(
+    folder: Path, starting: Sequence[NodeFolder], timeout_s: float, progress: Callable[[str], None]
+) -> None:
     marks: dict[int, ProcessMark] = {}
     try:
         for node in starting:
@@ -217,7 +227,6 @@ async def start_cluster(
                 "cluster.not_ready", f"{slow.name} is not healthy after {timeout_s:g} s\n{tail}"
             ) from None
         raise
-    return starting
 
 
 async def stop_cluster(
@@ -409,8 +418,12 @@ def _peer(node: NodeFolder) -> Peer:
 
 
 def _ports_free(config: Config) -> bool:
-    wanted = [(config.p2p.host, config.p2p.port), (config.rpc.host, config.rpc.port)]
-    return all(port == 0 or is_free(host, port) for host, port in wanted)
+    return all(is_free(host, port) for host, port in _ports(config))
+
+
+def _ports(config: Config) -> list[tuple[str, int]]:
+    """Where a node is to listen, but for what it leaves to the system."""
+    return [(place.host, place.port) for place in (config.p2p, config.rpc) if place.port]
 
 
 async def _is_healthy(session: aiohttp.ClientSession, config: Config, only_answering: bool) -> bool:

@@ -13,7 +13,7 @@ from __future__ import annotations
 import contextlib
 import socket
 import sys
-from collections.abc import Collection
+from collections.abc import Collection, Iterable, Iterator
 from types import TracebackType
 from typing import Final
 
@@ -54,6 +54,17 @@ class Reservation:
         self, _kind: type[BaseException] | None, _error: BaseException | None, _trace: TracebackType | None
     ) -> None:
         self.release()
+
+
+@contextlib.contextmanager
+def held_for_nodes(places: Iterable[tuple[str, int]]) -> Iterator[None]:
+    """Reserve these ports again while their nodes start, which takes seconds: any connection of this machine could be
+    given one meanwhile. What cannot be held is left: the node's start says who has it."""
+    with contextlib.ExitStack() as stack:
+        for host, port in places if SHARES_RESERVED else ():
+            with contextlib.suppress(OSError):
+                stack.enter_context(bound(host, port))
+        yield
 
 
 def bound(host: str, port: int) -> socket.socket:

@@ -10,6 +10,7 @@ from consilium.node.local.ports import (
     LOOPBACK,
     SHARES_RESERVED,
     Reservation,
+    held_for_nodes,
     is_free,
 )
 
@@ -48,3 +49,15 @@ def test_releasing_twice_is_no_error() -> None:
     reserved = Reservation(1)
     reserved.release()
     reserved.release()
+
+
+@pytest.mark.skipif(not SHARES_RESERVED, reason="a node cannot listen where a port is held")
+def test_ports_of_the_founding_are_held_again_while_nodes_start() -> None:
+    with Reservation(1) as reserved:
+        place = LOOPBACK, reserved.ports[0]
+    with socket.create_server((LOOPBACK, 0)) as other, held_for_nodes([other.getsockname(), place]):
+        with socket.socket() as stranger, pytest.raises(OSError, match="in use"):
+            stranger.bind(place)
+        socket.create_server(place).close()
+    with socket.socket() as stranger:
+        stranger.bind(place)
