@@ -165,23 +165,23 @@ class TrieStore:
 
     def _recovered(self, tip: int) -> dict[bytes, bytes | None]:
         """The branches that the last heights changed, whether they were written or not."""
-        found: dict[bytes, dict[int, NodeRef]] = {}
-        newest: dict[bytes, NodeRef | None] = {trie_nodes.ROOT_KEY: self.root}
+        last: dict[bytes, bytes] = {}
         for height in range(max(1, tip - schema.BRANCH_HEIGHTS_MAX + 1), tip + 1):
-            raw = self._store.get(schema.at_height(schema.MOVES, height))
-            if raw is None:
-                continue  # from before a snapshot or a migration: those write all branches
-            for key, move in _moves_decoder.decode(raw).items():
-                parent = trie_nodes.parent_key(key)
-                children = found.get(parent)
-                if children is None:
-                    children = found[parent] = dict(_children_in(self._store, parent))
-                _set(children, trie_nodes.slot_of(key), trie_nodes.moved_to(move))
-                newest[key] = trie_nodes.moved_to(move)
+            # None are kept from before a snapshot or a migration: those write all branches.
+            last |= read_moves(height, self._store)
+        found: dict[bytes, dict[int, NodeRef]] = {}
+        for key, move in last.items():
+            parent = trie_nodes.parent_key(key)
+            children = found.get(parent)
+            if children is None:
+                children = found[parent] = dict(_children_in(self._store, parent))
+            _set(children, trie_nodes.slot_of(key), trie_nodes.moved_to(move))
         branches: dict[bytes, bytes | None] = {}
         for key, children in found.items():
             node = trie_nodes.branch_of(sorted(children.items())) if children else None
-            ref = newest.get(key)
+            ref = self.root if key == trie_nodes.ROOT_KEY else None
+            if key in last:
+                ref = trie_nodes.moved_to(last[key])
             stands = ref is not None and ref.branch
             if (node is not None) != stands or (node and ref and trie_nodes.branch_hash(node) != ref.hash):
                 raise InvariantBroken(f"the state trie's branch {key.hex()} does not fit its parent")

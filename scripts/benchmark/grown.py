@@ -32,11 +32,12 @@ from consilium.storage.chain import ChainStore
 from consilium.storage.files import load_node_key
 from consilium.storage.leveldb import LevelKV
 from consilium.storage.promise import PromiseStore
+from consilium.storage.schema import BRANCH_HEIGHTS_MAX
 from consilium.storage.state import NODE_CACHE_BYTES
 
 KEYS_PER_BLOCK: Final = 20_000
 VALUE_BYTES: Final = 120
-CACHE_KEY_BYTES: Final = 500
+CACHE_KEY_BYTES: Final = 200
 """With so much cache for a key, nothing is read back while the state is written."""
 PREFIX: Final = b"\xff"
 """No contract's keys begin with it."""
@@ -63,7 +64,8 @@ def grow(cluster: LocalCluster, keys: int, progress: Callable[[str], None]) -> N
         )
         executor = Executor(store, applications.rulebook())
         signing = {key.public: key for key in (load_node_key(n.config().key_path) for n in cluster.nodes)}
-        blocks = -(-keys // KEYS_PER_BLOCK) + 1
+        # Empty ones at the end: a start goes through the last heights again, and no real block is as large as these.
+        blocks = -(-keys // KEYS_PER_BLOCK) + BRANCH_HEIGHTS_MAX
         # Past, so that block time goes on from here; and out of the window of repetition.
         at_ms = max(cluster.genesis.time_ms + 1, time.time_ns() // 1_000_000 - blocks)
         for number in range(blocks):
