@@ -1,10 +1,14 @@
 """The prime-order group of Ed25519, and two proofs: knowledge of a logarithm, and equality of two logarithms.
 
-Everything is libsodium's, through `nacl.bindings`: unclamped scalar multiplication, because X25519's clamping would
+The arithmetic is libsodium's, through `nacl.bindings`: unclamped scalar multiplication, because X25519's clamping would
 break sharing. The curve has points outside the prime-order group (cofactor 8), and libsodium's multiplication and
 `is_valid_point` refuse them, together with the identity and non-canonical encodings; nothing here trusts a point
 before one of the two has seen it. Secret scalars stay in libsodium's constant-time functions: only public
 ones (indexes, orders) ever become Python integers.
+
+libsodium tests a point anew at every multiplication, and has none of two points at once. Where the optional wheel is
+installed (`ledger.compiled`), curve25519-dalek does both with the same results: it tests a point once, and multiplies
+by secrets in constant time too. What it does not take goes to libsodium, so every refusal is libsodium's.
 
 A proof is `challenge || response`, two canonical scalars. Both kinds are Fiat-Shamir over a tagged hash of the whole
 statement and a 32-byte binding of the caller's, so that a proof made for one purpose proves nothing for another.
@@ -15,12 +19,14 @@ Sources: RFC 8032 section 5.1 (the curve); RFC 8235 (Schnorr's proof, non-intera
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import Final
 
 from nacl import bindings
 from nacl import exceptions as nacl_errors
 from nacl.utils import random
 
+from consilium.ledger import compiled
 from consilium.ledger.crypto import GROUP_ORDER, Tag
 from consilium.ledger.errors import Refused
 
@@ -33,6 +39,8 @@ COFACTOR_DOUBLINGS: Final = 3
 """The curve has eight times as many points as the group."""
 HASH_TRIES_MAX: Final = 200
 """Every second digest encodes a point."""
+POINTS_REMEMBERED_MAX: Final = 256
+"""Public points that were tested. A record's is used three times in a row, a compartment's for all of its records."""
 
 _NONCE: Final = Tag("consilium/proof-nonce/1")
 _KNOWLEDGE: Final = Tag("consilium/proof-knowledge/1")
@@ -101,10 +109,16 @@ def multiply_base(scalar: bytes) -> bytes:
     return bindings.crypto_scalarmult_ed25519_base_noclamp(scalar)
 
 
-def multiply(scalar: bytes, point: bytes) -> bytes:
-    """`scalar · point`. Raises Refused `sealing.bad_point` for one outside the group, ValueError for a bad scalar."""
+def multiply(scalar: bytes, point: bytes, *, is_public: bool = False) -> bytes:
+    """`scalar · point`. Raises Refused `sealing.bad_point` for one outside the group, ValueError for a bad scalar.
+
+    Of a point that `is_public` it may be remembered that it is in the group.
+    """
     if not is_scalar(scalar):
         raise ValueError("a scalar must be canonical and not zero")
+    tested = _tested(point, is_public=is_public)
+    if tested is not None and (product := tested.times(scalar)) is not None:
+        return product
     try:
         return bindings.crypto_scalarmult_ed25519_noclamp(scalar, point)
     except (nacl_errors.RuntimeError, nacl_errors.TypeError):
@@ -140,16 +154,19 @@ def verify_knowledge(point: bytes, binding: bytes, proof: bytes) -> bool:
         return False
     challenge, response = parsed
     try:
-        commitment = _commitment(challenge, multiply_base(response), point)
+        commitment = _commitment(challenge, response, point)
     except Refused:
         return False
     return hash_to_scalar(_KNOWLEDGE, binding, point, commitment) == challenge
 
 
 def prove_equality(secret: bytes, key: bytes, base: bytes, power: bytes, binding: bytes) -> bytes:
-    """Prove that `key = secret · G` and `power = secret · base` have the same logarithm, for `binding` (32 bytes)."""
+    """Prove that `key = secret · G` and `power = secret · base` have the same logarithm, for `binding` (32 bytes).
+
+    `base` is public, as it is to whoever verifies.
+    """
     nonce = _nonce(secret, binding + base)
-    commitments = multiply_base(nonce) + multiply(nonce, base)
+    commitments = multiply_base(nonce) + multiply(nonce, base, is_public=True)
     challenge = hash_to_scalar(_EQUALITY, binding, key, base, power, commitments)
     return challenge + scalar_multiply_add(challenge, secret, nonce)
 
@@ -161,8 +178,8 @@ def verify_equality(key: bytes, base: bytes, power: bytes, binding: bytes, proof
         return False
     challenge, response = parsed
     try:
-        first = _commitment(challenge, multiply_base(response), key)
-        second = _commitment(challenge, multiply(response, base), power)
+        first = _commitment(challenge, response, key)
+        second = _commitment(challenge, response, power, base)
     except Refused:
         return False
     return hash_to_scalar(_EQUALITY, binding, key, base, power, first + second) == challenge
@@ -178,6 +195,29 @@ def _parse(proof: bytes) -> tuple[bytes, bytes] | None:
     return (challenge, response) if is_scalar(challenge) and is_scalar(response) else None
 
 
-def _commitment(challenge: bytes, powered: bytes, point: bytes) -> bytes:
-    """What the prover must have committed to: `response · base - challenge · point`, with `powered` the first term."""
-    return bindings.crypto_core_ed25519_sub(powered, multiply(challenge, point))
+def _commitment(challenge: bytes, response: bytes, power: bytes, base: bytes | None = None) -> bytes:
+    """What the prover must have committed to: `response · base - challenge · power`, with G where there is no base.
+
+    Raises Refused `sealing.bad_point`.
+    """
+    # A power of G is a public key. A power of another base may be a partial, which opens a record: it is not kept.
+    tested = _tested(power, is_public=base is None)
+    tested_base = None if base is None else _tested(base, is_public=True)
+    if tested is not None and (base is None or tested_base is not None):
+        commitment = tested.commitment(challenge, response, tested_base)
+        if commitment is not None:
+            return commitment
+    powered = multiply_base(response) if base is None else multiply(response, base)
+    return bindings.crypto_core_ed25519_sub(powered, multiply(challenge, power))
+
+
+def _tested(point: bytes, *, is_public: bool) -> compiled.Point | None:
+    """The point as the compiled path has it; None without that path, and for what is no point of the group."""
+    if compiled.loops is None or type(point) is not bytes or len(point) != POINT_BYTES:
+        return None
+    return _remembered(point) if is_public else compiled.loops.point(point)
+
+
+@lru_cache(maxsize=POINTS_REMEMBERED_MAX)
+def _remembered(point: bytes) -> compiled.Point | None:
+    return _tested(point, is_public=False)

@@ -160,7 +160,7 @@ def data_key_as_author(head: EnvelopeHead, context: Context, point_secret: bytes
     """The data key of an institution's own record, which opens this record alone (`open_with_key`)."""
     point = group.multiply_base(point_secret)
     wrapping.verify_wrap(head, Recipient.AUTHOR, point, context)
-    shared = group.multiply(point_secret, head.author_wrap.point)
+    shared = group.multiply(point_secret, head.author_wrap.point, is_public=True)
     return wrapping.unwrap_key(head, Recipient.AUTHOR, point, shared, context)
 
 

@@ -81,7 +81,7 @@ def make_partial(parcel: ShareParcel, head: EnvelopeHead, context: Context) -> P
     wrapping.verify_wrap(head, wrapping.Recipient.COMPARTMENT, parcel.key.point, context)
     ephemeral, scalar = head.wrap.point, parcel.share.scalar
     public = sharing.verification_key(parcel.key.commitments, parcel.share.index)
-    power = group.multiply(scalar, ephemeral)
+    power = group.multiply(scalar, ephemeral, is_public=True)
     proof = group.prove_equality(scalar, public, ephemeral, power, _binding(context, parcel.share.index))
     return Partial(parcel.share.index, power, proof)
 

@@ -46,7 +46,7 @@ def wrap_key(
     """Wrap a data key (32 bytes) to `point`. Raises Refused `sealing.bad_point` for a point outside the group."""
     secret = group.random_scalar()
     ephemeral = group.multiply_base(secret)
-    mask = _mask(recipient, group.multiply(secret, point), ephemeral, point, context)
+    mask = _mask(recipient, group.multiply(secret, point, is_public=True), ephemeral, point, context)
     sealed = boxes.encrypt(mask, boxes.SINGLE_USE, data_key, context.digest())
     statement = _statement(recipient, point, sealed, key_commitment(data_key, context), header, context)
     return Wrap(ephemeral, sealed, group.prove_knowledge(secret, ephemeral, statement))

@@ -1,10 +1,12 @@
-//! The loops of a block that are mostly hashing, as machine code. Each is the twin of a function in Python, which says
-//! what is right: `ledger/compiled.py` names them, and its tests hold both to the same bytes.
+//! The loops of a block that are mostly hashing, and the curve arithmetic of sealed records, as machine code. Each is
+//! the twin of a function in Python, which says what is right: `ledger/compiled.py` names them, and tests hold both to
+//! the same bytes.
 //!
-//! Nothing here judges. What is not as a healthy node has it raises `Irregular`, and the twin in Python says why.
+//! Nothing here refuses. What is not regular raises `Irregular` or gives None, and the twin in Python says why.
 
 use pyo3::prelude::*;
 
+mod curve;
 mod hashing;
 mod trie;
 
@@ -19,11 +21,12 @@ pyo3::create_exception!(
 mod consilium_compiled {
     /// Grows with every change of what these functions take or give: `ledger.compiled.INTERFACE`.
     #[pymodule_export]
-    const INTERFACE: u32 = 1;
+    const INTERFACE: u32 = 2;
 
     #[pymodule_export]
     use crate::{
         Irregular,
+        curve::{Point, point},
         hashing::{digest, digests, merkle_root},
         trie::apply_sorted,
     };

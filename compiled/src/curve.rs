@@ -1,0 +1,58 @@
+//! Points of Ed25519's prime-order group (`client/sealing/group.py`). All arithmetic is curve25519-dalek's.
+//!
+//! libsodium tests a point at every multiplication, which doubles its cost. A `Point` is tested once, when it is made.
+//! Every function lets go of the interpreter, and gives None for what is not regular: libsodium then refuses it.
+
+use curve25519_dalek::edwards::{CompressedEdwardsY, EdwardsPoint};
+use curve25519_dalek::scalar::Scalar;
+use curve25519_dalek::traits::VartimeMultiscalarMul;
+use pyo3::prelude::*;
+use pyo3::types::PyBytes;
+
+/// An element of the group other than its identity.
+#[pyclass(frozen, module = "consilium_compiled")]
+pub struct Point(EdwardsPoint);
+
+/// The point, where the bytes are its canonical encoding.
+#[pyfunction]
+#[pyo3(signature = (encoding, /))]
+pub fn point(py: Python<'_>, encoding: &[u8]) -> Option<Point> {
+    let compressed = CompressedEdwardsY::from_slice(encoding).ok()?;
+    py.detach(|| compressed.decompress_nist_full()).map(Point)
+}
+
+#[pymethods]
+impl Point {
+    /// `scalar · self`, in constant time.
+    #[pyo3(signature = (scalar, /))]
+    fn times<'py>(&self, py: Python<'py>, scalar: &[u8]) -> Option<Bound<'py, PyBytes>> {
+        let scalar = scalar_of(scalar)?;
+        Some(encoded(py, || self.0 * scalar))
+    }
+
+    /// `response · base − challenge · self`, with G where there is no base. The time depends on the two scalars, which
+    /// are those of a proof and public, and not on the points.
+    #[pyo3(signature = (challenge, response, base, /))]
+    fn commitment<'py>(
+        &self,
+        py: Python<'py>,
+        challenge: &[u8],
+        response: &[u8],
+        base: Option<&Point>,
+    ) -> Option<Bound<'py, PyBytes>> {
+        let (challenge, response) = (-scalar_of(challenge)?, scalar_of(response)?);
+        Some(encoded(py, || match base {
+            None => EdwardsPoint::vartime_double_scalar_mul_basepoint(&challenge, &self.0, &response),
+            Some(base) => EdwardsPoint::vartime_multiscalar_mul([challenge, response], [self.0, base.0]),
+        }))
+    }
+}
+
+/// A canonical scalar other than zero.
+fn scalar_of(bytes: &[u8]) -> Option<Scalar> {
+    Scalar::from_canonical_bytes(bytes.try_into().ok()?).into_option().filter(|scalar| *scalar != Scalar::ZERO)
+}
+
+fn encoded<'py>(py: Python<'py>, compute: impl FnOnce() -> EdwardsPoint + Send) -> Bound<'py, PyBytes> {
+    PyBytes::new(py, py.detach(|| compute().compress()).as_bytes())
+}
