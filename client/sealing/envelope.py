@@ -13,6 +13,7 @@ The chain carries two digests and nothing else of an envelope: `envelope_digest`
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import Annotated, Final, NamedTuple
 
 import msgspec
@@ -42,6 +43,8 @@ REFERENCES_MAX: Final = 32
 REFERENCE_TAG_BYTES: Final = 16
 TIME_MS_MIN: Final = -62_135_596_800_000
 TIME_MS_MAX: Final = 253_402_300_799_999
+CONTEXTS_REMEMBERED_MAX: Final = 64
+"""Their digests: opening one record takes the same a dozen times."""
 
 _CONTEXT: Final = Tag("consilium/record-context/1")
 _ENVELOPE: Final = Tag("consilium/envelope/1")
@@ -74,7 +77,12 @@ class Context(codec.Wire, frozen=True):
 
     def digest(self) -> bytes:
         """32 bytes that stand for the context in every derivation and proof."""
-        return _CONTEXT.digest(codec.encode(self))
+        return _context_digest(self)
+
+
+@lru_cache(maxsize=CONTEXTS_REMEMBERED_MAX)
+def _context_digest(context: Context) -> bytes:
+    return _CONTEXT.digest(codec.encode(context))
 
 
 class HeaderFields(codec.Wire, frozen=True):
@@ -232,8 +240,15 @@ def seals_of(envelope: bytes, context: Context) -> Seals:
 
 def verify_anchor(envelope: bytes, context: Context, anchor: bytes) -> None:
     """Raises Refused `sealing.wrong_anchor` unless this is the very envelope that was anchored, and as `parse`."""
-    if anchor_of(parse(envelope), context) != anchor:
+    parse_anchored(envelope, context, anchor)
+
+
+def parse_anchored(envelope: bytes, context: Context, anchor: bytes) -> ParsedEnvelope:
+    """The parts of the very envelope that was anchored. Raises as `verify_anchor`."""
+    parsed = parse(envelope)
+    if anchor_of(parsed, context) != anchor:
         raise Refused("sealing.wrong_anchor", "the envelope is not the one that the chain anchors")
+    return parsed
 
 
 def key_commitment(key: bytes, context: Context) -> bytes:

@@ -128,7 +128,13 @@ def open_with_partials(
     the custodians that lied), `sealing.too_few_partials` (nobody lied), `sealing.wrong_compartment`,
     `sealing.bad_signature` (the header is not the author's), `sealing.damaged`, and as `envelope.parse`.
     """
-    parsed = layout.parse(envelope)
+    return open_parsed(layout.parse(envelope), context, key, partials)
+
+
+def open_parsed(
+    parsed: layout.ParsedEnvelope, context: Context, key: CompartmentKey, partials: Iterable[Partial]
+) -> Opened:
+    """As `open_with_partials`, of an envelope that is taken apart already."""
     data_key, liars = data_key_with_partials(parsed.head, context, key, partials)
     return _open(parsed, context, data_key)._replace(liars=liars)
 

@@ -27,8 +27,7 @@ from consilium.client.sealing.envelope import (
     EnvelopeHead,
     envelope_digest,
     open_header_as_custodian,
-    parse,
-    verify_anchor,
+    parse_anchored,
 )
 from consilium.client.sealing.obligations import (
     facts_of,
@@ -178,6 +177,8 @@ class Custodian:
         self._ledger = ledger
         self._shares = shares
         self._envelopes = envelopes
+        # Asked once: to hold an object against a protocol takes longer than to read an envelope.
+        self._pieces = envelopes if isinstance(envelopes, EnvelopesInPieces) else None
         self._journal = journal
         self._staleness_max_ms = staleness_max_ms
         self._clock_ms = clock_ms
@@ -375,6 +376,8 @@ class Custodian:
 
         Raises Refused with the reason where the record cannot be released.
         """
+        if _is_of_others(state, identifier, page.kept):
+            return True
         verdict = decision.verdicts[index]
         record, erased = records.known_record(state, identifier)
         if record is None or not access.opens(verdict, record, identifier):
@@ -399,8 +402,7 @@ class Custodian:
             raise Refused("vault.unknown", f"the envelope of record {identifier.hex()}")
         if not page.has_room(len(envelope)):
             return False
-        verify_anchor(envelope, context, record.anchor)
-        head = parse(envelope).head
+        head = parse_anchored(envelope, context, record.anchor).head
         if not self._permits(head, context, decision, verdict, state, now_ms, conditions):
             return True
         partial = make_partial(self._share(record.compartment, record.epoch), head, context)
@@ -409,18 +411,18 @@ class Custodian:
 
     def _whole(self, digest: bytes, bytes_max: int) -> bytes | None:
         """An envelope in memory. Raises Refused `vault.oversized` for one that comes in pieces, and as the vault."""
-        if isinstance(self._envelopes, EnvelopesInPieces):
-            size = self._envelopes.size(digest)
+        if self._pieces is not None:
+            size = self._pieces.size(digest)
             if size is not None and size > bytes_max:
                 raise Refused("vault.oversized", f"{size} bytes: read it as a file")
         return self._envelopes.get(digest)
 
     def _head(self, record: records.Record) -> tuple[EnvelopeHead, int]:
         """An envelope's head, and the whole envelope's length. Raises Refused `vault.unknown`, `vault.oversized`."""
-        if not isinstance(self._envelopes, EnvelopesInPieces):
+        if self._pieces is None:
             raise Refused("vault.oversized", "this custodian's vault gives no pieces")
-        size = self._envelopes.size(record.envelope)
-        beginning = self._envelopes.piece(record.envelope, 0)
+        size = self._pieces.size(record.envelope)
+        beginning = self._pieces.piece(record.envelope, 0)
         if size is None or beginning is None:
             raise Refused("vault.unknown", f"the envelope {record.envelope.hex()}")
         return split_head((beginning,)).head, size
@@ -499,3 +501,12 @@ class Custodian:
         index = epoch.custodians.index(self._wallet.identity) + 1
         key = CompartmentKey(self._chain_id, compartment, number, tuple(epoch.commitments))
         return sharing.open_parcel(parcel, self._wallet.encryption, key, index)
+
+
+def _is_of_others(state: StateReader, identifier: bytes, kept: dict[tuple[bytes, int], bool]) -> bool:
+    """Whether a record is in a compartment that was found not to be kept here. Most of a chart is, for a custodian of
+    its sensitive classes alone, and this is one look at the state where `known_record` takes several."""
+    if all(kept.values()):
+        return False
+    record = records.RECORDS.get(state, identifier)
+    return record is not None and kept.get((record.compartment, record.epoch)) is False

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import AsyncIterator
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -163,6 +164,27 @@ async def test_one_verdict_opens_its_own_records_only(care: Ward) -> None:
     asked = await reading.request(care.south, "TREAT", record_ids=mixed)
     assert [verdict.allow for verdict in asked.decision.verdicts] == [False, True, False]
     assert named(obey(care, asked), asked) == list(imported.records)
+
+
+async def test_records_that_others_keep_are_passed_over_and_the_own_released(
+    care: Ward, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    imported = await care.import_notes(2)
+    paul = wallet_of("paul")
+    await recording.enrol(care.north, "patient", paul)
+    paul = await recording.open_compartments(
+        care.session(paul), paul, care.harness.wallets[0].identity, lambda wallet: None
+    )
+    notes = [Payload(note("paul", index), HEADER) for index in range(3)]
+    others = await recording.import_records(care.north, paul.identity, notes)
+    await permit(care, care.south)
+    until_ms = care.node.clock.wall_ms + WINDOW_MS
+    await consenting.grant(care.session(paul), care.south.identity, ["TREAT"], not_after_ms=until_ms)
+    asked = await reading.request(care.south, "TREAT", record_ids=[*others.records, *imported.records])
+    assert asked.allowed
+    monkeypatch.setattr(custodians, "Page", partial(releasing.Page, kept={(others.compartment, 0): False}))
+    released = obey(care, asked)
+    assert (named(released, asked), released.withheld) == (list(imported.records), ())
 
 
 async def test_a_release_may_be_asked_for_again(care: Ward) -> None:
