@@ -44,7 +44,7 @@ from consilium.client.sealing import (
 from consilium.client.sealing.envelope import (
     Context,
     SignedHeader,
-    verify_anchor,
+    parse_anchored,
 )
 from consilium.client.sealing.release import (
     Partial,
@@ -184,6 +184,12 @@ class _Known:
             self._allowed = list(dict.fromkeys(named))
         return await self.entries(self._allowed)
 
+    async def prepare(self, asked: Asked) -> None:
+        """Ask for the entries and keys that opening the decision's records takes. Raises as `key`."""
+        for record in (await self.allowed(asked)).values():
+            if record is not None:
+                await self.key(record)
+
 
 def release_digest(chain_id: bytes, transaction: bytes, operation_index: int) -> Digest:
     """What a reader signs to ask a custodian for the release of a decision, with the key that asked the ledger."""
@@ -265,19 +271,25 @@ async def collect(
     answers: dict[int, Answer | Refused] = {}
     tried = 0
     signature = session.wallet.signing.sign(release_digest(session.chain_id, asked.transaction, 0))
+    is_opening = False
+
+    async def release(custodian: RpcClient) -> Answer | Refused:
+        nonlocal is_opening
+        answer = await released(asked.transaction, signature, asked.ephemeral, custodian, envelope_bytes_max)
+        if _has_records(answer) and not is_opening:
+            is_opening = True
+            opening()
+        return answer
+
     async with Gathering[int, Answer | Refused]() as custody:
         for place, custodian in enumerate(custodians):
-            custody.ask(
-                place, released(asked.transaction, signature, asked.ephemeral, custodian, envelope_bytes_max)
-            )
+            custody.ask(place, release(custodian))
         if names_all:
             with suppress(Refused):  # whoever needs it asks again
-                await known.allowed(asked)  # while custodians are at work
+                await known.prepare(asked)  # while custodians are at work
         while custody.waiting:
             late_s = None if len(answers) == tried else 0.0 if names_all else LATE_S
             if (heard := await custody.next(late_s)) is not None:
-                if _has_records(heard[1]) and not any(map(_has_records, answers.values())):
-                    opening()
                 answers[heard[0]] = heard[1]
                 continue
             tried = len(answers)
@@ -466,9 +478,10 @@ async def _vouched(
 async def check_author(session: Session, key: bytes, author: bytes) -> None:
     """The header's signature is good by now; here, that its key is or was the author's, or of the author's staff."""
     entry = await session.state(identities.KEYS, key)
+    if entry is not None and entry.identity == author:
+        return
     signer = None if entry is None else await session.state(identities.IDENTITIES, entry.identity)
-    is_staff = signer is not None and (signer.kind, signer.sponsor) == (identities.PRACTITIONER, author)
-    if entry is None or (entry.identity != author and not is_staff):
+    if signer is None or (signer.kind, signer.sponsor) != (identities.PRACTITIONER, author):
         raise Refused("sealing.bad_signature", f"key {key.hex()[:16]}… does not speak for the author")
 
 
@@ -494,8 +507,8 @@ def _open_all(chain_id: bytes, wanted: Sequence[_Wanted]) -> list[Opened | Refus
     for identifier, record, key, envelope, partials in wanted:
         context = Context(chain_id, identifier, record.compartment, record.epoch, record.author)
         try:
-            verify_anchor(envelope, context, record.anchor)
-            opened = sealing.open_with_partials(envelope, context, key, partials)
+            parsed = parse_anchored(envelope, context, record.anchor)
+            opened = sealing.open_parsed(parsed, context, key, partials)
         except Refused as refusal:
             read.append(refusal)
         else:

@@ -459,6 +459,21 @@ async def test_the_first_release_is_told_once_while_others_are_still_waited_for(
     assert len(calls) == 1
 
 
+async def test_the_first_release_is_told_while_the_ledger_is_still_asked(
+    care: Ward, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    _, asked = await asked_for(care, 1)
+    told, states = asyncio.Event(), care.rpc.states
+
+    async def late(keys: Sequence[bytes]) -> list[bytes | None]:
+        await told.wait()
+        return await states(keys)
+
+    monkeypatch.setattr(care.rpc, "states", late)
+    async with asyncio.timeout(releases.SILENCE_S):
+        assert await access.collect(care.south, asked, care.rpc, opening=told.set)  # type: ignore[arg-type]
+
+
 async def test_of_whole_compartments_a_late_custodian_is_waited_for_where_records_are_missing(
     care: Ward, monkeypatch: pytest.MonkeyPatch
 ) -> None:
