@@ -5,7 +5,7 @@ Python says what is right. Each compiled function is the twin of one in `crypto`
 bytes, so that nodes with and without the wheel agree and keep the same files. It neither decodes nor verifies, and it
 refuses nothing: what is not as a healthy node has it goes back to the twin (`Irregular`).
 
-`Point` is for `client.sealing.group` alone. It tests bytes from outside, so nothing that nodes agree on may use it.
+The curve is for `client.sealing.group` alone. It tests bytes from outside, so nothing that nodes agree on may use it.
 
 The source is in `compiled/`; docs/adr/0081-hashing-loops-have-compiled-twins.md and
 docs/adr/0084-sealing-multiplies-in-the-optional-wheel.md say why.
@@ -20,6 +20,8 @@ INTERFACE: Final = 2
 """A wheel that was built for another one is left alone."""
 
 Nodes = dict[bytes, bytes | None]
+Terms = tuple[bytes, bytes, bytes, bytes | None]
+"""Of a proof's commitment: challenge, response, power, and the base where that is not G."""
 
 
 class Point(Protocol):
@@ -61,6 +63,10 @@ class Loops(Protocol):
 
     def point(self, encoding: bytes, /) -> Point | None:
         """None unless the bytes are the canonical encoding of such a point."""
+        ...
+
+    def commitments(self, terms: Sequence[Terms], /) -> list[bytes | None]:
+        """`Point.commitment` for each; None where a point or a scalar is none. Frees the GIL once for all."""
         ...
 
 

@@ -37,12 +37,14 @@ from consilium.client.releases import (
 from consilium.client.rpc import RpcClient
 from consilium.client.sealing import (
     boxes,
+    group,
 )
 from consilium.client.sealing import (
     records as sealing,
 )
 from consilium.client.sealing.envelope import (
     Context,
+    ParsedEnvelope,
     SignedHeader,
     parse_anchored,
 )
@@ -70,6 +72,8 @@ LATE_S: Final = 0.5
 OPENING_THREADS: Final = min(4, os.cpu_count() or 1)
 """Of one reading. More than there are cores only take the interpreter from each other."""
 RECORDS_PER_THREAD_MIN: Final = 16
+RECORDS_TOGETHER_MAX: Final = 32
+"""Their proofs are computed in one call of some milliseconds, during which another thread has the interpreter."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -503,14 +507,31 @@ async def _open_in_threads(chain_id: bytes, wanted: Sequence[_Wanted]) -> list[O
 
 def _open_all(chain_id: bytes, wanted: Sequence[_Wanted]) -> list[Opened | Refused]:
     """Each record, or why it does not open."""
-    read: list[Opened | Refused] = []
-    for identifier, record, key, envelope, partials in wanted:
+    starts = range(0, len(wanted), RECORDS_TOGETHER_MAX)
+    return [one for at in starts for one in _open_together(chain_id, wanted[at : at + RECORDS_TOGETHER_MAX])]
+
+
+def _open_together(chain_id: bytes, wanted: Sequence[_Wanted]) -> list[Opened | Refused]:
+    """As `_open_all`, with the arithmetic of all proofs done at once."""
+    read: dict[int, Opened | Refused] = {}
+    anchored: dict[int, tuple[ParsedEnvelope, Context]] = {}
+    for place, (identifier, record, _, envelope, _) in enumerate(wanted):
         context = Context(chain_id, identifier, record.compartment, record.epoch, record.author)
         try:
-            parsed = parse_anchored(envelope, context, record.anchor)
-            opened = sealing.open_parsed(parsed, context, key, partials)
+            anchored[place] = parse_anchored(envelope, context, record.anchor), context
         except Refused as refusal:
-            read.append(refusal)
-        else:
-            read.append(Opened(identifier, opened.payload, opened.header))
-    return read
+            read[place] = refusal
+    claims = (
+        claim
+        for place, (parsed, _) in anchored.items()
+        for claim in sealing.claims_of(parsed.head, wanted[place].key, wanted[place].partials)
+    )
+    with group.computed_ahead(claims):
+        for place, (parsed, context) in anchored.items():
+            try:
+                opened = sealing.open_parsed(parsed, context, wanted[place].key, wanted[place].partials)
+            except Refused as refusal:
+                read[place] = refusal
+            else:
+                read[place] = Opened(context.record, opened.payload, opened.header)
+    return [read[place] for place in range(len(wanted))]

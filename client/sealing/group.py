@@ -19,8 +19,11 @@ Sources: RFC 8032 section 5.1 (the curve); RFC 8235 (Schnorr's proof, non-intera
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
 from functools import lru_cache
-from typing import Final
+from typing import Final, NamedTuple
 
 from nacl import bindings
 from nacl import exceptions as nacl_errors
@@ -45,6 +48,16 @@ POINTS_REMEMBERED_MAX: Final = 256
 _NONCE: Final = Tag("consilium/proof-nonce/1")
 _KNOWLEDGE: Final = Tag("consilium/proof-knowledge/1")
 _EQUALITY: Final = Tag("consilium/proof-equality/1")
+_ahead: ContextVar[Mapping[compiled.Terms, bytes | None] | None] = ContextVar("commitments", default=None)
+
+
+class Claim(NamedTuple):
+    """That `proof` is about the logarithm of `power` to `base`; to G where there is none. A proof of knowledge makes
+    one claim, a proof of equality two."""
+
+    proof: bytes
+    power: bytes
+    base: bytes | None = None
 
 
 def is_scalar(scalar: bytes) -> bool:
@@ -185,6 +198,24 @@ def verify_equality(key: bytes, base: bytes, power: bytes, binding: bytes, proof
     return hash_to_scalar(_EQUALITY, binding, key, base, power, first + second) == challenge
 
 
+@contextmanager
+def computed_ahead(claims: Iterable[Claim]) -> Iterator[None]:
+    """Within it, verifying these claims finds their arithmetic done. It judges nothing, and changes no answer.
+
+    Threads that let go of the interpreter for every multiplication spend more on handing it over than they gain. The
+    compiled path does all of them in one call; without it this does nothing.
+    """
+    found = None
+    if compiled.loops is not None:
+        terms = [(proof[:SCALAR_BYTES], proof[SCALAR_BYTES:], power, base) for proof, power, base in claims]
+        found = dict(zip(terms, compiled.loops.commitments(terms), strict=True))
+    token = _ahead.set(found)
+    try:
+        yield
+    finally:
+        _ahead.reset(token)
+
+
 def _nonce(secret: bytes, binding: bytes) -> bytes:
     """A secret scalar for one proof: hashed from chance and the secret, so that bad chance alone reveals nothing."""
     return hash_to_scalar(_NONCE, random(32), secret, binding)
@@ -200,6 +231,9 @@ def _commitment(challenge: bytes, response: bytes, power: bytes, base: bytes | N
 
     Raises Refused `sealing.bad_point`.
     """
+    ahead = _ahead.get()
+    if ahead is not None and (commitment := ahead.get((challenge, response, power, base))) is not None:
+        return commitment
     # A power of G is a public key. A power of another base may be a partial, which opens a record: it is not kept.
     tested = _tested(power, is_public=base is None)
     tested_base = None if base is None else _tested(base, is_public=True)

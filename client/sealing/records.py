@@ -8,7 +8,8 @@ the last of them held. The formats stand in `docs/sealing.md`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from nacl.utils import random
@@ -137,6 +138,15 @@ def open_parsed(
     """As `open_with_partials`, of an envelope that is taken apart already."""
     data_key, liars = data_key_with_partials(parsed.head, context, key, partials)
     return _open(parsed, context, data_key)._replace(liars=liars)
+
+
+def claims_of(head: EnvelopeHead, key: CompartmentKey, partials: Sequence[Partial]) -> Iterator[group.Claim]:
+    """What opening verifies where no custodian lies: for `group.computed_ahead`. It refuses nothing."""
+    yield group.Claim(head.wrap.proof, head.wrap.point)
+    with suppress(Refused):  # opening says what is wrong with the key
+        for partial in partials[: key.threshold]:
+            yield group.Claim(partial.proof, sharing.verification_key(key.commitments, partial.index))
+            yield group.Claim(partial.proof, partial.point, head.wrap.point)
 
 
 def data_key_with_partials(

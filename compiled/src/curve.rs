@@ -3,10 +3,13 @@
 //! libsodium tests a point at every multiplication, which doubles its cost. A `Point` is tested once, when it is made.
 //! Every function lets go of the interpreter, and gives None for what is not regular: libsodium then refuses it.
 
+use std::collections::HashMap;
+
 use curve25519_dalek::edwards::{CompressedEdwardsY, EdwardsPoint};
 use curve25519_dalek::scalar::Scalar;
 use curve25519_dalek::traits::VartimeMultiscalarMul;
 use pyo3::prelude::*;
+use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::PyBytes;
 
 /// An element of the group other than its identity.
@@ -17,8 +20,31 @@ pub struct Point(EdwardsPoint);
 #[pyfunction]
 #[pyo3(signature = (encoding, /))]
 pub fn point(py: Python<'_>, encoding: &[u8]) -> Option<Point> {
-    let compressed = CompressedEdwardsY::from_slice(encoding).ok()?;
-    py.detach(|| compressed.decompress_nist_full()).map(Point)
+    py.detach(|| point_of(encoding)).map(Point)
+}
+
+/// Challenge, response, power and base, as encoded.
+type Terms = (PyBackedBytes, PyBackedBytes, PyBackedBytes, Option<PyBackedBytes>);
+
+/// `Point::commitment` for each, letting go of the interpreter once for all. A point that recurs is tested once.
+#[pyfunction]
+#[pyo3(signature = (terms, /))]
+pub fn commitments<'py>(py: Python<'py>, terms: Vec<Terms>) -> Vec<Option<Bound<'py, PyBytes>>> {
+    let found: Vec<Option<CompressedEdwardsY>> = py.detach(|| {
+        let mut tested = HashMap::new();
+        let mut test = |encoding| *tested.entry(encoding).or_insert_with(|| point_of(encoding));
+        terms
+            .iter()
+            .map(|(challenge, response, power, base)| {
+                let base = match base {
+                    Some(base) => Some(test(base.as_ref())?),
+                    None => None,
+                };
+                Some(commitment(scalar_of(challenge)?, scalar_of(response)?, test(power.as_ref())?, base).compress())
+            })
+            .collect()
+    });
+    found.iter().map(|one| one.map(|point| PyBytes::new(py, point.as_bytes()))).collect()
 }
 
 #[pymethods]
@@ -40,12 +66,20 @@ impl Point {
         response: &[u8],
         base: Option<&Point>,
     ) -> Option<Bound<'py, PyBytes>> {
-        let (challenge, response) = (-scalar_of(challenge)?, scalar_of(response)?);
-        Some(encoded(py, || match base {
-            None => EdwardsPoint::vartime_double_scalar_mul_basepoint(&challenge, &self.0, &response),
-            Some(base) => EdwardsPoint::vartime_multiscalar_mul([challenge, response], [self.0, base.0]),
-        }))
+        let (challenge, response) = (scalar_of(challenge)?, scalar_of(response)?);
+        Some(encoded(py, || commitment(challenge, response, self.0, base.map(|base| base.0))))
     }
+}
+
+fn commitment(challenge: Scalar, response: Scalar, power: EdwardsPoint, base: Option<EdwardsPoint>) -> EdwardsPoint {
+    match base {
+        None => EdwardsPoint::vartime_double_scalar_mul_basepoint(&-challenge, &power, &response),
+        Some(base) => EdwardsPoint::vartime_multiscalar_mul([-challenge, response], [power, base]),
+    }
+}
+
+fn point_of(encoding: &[u8]) -> Option<EdwardsPoint> {
+    CompressedEdwardsY::from_slice(encoding).ok()?.decompress_nist_full()
 }
 
 /// A canonical scalar other than zero.

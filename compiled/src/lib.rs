@@ -26,7 +26,7 @@ mod consilium_compiled {
     #[pymodule_export]
     use crate::{
         Irregular,
-        curve::{Point, point},
+        curve::{Point, commitments, point},
         hashing::{digest, digests, merkle_root},
         trie::apply_sorted,
     };

@@ -27,6 +27,7 @@ from consilium.client.acts.records import (
 )
 from consilium.client.sealing import (
     boxes,
+    group,
 )
 from consilium.client.sealing import envelope as layout
 from consilium.client.sealing import (
@@ -46,6 +47,7 @@ from consilium.contracts.records import records
 from consilium.contracts.registry import operation
 from consilium.ledger.errors import Refused
 from consilium.node.custody import releasing
+from tests.compiled_path import needs_compiled
 from tests.unit.node.care import HEADER, Ward, note, ward
 from tests.unit.node.harness import wallet_of
 
@@ -112,6 +114,27 @@ async def test_what_comes_out_is_what_went_in(care: Ward) -> None:
     assert [one.record for one in opened] == list(imported.records)
     assert [one.payload for one in opened] == [note("note", index) for index in range(5)]
     assert all(one.header.fields == HEADER for one in opened)
+
+
+@needs_compiled
+async def test_the_proofs_of_several_records_are_computed_together(
+    care: Ward, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    imported, asked = await asked_for(care, 5)
+    page = await care.rpc.release(
+        asked.transaction,
+        0,
+        care.south.wallet.signing.sign(access.release_digest(care.south.chain_id, asked.transaction, 0)),
+    )
+
+    class Ready:
+        async def release(self, *_: Any) -> rpc.Released:
+            return page
+
+    monkeypatch.setattr(access, "RECORDS_TOGETHER_MAX", 2)
+    monkeypatch.delattr(group, "_tested")  # which whatever is multiplied alone goes through
+    opened = await access.fetch(care.south, asked, Ready())  # type: ignore[arg-type]
+    assert [one.record for one in opened] == list(imported.records)
 
 
 async def test_whole_compartments_can_be_asked_for(care: Ward) -> None:

@@ -76,6 +76,19 @@ def test_no_commitment_is_made_of_what_is_outside_the_group(outsiders: tuple[byt
             assert both(group._commitment, SCALARS[2], SCALARS[2], power, base)[0] == "sealing.bad_point"
 
 
+def test_commitments_computed_ahead_are_those_computed_alone(outsiders: tuple[bytes, ...]) -> None:
+    sound = [(POINTS[-1], None), (POINTS[-2], None), (POINTS[-1], POINTS[-2]), (POINTS[-2], POINTS[-1])]
+    unsound = [pair for one in outsiders for pair in ((one, None), (one, POINTS[0]), (POINTS[0], one))]
+    scalars = [(SCALARS[2], SCALARS[2]), (SCALARS[-1], SCALARS[2]), (SCALARS[2], SCALARS[-1])]
+    terms = [(*two, *pair) for pair in (*sound, *unsound) for two in scalars]
+    claims = [group.Claim(challenge + response, *pair) for challenge, response, *pair in terms]
+    alone = [both(group._commitment, *one) for one in terms]
+    assert compiled.loops.commitments(terms) == [one if isinstance(one, bytes) else None for one in alone]
+    with group.computed_ahead([group.Claim(b"", POINTS[0]), group.Claim(bytes(64), POINTS[0]), *claims[1:]]):
+        assert [both(group._commitment, *one) for one in terms] == alone
+    assert group._ahead.get() is None
+
+
 def test_what_is_no_scalar_is_left_to_python() -> None:
     point = compiled.loops.point(POINTS[-1])
     for scalar in (b"", b"\x01" * 31, bytes(32), group.ORDER.to_bytes(32, "little"), b"\xff" * 32):
