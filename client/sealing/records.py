@@ -8,7 +8,8 @@ the last of them held. The formats stand in `docs/sealing.md`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from nacl.utils import random
@@ -128,9 +129,24 @@ def open_with_partials(
     the custodians that lied), `sealing.too_few_partials` (nobody lied), `sealing.wrong_compartment`,
     `sealing.bad_signature` (the header is not the author's), `sealing.damaged`, and as `envelope.parse`.
     """
-    parsed = layout.parse(envelope)
+    return open_parsed(layout.parse(envelope), context, key, partials)
+
+
+def open_parsed(
+    parsed: layout.ParsedEnvelope, context: Context, key: CompartmentKey, partials: Iterable[Partial]
+) -> Opened:
+    """As `open_with_partials`, of an envelope that is taken apart already."""
     data_key, liars = data_key_with_partials(parsed.head, context, key, partials)
     return _open(parsed, context, data_key)._replace(liars=liars)
+
+
+def claims_of(head: EnvelopeHead, key: CompartmentKey, partials: Sequence[Partial]) -> Iterator[group.Claim]:
+    """What opening verifies where no custodian lies: for `group.computed_ahead`. It refuses nothing."""
+    yield group.Claim(head.wrap.proof, head.wrap.point)
+    with suppress(Refused):  # opening says what is wrong with the key
+        for partial in partials[: key.threshold]:
+            yield group.Claim(partial.proof, sharing.verification_key(key.commitments, partial.index))
+            yield group.Claim(partial.proof, partial.point, head.wrap.point)
 
 
 def data_key_with_partials(
@@ -160,7 +176,7 @@ def data_key_as_author(head: EnvelopeHead, context: Context, point_secret: bytes
     """The data key of an institution's own record, which opens this record alone (`open_with_key`)."""
     point = group.multiply_base(point_secret)
     wrapping.verify_wrap(head, Recipient.AUTHOR, point, context)
-    shared = group.multiply(point_secret, head.author_wrap.point)
+    shared = group.multiply(point_secret, head.author_wrap.point, is_public=True)
     return wrapping.unwrap_key(head, Recipient.AUTHOR, point, shared, context)
 
 
