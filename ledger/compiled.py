@@ -8,7 +8,7 @@ refuses nothing: what is not as a healthy node has it goes back to the twin (`Ir
 The curve is for `client.sealing.group` alone. It tests bytes from outside, so nothing that nodes agree on may use it.
 
 The source is in `compiled/`; docs/adr/0081-hashing-loops-have-compiled-twins.md and
-docs/adr/0084-sealing-multiplies-in-the-optional-wheel.md say why.
+docs/adr/0083-sealing-multiplies-in-the-optional-wheel.md say why.
 """
 
 from __future__ import annotations
