@@ -135,7 +135,7 @@ def _steady(parser: argparse.ArgumentParser) -> None:
     add("--rounds", type=int, default=12, help="windows, without a pause between them (default 12)")
     add("--seconds", type=float, default=300.0, help="each window (default 300)")
     add("--rate", type=float, default=0.0, help="transactions per second offered (default: half the peak)")
-    add("--batch", type=int, default=16, help="transactions in one call (default 16)")
+    add("--batch", type=int, default=64, help="transactions in one call (default 64)")
     add("--prefilled", type=int, default=0, metavar="KEYS", help="keys that the state has at the start")
 
 

@@ -36,6 +36,8 @@ NODE_CACHE_BYTES: Final = 256 * 1024 * 1024
 VALUE_CACHE_BYTES: Final = 64 * 1024 * 1024
 HEIGHTS_CACHED_MAX: Final = 16
 """So many heights' undo and moves are kept decoded for readers of the past: some 1 MB each of a large block."""
+ROW_BYTES: Final = 150
+"""Of a key with its value, about: by which the size of the store says how many there are."""
 LEARNT_PER_COMMIT: Final = 2_048
 """After a start each commit learns so many of the keys that were here before, in some 5 ms, until all are known."""
 LEARNT_PER_CHANGE: Final = 16
@@ -74,6 +76,8 @@ class StateStore:
         self._known = KnownKeys()
         if self._trie.root is None:  # nothing was here before
             self._known.upto = EVERYTHING
+        else:
+            self._known.make_room(store.size_bytes(schema.STATE) // ROW_BYTES)
         self._epoch = 0
         self._block = _Sorted((), [], [])
         self._new: list[bytes] = []

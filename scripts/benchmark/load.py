@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import json
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -114,13 +114,17 @@ class Client:
 
         A connection that breaks ends it, and raises: the rest of what was offered here is not offered elsewhere.
         """
+        await self.paced(stop, lambda: every_s, first_s)
+
+    async def paced(self, stop: asyncio.Event, every_s: Callable[[], float], first_s: float) -> None:
+        """As `open`, with a pause that is asked for after each call."""
         try:
             await self._open(stop, every_s, first_s)
         finally:
             self._tally.lost += len(self._waiting)
             self._waiting.clear()
 
-    async def _open(self, stop: asyncio.Event, every_s: float, due_s: float) -> None:
+    async def _open(self, stop: asyncio.Event, every_s: Callable[[], float], due_s: float) -> None:
         async with self._connect() as socket:
             reader = asyncio.create_task(self._read(socket))
             while not stop.is_set() and not self.exhausted:
@@ -131,7 +135,7 @@ class Client:
                 text = self._frame(request)
                 self._waiting[self._number] = (due_s, request.count)
                 await socket.send_str(text)
-                due_s += every_s
+                due_s += every_s()
             while self._waiting and not reader.done():
                 await asyncio.wait([reader], timeout=RECONNECT_S)
             reader.cancel()

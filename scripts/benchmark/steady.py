@@ -1,7 +1,8 @@
 """`scripts/bench steady`: one load for an hour, without a pause in which LevelDB could catch up.
 
-Calls leave at their times whatever became of the earlier ones, and are signed just before. Every window says what was
-committed, how long it took, what it cost, and how large state and nodes are by then.
+The peak is measured first, on a new cluster. Then half of it is offered to another: of what the machine could do at that
+moment, by its `speedometer`. Calls leave at their times whatever became of the earlier ones, and are signed just before.
+Every window says what was committed, how long it took, what it cost, and how large state and nodes are by then.
 """
 
 from __future__ import annotations
@@ -10,7 +11,8 @@ import argparse
 import asyncio
 import statistics
 import time
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any, Final
 
@@ -21,78 +23,131 @@ from scripts.benchmark import grown, probe, rounds
 from scripts.benchmark.load import Client, Tally
 from scripts.benchmark.report import given
 from scripts.benchmark.rounds import Progress, at
+from scripts.benchmark.speedometer import Speedometer
 from scripts.benchmark.workload import Request, Signer, settle_in
 
 NODES: Final = 4
 CLIENTS: Final = 32
 PEAK_SHARE: Final = 0.5
+PEAK_WARM_UP_S: Final = 3.0
+PEAK_S: Final = 20.0
+WARM_POLL_S: Final = 1.0
+WARM_MAX_S: Final = 3_600.0
 KEYS_PER_TRANSACTION: Final = 3
 """A record, its bundle, and why it was written."""
 
 
 async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]:
     """The whole command."""
-    rate = options.rate or PEAK_SHARE * (await rounds.one_round(progress))["committed_tps"]
+    machine = Speedometer()
+    measuring = asyncio.create_task(machine.run())
+    try:
+        if options.rate:
+            return await _steady(options, progress, machine, lambda: options.rate)
+        peak = await _peak(options.batch, machine)
+        progress(f"peak: {peak}")
+        share = PEAK_SHARE * peak["committed_tps"] * peak["check_us"]
+        return {"peak": peak} | await _steady(options, progress, machine, lambda: share / machine.check_us)
+    finally:
+        measuring.cancel()
+
+
+async def _peak(batch: int, machine: Speedometer) -> dict[str, Any]:
+    async with LocalCluster(NODES) as cluster, _loaded(cluster, batch, machine, None) as load:
+        await load.window(PEAK_WARM_UP_S)
+        return await load.window(PEAK_S)
+
+
+async def _steady(
+    options: argparse.Namespace, progress: Progress, machine: Speedometer, rate: Callable[[], float]
+) -> dict[str, Any]:
     prefill = partial(grown.grow, keys=options.prefilled, progress=progress)
-    async with (
-        LocalCluster(NODES, prepare=prefill if options.prefilled else lambda cluster: None) as cluster,
-        aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as session,
-    ):
-        signer, tally, stop = (
-            Signer(cluster.session(0), await settle_in(cluster), 1),
-            Tally(),
-            asyncio.Event(),
-        )
-        every_s, first_s = options.batch * CLIENTS / rate, time.perf_counter()
-        offering = []
-        for place in range(CLIENTS):
-            url = f"{cluster.nodes[place % NODES].url()}/rpc"
-            client = Client(session, url, _requests(signer, place % NODES, options.batch), tally)
-            offering.append(
-                asyncio.create_task(client.open(stop, every_s, first_s + every_s * place / CLIENTS))
-            )
-        try:
-            windows = await _windows(cluster, session, tally, options, progress)
-        finally:
-            for task in offering:
-                task.cancel()
-            ended = await asyncio.gather(*offering, return_exceptions=True)
+    windows: list[dict[str, Any]] = []
+    async with LocalCluster(NODES, prepare=prefill if options.prefilled else lambda cluster: None) as cluster:
+        warm_s = await _until_warm(cluster)
+        async with _loaded(cluster, options.batch, machine, rate) as load:
+            load.keys = options.prefilled
+            for number in range(1, options.rounds + 1):
+                windows.append(await load.window(options.seconds))
+                progress(f"window {number} of {options.rounds}: {windows[-1]}")
     return {
         "options": given(options),
-        "offered_tps": rate,
-        "clients_lost": [repr(one) for one in ended if isinstance(one, Exception)],
+        "warm_after_s": warm_s,
+        "clients_lost": load.lost,
         "rounds": windows,
         "median": rounds.median(windows),
     }
 
 
-def _requests(signer: Signer, node: int, batch: int) -> Iterator[Request]:
-    while True:
-        signer.begin(time.time_ns() // 1_000_000)
-        yield from signer.requests(node, batch, batch)
+async def _until_warm(cluster: LocalCluster) -> float:
+    """Wait until every node has read the state that it began with. Returns how long that took."""
+    began_s = time.perf_counter()
+    async with asyncio.timeout(WARM_MAX_S):
+        for client in cluster.clients:
+            while not (await client.status())["storage"].get("warm"):  # noqa: ASYNC110 - nobody is told
+                await asyncio.sleep(WARM_POLL_S)
+    return time.perf_counter() - began_s
 
 
-async def _windows(
-    cluster: LocalCluster,
-    session: aiohttp.ClientSession,
-    tally: Tally,
-    options: argparse.Namespace,
-    progress: Progress,
-) -> list[dict[str, Any]]:
-    windows: list[dict[str, Any]] = []
-    keys, nodes = options.prefilled, list(range(NODES))
-    begun = await probe.glance(cluster, session, nodes)
-    for number in range(1, options.rounds + 1):
-        await asyncio.sleep(options.seconds)
-        ended = await probe.glance(cluster, session, nodes)
-        found = figures(begun, ended, tally, keys)
-        tally.answers.clear()
-        tally.failed = 0
-        heights = await asyncio.gather(*map(cluster.height, nodes))
-        windows.append({**found, "heights_apart": max(heights) - min(heights)})
-        progress(f"window {number} of {options.rounds}: {windows[-1]}")
-        begun, keys = ended, found["keys"]
-    return windows
+class _Load:
+    """What clients see of a cluster, one window after the other."""
+
+    def __init__(self, cluster: LocalCluster, session: aiohttp.ClientSession, machine: Speedometer) -> None:
+        self._cluster = cluster
+        self._session = session
+        self._machine = machine
+        self._begun: probe.Glance | None = None
+        self.tally = Tally()
+        self.keys = self.offered = 0
+        self.lost: list[str] = []
+
+    def requests(self, signer: Signer, node: int, batch: int) -> Iterator[Request]:
+        """Calls without end, each signed when the one before leaves."""
+        while True:
+            signer.begin(time.time_ns() // 1_000_000)
+            yield from signer.requests(node, batch, batch)
+            self.offered += batch
+
+    async def window(self, seconds: float) -> dict[str, Any]:
+        """The figures of the next so many seconds."""
+        nodes, samples = list(range(NODES)), len(self._machine.samples_us)
+        begun = self._begun or await probe.glance(self._cluster, self._session, nodes)
+        await asyncio.sleep(seconds)
+        ended = self._begun = await probe.glance(self._cluster, self._session, nodes)
+        found = figures(begun, ended, self.tally, self.keys)
+        found["offered_tps"] = self.offered / (ended.at_s - begun.at_s)
+        found["check_us"] = statistics.fmean(self._machine.samples_us[samples - 1 :])
+        self.tally.answers.clear()
+        self.keys, self.offered, self.tally.failed = found["keys"], 0, 0
+        heights = await asyncio.gather(*map(self._cluster.height, nodes))
+        return {**found, "heights_apart": max(heights) - min(heights)}
+
+
+@asynccontextmanager
+async def _loaded(
+    cluster: LocalCluster, batch: int, machine: Speedometer, rate: Callable[[], float] | None
+) -> AsyncIterator[_Load]:
+    """Offer so many transactions a second; without a `rate`, each client a call as soon as its last is answered."""
+    signer, stop = Signer(cluster.session(0), await settle_in(cluster), 1), asyncio.Event()
+    async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as session:
+        load, first_s = _Load(cluster, session, machine), time.perf_counter()
+        offering = []
+        for place in range(CLIENTS):
+            url = f"{cluster.nodes[place % NODES].url()}/rpc"
+            client = Client(session, url, load.requests(signer, place % NODES, batch), load.tally)
+            offer = (
+                client.closed(stop)
+                if rate is None
+                else client.paced(stop, lambda: batch * CLIENTS / rate(), first_s + place * batch / rate())
+            )
+            offering.append(asyncio.create_task(offer))
+        try:
+            yield load
+        finally:
+            for task in offering:
+                task.cancel()
+            ended = await asyncio.gather(*offering, return_exceptions=True)
+            load.lost = [repr(one) for one in ended if isinstance(one, Exception)]
 
 
 def figures(begun: probe.Glance, ended: probe.Glance, tally: Tally, keys_before: int) -> dict[str, Any]:

@@ -44,7 +44,7 @@ def test_it_knows_little_else_while_it_may_grow() -> None:
     for first in range(0, 20_000, 100):
         known.note([path(number) for number in range(first, first + 100)])
     wrong = sum(not known.lacks(path(number)) for number in range(20_000, 30_000))
-    assert wrong < 2_000
+    assert wrong < 200
 
 
 def test_nothing_is_said_of_what_was_not_looked_through() -> None:

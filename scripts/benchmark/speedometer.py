@@ -1,0 +1,47 @@
+"""How fast the machine is, from moment to moment, while it is loaded: by the CPU time of a few signature checks.
+
+A virtual machine may take twice as long for the same work in one minute as in the next. A load that is a share of the
+peak has to follow that, or a long run measures the machine's neighbours.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import statistics
+import time
+from typing import Final
+
+from nacl import bindings
+
+SAMPLE_EVERY_S: Final = 0.25
+CHECKS: Final = 16
+"""Of a sample: some 0.4 % of a core."""
+RECENT_SAMPLES: Final = 20
+
+
+class Speedometer:
+    """See the module. `samples_us` has the CPU time of a check, a figure for each sample since the start."""
+
+    def __init__(self) -> None:
+        self._key, secret = bindings.crypto_sign_seed_keypair(bytes(32))
+        self._signed = bindings.crypto_sign(bytes(32), secret)
+        self.samples_us: list[float] = []
+        self._sample()
+
+    @property
+    def check_us(self) -> float:
+        """What a check took in the last seconds."""
+        return statistics.fmean(self.samples_us[-RECENT_SAMPLES:])
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        while True:
+            await asyncio.sleep(SAMPLE_EVERY_S)
+            self._sample()
+
+    def _sample(self) -> None:
+        bindings.crypto_sign_open(self._signed, self._key)  # brings its tables into the processor's cache
+        began_s = time.thread_time()
+        for _ in range(CHECKS):
+            bindings.crypto_sign_open(self._signed, self._key)
+        self.samples_us.append((time.thread_time() - began_s) / CHECKS * 1e6)
