@@ -175,8 +175,13 @@ class StorageSection(Section, frozen=True):
         int, Meta(ge=60, description="How long an envelope may wait for its anchor before it is forgotten.")
     ] = 86_400
     write_buffer_bytes: Annotated[
-        int, Meta(ge=64 * 1024, le=2**30, description="LevelDB's write buffer.")
-    ] = 64 * 1024 * 1024
+        int,
+        Meta(
+            ge=64 * 1024,
+            le=2**30,
+            description="LevelDB's write buffer. The larger, the less it merges; two may be in memory.",
+        ),
+    ] = 256 * 1024 * 1024
     cache_bytes: Annotated[int, Meta(ge=64 * 1024, le=2**34, description="LevelDB's block cache.")] = (
         32 * 1024 * 1024
     )

@@ -21,7 +21,7 @@ from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.state import Change
 from consilium.ledger.trie import TrieUpdate
 from consilium.ledger.trie_nodes import NodeRef
-from consilium.ledger.trie_proof import KEY_TAG, VALUE_TAG, TrieProof
+from consilium.ledger.trie_proof import BUCKET_KEYS_MAX, KEY_TAG, VALUE_TAG, TrieProof
 from consilium.storage import schema
 from consilium.storage.bucket_ring import BucketRing
 from consilium.storage.cache import GenerationCache
@@ -78,6 +78,7 @@ class StateStore:
             self._known.upto = EVERYTHING
         else:
             self._known.make_room(store.size_bytes(schema.STATE) // ROW_BYTES)
+        self._cut: list[tuple[bytes, bytes]] = []
         self._epoch = 0
         self._block = _Sorted((), [], [])
         self._new: list[bytes] = []
@@ -231,7 +232,10 @@ class StateStore:
         paths = [stored[1:] for stored, _ in found]
         self._known.note(paths)
         self._known.upto = paths[-1] if len(paths) == count else EVERYTHING
-        self._trie.learn(paths, [row[1 + row[0] :] for _, row in found])
+        # The bucket that the last run cut is whole in this one, which begins with that run's last row.
+        run = [*self._cut, *found]
+        self._cut = [] if self.is_warm else run[-BUCKET_KEYS_MAX - 1 : -1]
+        self._trie.learn([stored[1:] for stored, _ in run], [row[1 + row[0] :] for _, row in run])
 
     def _value_at(self, key: bytes, height: int, snapshot: KeyValueReader) -> bytes | None:
         path = KEY_TAG.digest_of(key)

@@ -300,6 +300,17 @@ def test_after_a_start_the_ring_is_filled_in_the_order_of_the_rows(ring, monkeyp
     made.add(300)
 
 
+def test_no_bucket_is_lost_between_two_runs_of_rows(ring, monkeypatch) -> None:
+    made = history(cache_bytes=SMALL_CACHE_BYTES, ring=ring)
+    made.add(900, deleted=0)
+    ring.close()
+    made.state = made.opened()
+    while not made.state.is_warm:
+        made.state.learn(7)
+    monkeypatch.setattr(trie_module, "_bucket_in", None)
+    made.add(900)
+
+
 def test_no_block_asks_for_an_evenly_spread_key_in_the_way_that_makes_tables_merge(ring) -> None:
     made, asked = history(cache_bytes=SMALL_CACHE_BYTES, ring=ring), set()
 
