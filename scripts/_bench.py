@@ -100,9 +100,9 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
             commands.choices[options.command].error(f"--{name}: at least 1")
     if getattr(options, "seconds", 1) <= 0:
         commands.choices[options.command].error("--seconds: more than 0")
-    for name in ("rate", "prefilled"):
+    for name in ("rate", "prefilled", "trie_cache"):
         if getattr(options, name, 0) < 0:
-            commands.choices[options.command].error(f"--{name}: at least 0")
+            commands.choices[options.command].error(f"--{name.replace('_', '-')}: at least 0")
     if options.command == "cluster" and not 0 <= options.dead < options.nodes:
         commands.choices["cluster"].error(f"--dead: 0 to {options.nodes - 1}, of so many nodes")
     return options
@@ -137,6 +137,7 @@ def _steady(parser: argparse.ArgumentParser) -> None:
     add("--rate", type=float, default=0.0, help="transactions per second offered (default: half the peak)")
     add("--batch", type=int, default=64, help="transactions in one call (default 64)")
     add("--prefilled", type=int, default=0, metavar="KEYS", help="keys that the state has at the start")
+    add("--trie-cache", type=int, default=0, metavar="MIB", help="of each node (default: as configured)")
 
 
 def _steps(parser: argparse.ArgumentParser) -> None:

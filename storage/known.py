@@ -50,10 +50,12 @@ class KnownKeys:
 
     def lacks(self, path: bytes) -> bool:
         """Whether the state certainly has no such key."""
+        if path >= self.upto:  # asked first: what another thread notes, it notes before it moves this
+            return False
         low, high, number = _PLACE.unpack(path)
         # The mask is taken before the table: another thread may double it in between, and half of it will do.
         bits, word = _LOW[low] | _HIGH[high], number & self._mask
-        return self._table[word] & bits != bits and path < self.upto
+        return self._table[word] & bits != bits
 
     def may_have(self, paths: Sequence[bytes]) -> list[int]:
         """The places of those paths of which `lacks` does not say so. For the thread that notes."""

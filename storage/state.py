@@ -226,8 +226,8 @@ class StateStore:
         return self._known.upto == EVERYTHING
 
     def learn(self, count: int = LEARNT_PER_COMMIT) -> None:
-        """Note more of the keys that were stored before this began, and their buckets. Never while a block is prepared
-        or committed, so that none is missed."""
+        """Note more of the keys that were stored before this began, and their buckets. By one thread at a time with
+        `prepare`, and never between `writes` and `committed`: a key could be missed."""
         found = list(self._store.iterate(schema.STATE, start=schema.STATE + self._known.upto, limit=count))
         paths = [stored[1:] for stored, _ in found]
         self._known.note(paths)

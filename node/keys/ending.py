@@ -149,6 +149,7 @@ class EndingWatch:
         self._institution = institution
         self._wall_ms = wall_ms
         self._credentials: list[Ending] = []
+        self._found = asyncio.Event()
         self._known: list[tuple[Ending, int]] = []
         """Each with the time now by the clock that it goes by."""
 
@@ -175,16 +176,22 @@ class EndingWatch:
         return found
 
     async def run(self) -> None:
-        """Look for ever."""
-        due_s = time.monotonic()
+        """Look for ever. The search of a large state takes many minutes, and nothing else waits for it."""
+        async with asyncio.TaskGroup() as group:
+            if self._institution is not None:
+                group.create_task(self._search(self._institution))
+            while True:
+                self._found.clear()
+                await asyncio.to_thread(self.look)
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(LOOK_EVERY_S):
+                        await self._found.wait()
+
+    async def _search(self, institution: bytes) -> None:
         while True:
-            await asyncio.to_thread(self.look)
-            if self._institution is not None and time.monotonic() >= due_s:
-                tip_ms = self._chain.tip.time_ms
-                self._credentials = await of_credentials(self._chain, self._institution, tip_ms)
-                due_s = time.monotonic() + SEARCH_EVERY_S
-                continue
-            await asyncio.sleep(LOOK_EVERY_S)
+            self._credentials = await of_credentials(self._chain, institution, self._chain.tip.time_ms)
+            self._found.set()
+            await asyncio.sleep(SEARCH_EVERY_S)
 
     def look(self) -> None:
         """Make the list anew, with the credentials that were found last. Blocks for disk."""

@@ -19,7 +19,7 @@ import structlog
 from consilium.ledger.errors import Refused
 from consilium.node.stores.disk import FOLDERS
 from consilium.node.stores.space import look
-from consilium.node.threads import Bulkhead
+from consilium.node.threads import Bulkhead, in_thread
 from consilium.storage import schema
 from consilium.storage.chain import ChainStore
 from consilium.storage.kv import KeyValue
@@ -77,7 +77,7 @@ class Housekeeper:
         loop = asyncio.get_running_loop()
         until_s = loop.time() + PAUSE_S
         while not self._chain.is_warm and loop.time() < until_s:
-            await asyncio.to_thread(self._chain.warm)
+            await in_thread(self._chain.warm)
         await asyncio.sleep(max(0.0, until_s - loop.time()))
 
     def _warn(self, usage: dict[str, Any]) -> None:

@@ -63,7 +63,9 @@ async def _steady(
 ) -> dict[str, Any]:
     prefill = partial(grown.grow, keys=options.prefilled, progress=progress)
     windows: list[dict[str, Any]] = []
-    async with LocalCluster(NODES, prepare=prefill if options.prefilled else lambda cluster: None) as cluster:
+    settings = {"storage": {"trie_cache_bytes": options.trie_cache * 2**20}} if options.trie_cache else {}
+    prepare = prefill if options.prefilled else lambda cluster: None
+    async with LocalCluster(NODES, settings=settings, prepare=prepare) as cluster:
         warm_s = await _until_warm(cluster)
         async with _loaded(cluster, options.batch, machine, rate) as load:
             load.keys = options.prefilled
