@@ -67,7 +67,7 @@ class Comparing:
             thing = known.get(one.name)
             if (
                 thing is None
-                or thing.fate is Fate.GONE
+                or thing.fate in (Fate.GONE, Fate.LEAVING)
                 or (one.mark and self._handing.mark(one) != thing.mark)
             ):
                 missed.append(one.name)

@@ -236,7 +236,7 @@ class Handing:
         for one in news:
             theirs.setdefault(one.patient, []).append(one)
         if leaving := [one.leaving() for one in news if not one.is_there]:
-            await asyncio.to_thread(self._known.note, leaving)
+            await asyncio.to_thread(self._known.note_durably, leaving)
 
         async def of(patient: str) -> None:
             async with self._turns:

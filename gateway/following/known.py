@@ -31,7 +31,8 @@ CREATE TABLE IF NOT EXISTS thing (
 ) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS said (what TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS handed (delivery BLOB PRIMARY KEY, names TEXT NOT NULL) WITHOUT ROWID;
-CREATE INDEX IF NOT EXISTS thing_unsettled ON thing (name) WHERE fate IN (1, 2);
+DROP INDEX IF EXISTS thing_unsettled;
+CREATE INDEX IF NOT EXISTS thing_again ON thing (name) WHERE fate IN (1, 2, 4);
 CREATE INDEX IF NOT EXISTS thing_patient ON thing (patient);
 CREATE TEMP TABLE met (name TEXT PRIMARY KEY) WITHOUT ROWID;
 """
@@ -109,6 +110,16 @@ class Known:
                 table.execute("INSERT OR REPLACE INTO handed VALUES (?, ?)", (delivery, names))
             table.execute("COMMIT")
 
+    def note_durably(self, things: Sequence[Thing]) -> None:
+        """As `note`, of what would not come again after a power failure."""
+        with self._open() as table:
+            table.execute("PRAGMA synchronous = FULL")
+        try:
+            self.note(things)
+        finally:
+            with self._open() as table:
+                table.execute("PRAGMA synchronous = NORMAL")
+
     def handed(self, after: bytes, most: int) -> list[tuple[bytes, list[str]]]:
         """Deliveries that were not decided on when somebody looked last, in their order, and what is in them."""
         asked = "SELECT delivery, names FROM handed WHERE delivery > ? ORDER BY delivery LIMIT ?"
@@ -123,8 +134,8 @@ class Known:
             table.execute("COMMIT")
 
     def unsettled(self, after: str, most: int) -> list[Thing]:
-        """What was held or refused, in the order of names."""
-        asked = "SELECT * FROM thing WHERE fate IN (1, 2) AND name > ? ORDER BY name LIMIT ?"
+        """What was held or refused, or left and may not have arrived, in the order of names."""
+        asked = "SELECT * FROM thing WHERE fate IN (1, 2, 4) AND name > ? ORDER BY name LIMIT ?"
         with self._open() as table:
             return [_thing(row) for row in table.execute(asked, (after, most))]
 

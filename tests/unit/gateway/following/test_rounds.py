@@ -9,6 +9,7 @@ import pytest
 from aiohttp import web
 
 from consilium.gateway.following import searching
+from consilium.ledger.errors import Refused
 from tests.hospital_server import Hospital
 from tests.unit.gateway.following.conftest import KeepingRoad, allergy, patient
 
@@ -98,6 +99,22 @@ async def test_who_opted_out_stays_out_until_they_come_back(
         await rounds.once()
     assert sorted(road.stands) == ["Condition/c1", "Condition/c3", "Patient/1", "Patient/3"]
     assert road.stands["Condition/c1"]["note"] == [{"text": "changed"}]
+
+
+async def test_what_was_held_is_tried_again_though_the_road_had_no_room_for_it(
+    hospital: Hospital, road: KeepingRoad, follow
+) -> None:
+    hospital.put(patient())
+    hospital.put(allergy("one"))
+    async with follow({"1"}) as rounds:
+        await rounds.once()
+    async with follow() as rounds:
+        road.refuses = lambda value: "receiving.full"
+        with pytest.raises(Refused, match=r"receiving\.full"):
+            await rounds._parts.again.unsettled()
+        road.refuses = lambda value: ""
+        await rounds._parts.again.unsettled()
+    assert sorted(road.stands) == ["Condition/one", "Patient/1"]
 
 
 async def test_of_a_group_nobody_else_comes(hospital: Hospital, road: KeepingRoad, follow) -> None:
