@@ -1,7 +1,7 @@
 """The compiled path: the loops of a block that are mostly hashing, and the curve arithmetic of sealed records, as
 machine code, where its wheel is installed.
 
-Python says what is right. Each compiled function is the twin of one in `crypto`, `merkle` or `trie`, and gives the same
+Python says what is right. Each hashing loop is the twin of one in `crypto`, `merkle` or `trie`, and gives the same
 bytes, so that nodes with and without the wheel agree and keep the same files. It neither decodes nor verifies, and it
 refuses nothing: what is not as a healthy node has it goes back to the twin (`Irregular`).
 

@@ -3,8 +3,8 @@
 The arithmetic is libsodium's, through `nacl.bindings`: unclamped scalar multiplication, because X25519's clamping would
 break sharing. The curve has points outside the prime-order group (cofactor 8), and libsodium's multiplication and
 `is_valid_point` refuse them, together with the identity and non-canonical encodings; nothing here trusts a point
-before one of the two has seen it. Secret scalars stay in libsodium's constant-time functions: only public
-ones (indexes, orders) ever become Python integers.
+before it was tested. Secret scalars stay in constant-time functions: only public ones (indexes, orders) ever become
+Python integers.
 
 libsodium tests a point anew at every multiplication, and has none of two points at once. Where the optional wheel is
 installed (`ledger.compiled`), curve25519-dalek does both with the same results: it tests a point once, and multiplies
@@ -173,13 +173,15 @@ def verify_knowledge(point: bytes, binding: bytes, proof: bytes) -> bool:
     return hash_to_scalar(_KNOWLEDGE, binding, point, commitment) == challenge
 
 
-def prove_equality(secret: bytes, key: bytes, base: bytes, power: bytes, binding: bytes) -> bytes:
+def prove_equality(
+    secret: bytes, key: bytes, base: bytes, power: bytes, binding: bytes, *, is_public: bool = False
+) -> bytes:
     """Prove that `key = secret · G` and `power = secret · base` have the same logarithm, for `binding` (32 bytes).
 
-    `base` is public, as it is to whoever verifies.
+    `is_public`, of `base`, as for `multiply`. A point that was hashed from facts is not: they can be tried out.
     """
     nonce = _nonce(secret, binding + base)
-    commitments = multiply_base(nonce) + multiply(nonce, base, is_public=True)
+    commitments = multiply_base(nonce) + multiply(nonce, base, is_public=is_public)
     challenge = hash_to_scalar(_EQUALITY, binding, key, base, power, commitments)
     return challenge + scalar_multiply_add(challenge, secret, nonce)
 
@@ -234,9 +236,9 @@ def _commitment(challenge: bytes, response: bytes, power: bytes, base: bytes | N
     ahead = _ahead.get()
     if ahead is not None and (commitment := ahead.get((challenge, response, power, base))) is not None:
         return commitment
-    # A power of G is a public key. A power of another base may be a partial, which opens a record: it is not kept.
+    # A power of G is a public key. Another base may tell facts, and its power open a record: neither is kept.
     tested = _tested(power, is_public=base is None)
-    tested_base = None if base is None else _tested(base, is_public=True)
+    tested_base = None if base is None else _tested(base, is_public=False)
     if tested is not None and (base is None or tested_base is not None):
         commitment = tested.commitment(challenge, response, tested_base)
         if commitment is not None:

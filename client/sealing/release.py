@@ -82,7 +82,8 @@ def make_partial(parcel: ShareParcel, head: EnvelopeHead, context: Context) -> P
     ephemeral, scalar = head.wrap.point, parcel.share.scalar
     public = sharing.verification_key(parcel.key.commitments, parcel.share.index)
     power = group.multiply(scalar, ephemeral, is_public=True)
-    proof = group.prove_equality(scalar, public, ephemeral, power, _binding(context, parcel.share.index))
+    binding = _binding(context, parcel.share.index)
+    proof = group.prove_equality(scalar, public, ephemeral, power, binding, is_public=True)
     return Partial(parcel.share.index, power, proof)
 
 

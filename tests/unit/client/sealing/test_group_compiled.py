@@ -117,4 +117,4 @@ def test_libsodium_multiplies_no_sound_point_and_no_partial_is_kept(monkeypatch:
     proof = group.prove_equality(secret, key, base, power, BINDING)
     assert group.verify_equality(key, base, power, BINDING, proof)
     group.multiply(secret, power)
-    assert group._remembered.cache_info().currsize == len({key, base})
+    assert group._remembered.cache_info().currsize == len({key})
