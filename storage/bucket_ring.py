@@ -1,8 +1,8 @@
 """Buckets of the state trie that memory has no room for: appended to a file that begins again where it ends.
 
 A block changes a bucket of up to 1.5 KB for nearly each key. LevelDB would write such rows some twenty times on their
-way down, and to read a bucket off the state's rows takes a look into each of its levels. Here a block's buckets are one
-write, and a bucket is one read.
+way down, and to read a bucket off the state's rows takes a look into each of its levels. Here all that the cache
+gives up at a time is one write, and a bucket is one read.
 
 It is a cache, and promises nothing: what it gives may be old, overwritten, another place's or damaged, so whoever asks
 holds it against the hash in the bucket's parent. The file has no name, is never synced, and ends with the process.

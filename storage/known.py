@@ -1,12 +1,12 @@
 """Which keys the state may hold: a filter in memory, so that a key that is new costs no look into the store.
 
 What a transaction asks for and the store does not have are mostly ids that were just drawn at random, and for LevelDB
-an absent key is the dearest: it searches each of its levels in vain. Some bits for each stored key answer instead. Where
-all are set the store is asked; where one is not, the key is not there. So every key that is stored must be noted, by
-whoever stores it, before a reader may expect it.
+an absent key is the dearest: it searches each of its levels in vain. Four bits for each stored key answer instead.
+Where all are set the store is asked; where one is not, the key is not there. So every key that is stored must be noted,
+by whoever stores it, before a reader may expect it.
 
-Sources: B. H. Bloom, *Space/time trade-offs in hash coding with allowable errors*, 1970. A key's bits stand in one word,
-so that it takes one look: F. Putze, P. Sanders, J. Singler, *Cache-, hash- and space-efficient Bloom filters*, 2007.
+Sources: B. H. Bloom, *Space/time trade-offs in hash coding with allowable errors*, 1970; with a key's bits in one word,
+so that it takes one look.
 """
 
 from __future__ import annotations

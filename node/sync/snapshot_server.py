@@ -78,7 +78,8 @@ class SnapshotServer:
         return [snapshot.height for snapshot in self._held]
 
     def committed(self, commit: Commit) -> None:
-        """A block was committed, and none since. On the event loop: taking a snapshot reads one row."""
+        """A block was committed, and none since. On the event loop: taking a snapshot reads one row, and copies the
+        branches that wait, in some milliseconds at most."""
         header = commit.block.header
         if not self._every_ms or header.height != self._store.tip.height:
             return

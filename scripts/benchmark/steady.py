@@ -1,8 +1,9 @@
 """`scripts/bench steady`: one load for an hour, without a pause in which LevelDB could catch up.
 
-The peak is measured first, on a new cluster. Then half of it is offered to another: of what the machine could do at that
-moment, by its `speedometer`. Calls leave at their times whatever became of the earlier ones, and are signed just before.
-Every window says what was committed, how long it took, what it cost, and how large state and nodes are by then.
+The peak is measured first, on a new cluster. Then half of it is offered to another, scaled by how fast the machine is
+at that moment (`speedometer`). Calls leave at their times whatever became of the earlier ones, and are signed just
+before. Every window says what was offered and committed, how long it took, what it cost, and how large state and nodes
+are by then.
 """
 
 from __future__ import annotations

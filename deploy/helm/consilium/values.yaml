@@ -45,7 +45,7 @@ environment: {}
 disruptions: 0
 
 resources:
-  requests: { cpu: 500m, memory: 1Gi }
+  requests: { cpu: 500m, memory: 2Gi }
   limits: { memory: 4Gi }
 nodeSelector: {}
 tolerations: []
