@@ -55,7 +55,8 @@ class KnownKeys:
         low, high, number = _PLACE.unpack(path)
         # The mask is taken before the table: another thread may double it in between, and half of it will do.
         bits, word = _LOW[low] | _HIGH[high], number & self._mask
-        return self._table[word] & bits != bits
+        is_absent: bool = self._table[word] & bits != bits
+        return is_absent
 
     def may_have(self, paths: Sequence[bytes]) -> list[int]:
         """The places of those paths of which `lacks` does not say so. For the thread that notes."""
