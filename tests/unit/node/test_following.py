@@ -16,7 +16,7 @@ from consilium.gateway.following.opening import opened
 from consilium.gateway.following.rounds import Rounds
 from consilium.gateway.following.source import Source
 from consilium.node.config import load_config
-from consilium.node.following import OptedOut, _Watched
+from consilium.node.following import OptedOut
 from consilium.node.intake.journal import JOURNAL_FILE, IntakeJournal
 from consilium.node.receiving import opening as receiving
 from consilium.node.receiving.road import recording_beside
@@ -67,24 +67,24 @@ TOLD = (
 
 
 @asynccontextmanager
-async def following(folder: Path) -> AsyncIterator[tuple[Ward, Hospital, Rounds, _Watched]]:
+async def following(folder: Path) -> AsyncIterator[tuple[Ward, Hospital, Rounds]]:
     (folder / "consilium.toml").write_text("")
     config = load_config(folder / "consilium.toml", {})
     config.data_dir.mkdir()
     async with ward() as care, running(Hospital()) as hospital:
         opted_out = OptedOut(care.north, IntakeJournal(folder / JOURNAL_FILE), [])
         async with receiving.opened(config, care.north, ()) as inbox, recording_beside(inbox):
-            road, source = _Watched(inbox), Source(url=hospital.base)
-            async with opened(source, road, config.data_dir, bytes(32), opted_out, is_once=True) as rounds:
-                yield care, hospital, rounds, road
+            source = Source(url=hospital.base)
+            async with opened(source, inbox, config.data_dir, bytes(32), opted_out, is_once=True) as rounds:
+                yield care, hospital, rounds
 
 
 async def test_a_patient_comes_and_opts_out(tmp_path: Path) -> None:
-    async with asyncio.timeout(WITHIN_S), following(tmp_path) as (care, hospital, rounds, road):
+    async with asyncio.timeout(WITHIN_S), following(tmp_path) as (care, hospital, rounds):
         hospital.put(ADA)
         hospital.put(pulse("one", 61))
         assert await rounds.once() == 2
-        await road.settled()
+        await rounds.settle()
         (path,) = (tmp_path / "patients").glob("*.wallet")
         ada = load(path, (tmp_path / "patients" / "passphrase").read_text().strip())
         assert len(await records_of(care.north.rpc, ada.identity)) == 2
@@ -94,14 +94,14 @@ async def test_a_patient_comes_and_opts_out(tmp_path: Path) -> None:
         hospital.put(pulse("two", 62))
         hospital.delete("Observation/one")
         assert await rounds.once() == 1  # what is gone goes all the same
-        await road.settled()
+        await rounds.settle()
         assert (
             len(await records_of(care.north.rpc, ada.identity)) == 3
         )  # with the last version of what is gone
 
 
 async def test_two_patients_are_merged(tmp_path: Path) -> None:
-    async with asyncio.timeout(WITHIN_S), following(tmp_path) as (care, hospital, rounds, road):
+    async with asyncio.timeout(WITHIN_S), following(tmp_path) as (care, hospital, rounds):
         hospital.put(ADA)
         old = {
             "resourceType": "Patient",
@@ -111,13 +111,13 @@ async def test_two_patients_are_merged(tmp_path: Path) -> None:
         hospital.put(old)
         hospital.put(pulse("one", 61, "2"))
         await rounds.once()
-        await road.settled()
+        await rounds.settle()
         hospital.put(
             old | {"active": False, "link": [{"other": {"reference": "Patient/1"}, "type": "replaced-by"}]}
         )
         hospital.put(pulse("one", 61, "1"))
         assert await rounds.once() == 2
-        await road.settled()
+        await rounds.settle()
         await care.tick()
         charts = [one.name.partition("-")[0] for one in (tmp_path / "patients").glob("*.wallet")]
         lines = [await records_of(care.north.rpc, bytes.fromhex(one)) for one in charts]
@@ -126,11 +126,11 @@ async def test_two_patients_are_merged(tmp_path: Path) -> None:
 
 
 async def test_what_belongs_to_records_comes_with_them(tmp_path: Path) -> None:
-    async with asyncio.timeout(WITHIN_S), following(tmp_path) as (care, hospital, rounds, road):
+    async with asyncio.timeout(WITHIN_S), following(tmp_path) as (care, hospital, rounds):
         for one in TOLD:
             hospital.put(one)
         assert await rounds.once() == 4
-        await road.settled()
+        await rounds.settle()
         (path,) = (tmp_path / "patients").glob("*.wallet")
         lines = await records_of(care.north.rpc, bytes.fromhex(path.name.partition("-")[0]))
         assert len(lines) == len(TOLD)
