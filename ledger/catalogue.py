@@ -2403,6 +2403,12 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Start `consilium gateway follow`, best as a service (docs/following.md), or read why it waits: `consilium "
             "gateway follow --status`.",
         ),
+        "following.undecided": _entry(
+            "What came from the hospital's FHIR server is safe on this node's disk, and the ledger has not taken it in "
+            "time. Nothing is lost.",
+            "Put right what the message names; `consilium doctor` looks at the node and the network. Then run "
+            "`consilium gateway follow` again: it records what waits, and nothing twice.",
+        ),
         "following.unreachable": _entry(
             "The hospital's FHIR server does not answer, or fails.",
             "Check the address and the network between. It is asked again by itself.",

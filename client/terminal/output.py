@@ -53,6 +53,7 @@ class ExitStatus(IntEnum):
 UNREACHABLE_CODES: Final = frozenset(
     {
         "cluster.not_ready",
+        "following.undecided",
         "mempool.full",
         "rpc.behind",
         "rpc.busy",

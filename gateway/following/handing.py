@@ -8,6 +8,9 @@ named, and is tried again when it changes, and now and then.
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import time
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, Protocol
@@ -36,6 +39,8 @@ _OF_PERSON: Final = ("bundle.person_", _UNKNOWN_PATIENT, "records.other_custodia
 """What is said of all that a patient has."""
 _FORGOTTEN: Final = "receiving.unusable"
 LOOKED_AT: Final = 1_000
+UNDECIDED_MAX_S: Final = 300.0
+"""So long the ledger may decide on no delivery. A first run can take hours, so what is bounded is standing still."""
 TOLD_MAX: Final = 20
 TOLD_CHARS_MAX: Final = 300
 
@@ -45,7 +50,7 @@ _log: Final = structlog.get_logger("gateway")
 
 
 class Takes(Protocol):
-    """What is needed of the road (`gateway.server.writing.road.Road`)."""
+    """What is needed of the road (`node.receiving.road.Receiving`)."""
 
     async def take(self, delivery: Delivery) -> object:
         """Keep it, or raise Refused."""
@@ -57,6 +62,10 @@ class Takes(Protocol):
 
     async def settled(self, key: bytes) -> Taken | None:
         """The same, once the ledger has decided on it."""
+        ...
+
+    def hindrance(self, within_s: float) -> str:
+        """Why deliveries have waited of late, in words."""
         ...
 
 
@@ -98,6 +107,21 @@ class _News:
     def leaving(self) -> Thing:
         """What is known of a resource that the road has not, before it goes. Without a mark, so that it comes again."""
         return Thing(self.name, self.patient, b"", Fate.LEAVING, self.times - 1)
+
+
+@dataclass(slots=True)
+class Undecided:
+    """Deliveries that wait for the ledger: how many, the key of one of them, and their resources by type."""
+
+    count: int = 0
+    key: bytes = b""
+    kinds: Counter[str] = field(default_factory=Counter)
+
+    def add(self, key: bytes, names: Iterable[str]) -> None:
+        """One more. What a resource is called may be a patient's number, so its type alone is kept."""
+        self.count += 1
+        self.key = self.key or key
+        self.kinds.update(name.partition("/")[0] for name in names)
 
 
 @dataclass(slots=True)
@@ -183,15 +207,36 @@ class Handing:
         await asyncio.to_thread(self._known.note, never)
         return await self._apart([one for one in news if one.is_there])
 
-    async def look_back(self, *, waits: bool = False) -> None:
+    async def settle(self) -> None:
+        """Wait until the ledger has decided on all, whichever process handed it over. Raises Refused
+        `following.undecided` where it decides on nothing for UNDECIDED_MAX_S: the road keeps what waits."""
+        waiting = await self.look_back()
+        until_s = time.monotonic() + UNDECIDED_MAX_S
+        while waiting.count:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(until_s - time.monotonic()):
+                    await self._road.settled(waiting.key)
+            before, waiting = waiting, await self.look_back()
+            if waiting.count < before.count:
+                until_s = time.monotonic() + UNDECIDED_MAX_S
+            elif time.monotonic() >= until_s:
+                kinds = ", ".join(f"{kind} {count}" for kind, count in sorted(waiting.kinds.items()))
+                raise Refused(
+                    "following.undecided",
+                    f"nothing was recorded for {UNDECIDED_MAX_S:g} s; what still waits: {kinds}; "
+                    f"{self._road.hindrance(UNDECIDED_MAX_S)}",
+                )
+
+    async def look_back(self) -> Undecided:
         """What the ledger refused since, though the road took it, is left out and named; it is tried again later.
-        `waits` until the ledger has decided on all, whichever process handed it over."""
-        after, ask = b"", self._road.settled if waits else self._road.standing
+        Returns what it has not decided on."""
+        after, waiting = b"", Undecided()
         while some := await asyncio.to_thread(self._known.handed, after, LOOKED_AT):
             after, decided = some[-1][0], []
             for key, names in some:
-                taken = await ask(key)
+                taken = await self._road.standing(key)
                 if taken is not None and taken.standing is Standing.PENDING:
+                    waiting.add(key, names)
                     continue
                 decided.append(key)
                 if taken is None or taken.standing is Standing.REFUSED:
@@ -204,6 +249,7 @@ class Handing:
                     for one in lost:
                         self.told.leave_out(one.name, refused_by_others(code, ""))
             await asyncio.to_thread(self._known.decided, decided)
+        return waiting
 
     def mark(self, one: Version) -> bytes:
         """By which a version is known again."""

@@ -105,8 +105,13 @@ class Rounds:
         return changed
 
     async def settle(self) -> None:
-        """Wait until the ledger has decided on all that was ever handed over, and learn how."""
-        await self._parts.handing.look_back(waits=True)
+        """Wait until the ledger has decided on all that was ever handed over, and learn how. Raises Refused as
+        `Handing.settle`, and the status keeps why."""
+        try:
+            await self._parts.handing.settle()
+        except Refused as refusal:
+            await asyncio.to_thread(self._parts.status.waits, refusal, 0.0)
+            raise
         await asyncio.to_thread(self._parts.status.whole, self._left_out)
 
     async def _each(

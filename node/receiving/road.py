@@ -100,6 +100,10 @@ class Receiving:
         self._throttle = LogThrottle()
         self._busy: set[bytes] = set()
         """Patients whose records are on their way."""
+        self._records = False
+        """Whether this process has the lock."""
+        self._hindered: tuple[float, str] | None = None
+        """When recording was last put off, by the monotonic clock, and with what."""
 
     # --- taking in ----------------------------------------------------------------------------------------------------
 
@@ -151,6 +155,14 @@ class Receiving:
                 return found
             await _heard(news)
 
+    def hindrance(self, within_s: float) -> str:
+        """Why deliveries have waited in the last seconds, in words, as far as this process knows."""
+        if not self._records:
+            return "another process beside this node records, such as the FHIR endpoint: its log says why"
+        if self._hindered is not None and time.monotonic() - self._hindered[0] <= within_s:
+            return f"recording was last put off with {self._hindered[1]}"
+        return "nothing was refused: the network is slow, or what came earlier goes first"
+
     async def find(self, record: bytes) -> Kept | None:
         """See `Road`."""
         return await asyncio.to_thread(self._find, record)
@@ -174,8 +186,12 @@ class Receiving:
         self._lock.mkdir(mode=0o700, parents=True, exist_ok=True)
         while True:
             with contextlib.suppress(Refused), folder_lock(self._lock):
-                async with asyncio.TaskGroup() as group:
-                    await self._record(group)
+                self._records = True
+                try:
+                    async with asyncio.TaskGroup() as group:
+                        await self._record(group)
+                finally:
+                    self._records = False
             await asyncio.sleep(LOOK_EVERY_S)
 
     async def _record(self, group: asyncio.TaskGroup) -> None:
@@ -220,6 +236,7 @@ class Receiving:
 
     def _say(self, event: str, refusal: Refused) -> None:
         """Whatever hinders one patient's records hinders thousands, and again every moment."""
+        self._hindered = time.monotonic(), f"{refusal.code}: {refusal.detail}"
         if (unsaid := self._throttle.due((event, refusal.code))) is not None:
             _log.warning(event, code=refusal.code, detail=refusal.detail, unsaid=unsaid)
 

@@ -100,7 +100,7 @@ class Road(Protocol):
         ...
 
     async def settled(self, key: bytes) -> Taken | None:
-        """As `standing`, once the ledger has decided: it is waited for, however long that takes."""
+        """As `standing`, once the ledger has decided: that may never be, so the caller bounds the wait."""
         ...
 
     async def find(self, record: bytes) -> Kept | None:

@@ -6,20 +6,27 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
 from consilium.client.acts import preferences
 from consilium.client.acts.history import records_of
 from consilium.client.wallet import load
+from consilium.gateway.following import handing
 from consilium.gateway.following.opening import opened
 from consilium.gateway.following.rounds import Rounds
 from consilium.gateway.following.source import Source
+from consilium.gateway.following.status import statuses
+from consilium.ledger.errors import Refused
 from consilium.node.config import load_config
 from consilium.node.following import OptedOut
 from consilium.node.intake.journal import JOURNAL_FILE, IntakeJournal
 from consilium.node.receiving import opening as receiving
+from consilium.node.receiving import road
+from consilium.node.receiving.recording import Recording
 from consilium.node.receiving.road import recording_beside
+from consilium.storage.leveldb import folder_lock
 from tests.hospital_server import Hospital, running
 from tests.unit.node.care import Ward, ward
 
@@ -70,7 +77,7 @@ TOLD = (
 async def following(folder: Path) -> AsyncIterator[tuple[Ward, Hospital, Rounds]]:
     (folder / "consilium.toml").write_text("")
     config = load_config(folder / "consilium.toml", {})
-    config.data_dir.mkdir()
+    config.data_dir.mkdir(exist_ok=True)
     async with ward() as care, running(Hospital()) as hospital:
         opted_out = OptedOut(care.north, IntakeJournal(folder / JOURNAL_FILE), [])
         async with receiving.opened(config, care.north, ()) as inbox, recording_beside(inbox):
@@ -134,6 +141,45 @@ async def test_what_belongs_to_records_comes_with_them(tmp_path: Path) -> None:
         (path,) = (tmp_path / "patients").glob("*.wallet")
         lines = await records_of(care.north.rpc, bytes.fromhex(path.name.partition("-")[0]))
         assert len(lines) == len(TOLD)
+
+
+async def test_what_is_put_off_again_and_again_is_named_and_not_lost(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(road, "TRY_AGAIN_MS", 20)
+    async with asyncio.timeout(WITHIN_S), following(tmp_path) as (care, hospital, rounds):
+        hospital.put(ADA)
+        hospital.put(pulse("one", 61))
+        with monkeypatch.context() as away:
+            away.setattr(handing, "UNDECIDED_MAX_S", 1.0, raising=False)
+            away.setattr(Recording, "record", AsyncMock(side_effect=Refused("vault.unavailable", "silent")))
+            assert await rounds.once() == 2
+            with pytest.raises(Refused, match=r"following\.undecided") as caught:
+                await asyncio.wait_for(rounds.settle(), 10)
+        assert "Observation 1, Patient 1" in caught.value.detail
+        assert "vault.unavailable: silent" in caught.value.detail
+        assert statuses(tmp_path / "data")[0]["trouble"]["detail"] == caught.value.detail
+
+        assert await rounds.once() == 0
+        await rounds.settle()
+        (path,) = (tmp_path / "patients").glob("*.wallet")
+        assert len(await records_of(care.north.rpc, bytes.fromhex(path.name.partition("-")[0]))) == 2
+        assert statuses(tmp_path / "data")[0]["trouble"] is None
+
+
+async def test_where_another_process_records_its_log_is_named(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(handing, "UNDECIDED_MAX_S", 0.1, raising=False)
+    lock = tmp_path / "data" / receiving.LOCK_FOLDER
+    lock.mkdir(parents=True)
+    with folder_lock(lock):
+        async with asyncio.timeout(WITHIN_S), following(tmp_path) as (_, hospital, rounds):
+            hospital.put(ADA)
+            await rounds.once()
+            with pytest.raises(Refused) as caught:
+                await asyncio.wait_for(rounds.settle(), 10)
+    assert "another process" in caught.value.detail
 
 
 @pytest.mark.parametrize(

@@ -69,6 +69,9 @@ class KeepingRoad:
         self.undecided.discard(key)
         return await self.standing(key)
 
+    def hindrance(self, within_s: float) -> str:
+        return "as the test says"
+
     @property
     def came(self) -> list[str]:
         """Every change that came with something, in order."""

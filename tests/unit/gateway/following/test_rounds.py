@@ -8,7 +8,7 @@ from datetime import timedelta
 import pytest
 from aiohttp import web
 
-from consilium.gateway.following import searching
+from consilium.gateway.following import handing, searching
 from consilium.ledger.errors import Refused
 from tests.hospital_server import Hospital
 from tests.unit.gateway.following.conftest import KeepingRoad, allergy, patient
@@ -234,6 +234,25 @@ async def test_one_run_waits_for_what_an_earlier_process_handed_over(
         assert road.undecided
         await rounds.settle()
     assert not road.undecided
+
+
+async def test_one_run_waits_on_while_the_ledger_decides_on_others(
+    hospital: Hospital, road: KeepingRoad, follow, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(handing, "UNDECIDED_MAX_S", 0.02, raising=False)
+
+    async def another_is_decided(key: bytes) -> None:
+        road.undecided.remove(max(road.undecided))
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(road, "settled", another_is_decided)
+    for name in "1234":
+        hospital.put(patient(name))
+    async with follow() as rounds:
+        await rounds.once()
+        road.undecided.update(road.deliveries)
+        await asyncio.wait_for(rounds.settle(), 5)
+    assert (len(road.deliveries), road.undecided) == (4, set())
 
 
 async def test_a_process_that_dies_before_it_notes_doubles_nothing(
