@@ -358,6 +358,7 @@ class _Node:
             config.data_dir,
             config.storage.keep_blocks,
             lambda: parts.vault_disk.failure or parts.shares_disk.failure,
+            config.storage.write_buffer_bytes,
         )
 
     def _build_rpc(self) -> None:

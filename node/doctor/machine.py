@@ -18,7 +18,7 @@ from typing import Final
 
 from consilium.ledger.crypto import SEED_BYTES, SigningKey
 from consilium.node.doctor.calling import Call, call
-from consilium.node.stores.space import Space, look
+from consilium.node.stores.space import Merging, Space, look
 from consilium.p2p.tls import Credentials
 from consilium.storage.clock import wall_ms
 
@@ -121,7 +121,7 @@ class Machine:
     """All readings."""
 
     call: Call = call
-    space: Callable[[Iterable[Path]], Space] = look
+    space: Callable[[Iterable[Path], Merging], Space] = look
     sync_ms: Callable[[Path], float] = sync_ms
     files_max: Callable[[int | None], tuple[int, int]] = files_max
     tls_fault: Callable[[], str] = tls_fault

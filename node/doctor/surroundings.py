@@ -18,6 +18,7 @@ from consilium.node.founding.network import CARD_FILE, read_card
 from consilium.node.local.holders import node_processes, port_faults
 from consilium.node.local.ports import LOOPBACK, first_free
 from consilium.node.stores.disk import CHAIN_FOLDER, OUTLIVED
+from consilium.node.stores.space import Merging
 from consilium.p2p.dialer import SHUT_OUT
 from consilium.storage.leveldb import OPEN_FILES_MAX, OPEN_FILES_MIN
 
@@ -32,8 +33,9 @@ _PROCESS: Final = re.compile(r"\(process (\d+)\)$")
 @check(after=(configuration,))
 def room(node: Examined) -> Iterator[Finding]:
     """The disks have room, and can be written to."""
+    chain = Merging(node.config.data_dir / CHAIN_FOLDER, node.config.storage.write_buffer_bytes)
     for folder in node.disks:
-        if warning := node.machine.space([folder]).warning:
+        if warning := node.machine.space([folder], chain).warning:
             if "can only be read" in warning:
                 remount = words(["mount", "-o", "remount,rw", _mount_point(folder)])
                 yield Finding("store.read_only", warning, node.machine.as_root(remount))

@@ -17,8 +17,8 @@ from typing import Any, Final
 import structlog
 
 from consilium.ledger.errors import Refused
-from consilium.node.stores.disk import FOLDERS
-from consilium.node.stores.space import look
+from consilium.node.stores.disk import CHAIN_FOLDER, FOLDERS
+from consilium.node.stores.space import Merging, look
 from consilium.node.threads import Bulkhead, in_thread
 from consilium.storage import schema
 from consilium.storage.chain import ChainStore
@@ -43,12 +43,14 @@ class Housekeeper:
         data_dir: Path,
         keep_blocks: int,
         vault_failure: Callable[[], str] = lambda: "",
+        write_buffer_bytes: int = 0,
     ) -> None:
         self._chain = chain
         self._store = store
         self._data_dir = data_dir
         self._keep_blocks = keep_blocks
         self._vault_failure = vault_failure
+        self._write_buffer_bytes = write_buffer_bytes
         self._scrubbed = b""
         self._measuring = Bulkhead("disk", "rpc.timeout", timeout_s=MEASURE_TIMEOUT_S, waiting_max=1)
         self.usage: Mapping[str, Any] = {}
@@ -62,7 +64,12 @@ class Housekeeper:
             try:
                 self._warn(
                     await self._measuring.run(
-                        measure, self._chain, self._store, self._data_dir, self._keep_blocks
+                        measure,
+                        self._chain,
+                        self._store,
+                        self._data_dir,
+                        self._keep_blocks,
+                        self._write_buffer_bytes,
                     )
                 )
             except Refused as refusal:
@@ -107,9 +114,12 @@ class Housekeeper:
             _log.info("chain.pruned", heights=forgotten, lowest=self._chain.lowest_whole)
 
 
-def measure(chain: ChainStore, store: KeyValue, data_dir: Path, keep_blocks: int) -> dict[str, Any]:
+def measure(
+    chain: ChainStore, store: KeyValue, data_dir: Path, keep_blocks: int, write_buffer_bytes: int = 0
+) -> dict[str, Any]:
     """Bytes on disk. `chain` is by kind and approximate: what was written last is in LevelDB's log, by no kind yet."""
-    space = look([data_dir, *(data_dir / name for name in FOLDERS)])
+    merging = Merging(data_dir / CHAIN_FOLDER, write_buffer_bytes)
+    space = look([data_dir, *(data_dir / name for name in FOLDERS)], merging)
     return {
         "chain": {
             kind: sum(store.size_bytes(prefix) for prefix in prefixes)

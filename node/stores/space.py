@@ -11,7 +11,10 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 FREE_BYTES_LOW: Final = 2 * 1024 * 1024 * 1024
-"""A busy network writes some gigabytes a day: this leaves hours. LevelDB needs some room to free other room."""
+"""A busy network writes some gigabytes a day: this leaves hours, beside what a merge takes."""
+MERGED_TABLES_MAX: Final = 12
+"""LevelDB merges level 0 from four tables on, and lets it grow to twelve. Each is as large as the write buffer, and
+all are written anew before one is deleted."""
 FREE_FILES_LOW: Final = 1_000
 MIB: Final = 1024 * 1024
 
@@ -23,7 +26,22 @@ class Space(NamedTuple):
     warning: str
 
 
-def look(folders: Iterable[Path]) -> Space:
+class Merging(NamedTuple):
+    """The chain's store, whose disk needs room for a merge: its folder, and `[storage] write_buffer_bytes`."""
+
+    folder: Path
+    write_buffer_bytes: int
+
+    def room_bytes(self, device: int) -> int:
+        """What a merge takes of a disk."""
+        try:
+            is_its = self.folder.stat().st_dev == device
+        except OSError:
+            is_its = True  # it is not made yet, and may come to lie there
+        return MERGED_TABLES_MAX * self.write_buffer_bytes if is_its else 0
+
+
+def look(folders: Iterable[Path], chain: Merging | None = None) -> Space:
     """Of the disks that these folders lie on. One that cannot be looked at is one to warn of."""
     seen: set[int] = set()
     free: list[int] = []
@@ -40,7 +58,7 @@ def look(folders: Iterable[Path]) -> Space:
         free.append(system.f_bavail * system.f_frsize)
         if system.f_flag & os.ST_RDONLY:
             warnings.append(f"the disk of {folder} can only be read")
-        elif free[-1] < FREE_BYTES_LOW:
+        elif free[-1] < FREE_BYTES_LOW + (0 if chain is None else chain.room_bytes(device)):
             warnings.append(f"the disk of {folder} is nearly full: {free[-1] // MIB} MiB are free")
         elif system.f_files and system.f_favail < FREE_FILES_LOW:
             warnings.append(f"the disk of {folder} has room for {system.f_favail} more files only")

@@ -3,6 +3,7 @@ that notes how it was called."""
 
 from __future__ import annotations
 
+import os
 import resource
 import shutil
 import socket
@@ -11,13 +12,14 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from consilium.node.doctor.machine import Machine, files_max, sync_ms
 from consilium.node.local.ports import LOOPBACK
-from consilium.node.stores.space import Space
+from consilium.node.stores.space import Space, look
 
 ON_LINUX = pytest.mark.skipif(sys.platform != "linux", reason="elsewhere processes are not seen")
 WITHOUT_ED25519 = """\
@@ -45,14 +47,21 @@ def another(code: str, *arguments: str) -> Iterator[subprocess.Popen[bytes]]:
 def test_a_disk_without_room(sick: Any) -> None:
     old = sick.config.data_dir / "chain.before-snapshot-1"
     old.mkdir()
-    sick.reads(space=lambda folders: Space(0, "nearly full" if old.exists() else ""))
+    sick.reads(space=lambda folders, chain: Space(0, "nearly full" if old.exists() else ""))
     sick.is_healed("store.full", types="rm -r")
+
+
+def test_a_disk_without_room_for_a_merge(sick: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    three_gib = SimpleNamespace(f_bavail=3 * 1024, f_frsize=1024**2, f_flag=0, f_files=0)
+    monkeypatch.setattr(os, "statvfs", lambda folder: three_gib)
+    sick.reads(space=look)
+    assert [one.code for one in sick.findings()] == ["store.full"]
 
 
 def test_a_disk_that_can_only_be_read(sick: Any) -> None:
     used = sick.tool("mount")
     warning = "the disk of /srv can only be read"
-    sick.reads(user=0, space=lambda folders: Space(0, "" if used.exists() else warning))
+    sick.reads(user=0, space=lambda folders, chain: Space(0, "" if used.exists() else warning))
     sick.is_healed("store.read_only", types="mount -o remount,rw /")
 
 

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import os
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -109,6 +111,15 @@ def test_the_disk_is_told_by_kind(run: Run, tmp_path: Path) -> None:
     assert sum(usage["chain"].values()) > 0
     assert (usage["keep_blocks"], usage["lowest_height"]) == (7, 1)
     assert usage["free"] > 0
+
+
+def test_the_warning_follows_the_write_buffer(
+    run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    three_gib = SimpleNamespace(f_bavail=3 * 1024, f_frsize=1024**2, f_flag=0, f_files=0)
+    monkeypatch.setattr(os, "statvfs", lambda folder: three_gib)
+    assert not measure(run.chain, run.store, tmp_path, 0, 64 * 1024**2)["warning"]
+    assert "nearly full" in measure(run.chain, run.store, tmp_path, 0, 256 * 1024**2)["warning"]
 
 
 async def test_rows_that_nobody_reads_are_read(

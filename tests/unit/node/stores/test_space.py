@@ -11,6 +11,8 @@ import pytest
 
 from consilium.node.stores import space
 
+GIB = 1024 * space.MIB
+
 
 def disk(monkeypatch: pytest.MonkeyPatch, **changes: Any) -> None:
     found = {"f_bavail": 10**9, "f_frsize": 4096, "f_flag": 0, "f_files": 10**6, "f_favail": 10**6} | changes
@@ -38,3 +40,22 @@ def test_what_is_said(
 
 def test_a_folder_that_cannot_be_looked_at_is_one_to_warn_of(tmp_path: Path) -> None:
     assert str(tmp_path / "gone") in space.look([tmp_path, tmp_path / "gone"]).warning
+
+
+@pytest.mark.parametrize(("buffer_mib", "low_gib"), [(0, 2), (256, 5), (1024, 14)])
+def test_the_warning_leaves_room_for_a_merge(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, buffer_mib: int, low_gib: int
+) -> None:
+    (tmp_path / "chain").mkdir()
+    chain = space.Merging(tmp_path / "chain", buffer_mib * space.MIB)
+    for free, is_warned in ((low_gib * GIB, False), (low_gib * GIB - 1, True)):
+        disk(monkeypatch, f_bavail=free, f_frsize=1)
+        assert bool(space.look([tmp_path], chain).warning) == is_warned
+
+
+def test_a_disk_without_the_chain_needs_no_room_for_it(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    disk(monkeypatch, f_bavail=3 * GIB, f_frsize=1)
+    elsewhere: Any = SimpleNamespace(stat=lambda: SimpleNamespace(st_dev=tmp_path.stat().st_dev + 1))
+    assert not space.look([tmp_path], space.Merging(elsewhere, GIB)).warning
