@@ -333,6 +333,8 @@ def summary(value: Mapping[str, Any]) -> str:
     condition = reason
     if value["healthy"]:
         condition = f"healthy, but {reason}" if reason else "healthy"
+        if value.get("ending", {}).get("searching"):
+            condition += "; still searches for credentials that end soon"
     told = f"height {value['height']}, {reached} of {len(validators)} connected, {condition}"
     return "".join(filter(str.isprintable, f"{value['name']}, {told}"))
 

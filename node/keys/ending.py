@@ -148,20 +148,24 @@ class EndingWatch:
         self._validators = validators
         self._institution = institution
         self._wall_ms = wall_ms
-        self._credentials: list[Ending] = []
+        self._credentials: list[Ending] | None = None
+        """None until the first search is through."""
+        self._searching = institution is not None
         self._found = asyncio.Event()
         self._known: list[tuple[Ending, int]] = []
         """Each with the time now by the clock that it goes by."""
 
     def status(self) -> dict[str, Any]:
-        """For `NodeApi.status`: `soon`, what ends before long, the first one first; `note` says it in a line."""
+        """For `NodeApi.status`: `soon`, what ends before long, the first one first; `note` says it in a line.
+        While `searching`, no credential is among them yet."""
+        searching = self._searching  # read before the list, which a thread makes anew
         near = [(one, now_ms) for one, now_ms in self._known if one.is_near(now_ms)]
         told = [
             {"what": one.what, "name": one.name, "reason": one.words(now_ms), "ends_ms": one.ends_ms}
             for one, now_ms in near[:TOLD_MAX]
         ]
         more = f", and {len(near) - 1} more" if len(near) > 1 else ""
-        return {"soon": told, "note": f"{told[0]['reason']}{more}" if told else ""}
+        return {"soon": told, "note": f"{told[0]['reason']}{more}" if told else "", "searching": searching}
 
     @property
     def soon(self) -> int:
@@ -195,9 +199,12 @@ class EndingWatch:
 
     def look(self) -> None:
         """Make the list anew, with the credentials that were found last. Blocks for disk."""
+        found = self._credentials
         known = [(one, self._wall_ms()) for one in certificates(self._config())]
         if self._institution is not None:
             tip_ms = self._chain.tip.time_ms
             governed = of_governance(self._chain.state, self._validators(), self._institution, tip_ms)
-            known += [(one, tip_ms) for one in (*governed, *self._credentials)]
+            known += [(one, tip_ms) for one in (*governed, *(found or ()))]
         self._known = sorted(known, key=lambda one: one[0].ends_ms - one[1])
+        if found is not None:
+            self._searching = False

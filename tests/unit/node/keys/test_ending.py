@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any, cast
@@ -11,6 +12,7 @@ import pytest
 from consilium.contracts.network.ballot import CANDIDATE_LIFETIME_MS, PROPOSAL_LIFETIME_MS, AddValidator
 from consilium.contracts.people import credentials
 from consilium.ledger import codec
+from consilium.node.cli.node import summary
 from consilium.node.config import Config
 from consilium.node.keys import ending
 from consilium.node.keys.ending import Ending, EndingWatch
@@ -111,5 +113,44 @@ def test_what_is_near_is_said_and_all_is_measured(monkeypatch: pytest.MonkeyPatc
     said = watch.status()
     assert [one["reason"] for one in said["soon"]] == ["one ends at 1970-02-10 00:00 UTC"]
     assert said["note"] == "one ends at 1970-02-10 00:00 UTC"
+    assert not said["searching"]  # a node without a wallet has no credentials to find
     assert watch.soon == 1
     assert watch.left_s() == {"certificate": 24 * 60 * 60}
+
+
+async def test_the_status_says_so_until_the_first_search_has_told(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, through, looked = w.World(), asyncio.Event(), asyncio.Queue[dict[str, Any]]()
+    loop = asyncio.get_running_loop()
+
+    async def slowly(*_: object) -> list[Ending]:
+        await through.wait()
+        return [Ending("credential", "ab", "a licence", 0, world.time_ms + 1)]
+
+    class Watched(EndingWatch):
+        def look(self) -> None:
+            before = self.status()
+            super().look()
+            for said in (before, self.status()):
+                loop.call_soon_threadsafe(looked.put_nowait, said)
+
+    def line(said: dict[str, Any]) -> str:
+        return summary({"name": "west", "height": 3, "validators": [], "healthy": True, "ending": said})
+
+    monkeypatch.setattr(ending, "of_credentials", slowly)
+    monkeypatch.setattr(ending, "certificates", lambda config: [])
+    chain = cast(ChainStore, Chain(world))
+    task = asyncio.create_task(
+        Watched(lambda: cast(Config, None), chain, lambda: world.validators, A.id).run()
+    )
+    try:
+        async with asyncio.timeout(10):
+            seen = [await looked.get(), await looked.get()]
+            through.set()
+            seen += [await looked.get(), await looked.get()]
+    finally:
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)
+    # also between the end of the search and the look that lists what it found
+    assert [(one["searching"], len(one["soon"])) for one in seen] == [*[(True, 0)] * 3, (False, 1)]
+    assert line(seen[0]).endswith("healthy; still searches for credentials that end soon")
+    assert line(seen[-1]).endswith("healthy")
