@@ -7,7 +7,9 @@ on today's list. Both have a licence, and the key to it in a file: together they
 from __future__ import annotations
 
 import asyncio
-from contextlib import closing, suppress
+import time
+from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
@@ -25,7 +27,7 @@ from consilium.node.demo.place import ENDPOINT_PID_FILE
 from consilium.node.founding.network import CONFIG_FILE
 from consilium.node.local import processes
 from consilium.node.local.cluster import NodeFolder
-from consilium.node.local.ports import bound
+from consilium.node.local.ports import SHARES_RESERVED, chosen_and_held, is_free
 from consilium.node.local.processes import ProcessMark
 from consilium.node.staff.names_file import note_login
 from consilium.p2p.door import LOOPBACK
@@ -38,6 +40,7 @@ LICENCE_MS: Final = 30 * 24 * 3_600_000
 TODAY: Final = "today"
 PROGRAM: Final = (*processes.CONSILIUM, "gateway", "start")
 LOG_FILE: Final = "endpoint.log"
+START_TIMEOUT_S: Final = 60.0
 
 
 async def employ(hospital: Session, issuer: Session, node: NodeFolder, patient: Wallet) -> None:
@@ -63,21 +66,27 @@ def keys(folder: Path) -> tuple[Path, Path]:
     return folder / "dr-lee.wallet", folder / "dr-moss.wallet"
 
 
-def open_endpoint(node: NodeFolder) -> None:
-    """Let her log in: she can a second or two later."""
-    if endpoint(node.path) is None:
-        change_config(node.path / CONFIG_FILE, {"gateway.port": str(_port(node.config().gateway.port))}, {})
-        processes.start_node(
+def open_endpoint(node: NodeFolder, check: Callable[[], None] = lambda: None) -> bool:
+    """Let her log in. False where the endpoint ended, or does not listen in time; `check` may raise to end the wait.
+
+    It gets the port that it had, where pages that are open look for it, or another one where that is taken. Its start
+    takes seconds, in which any connection of this machine could be given the port: so that is held until it listens.
+    """
+    if endpoint(node.path) is not None:
+        return True
+    with chosen_and_held(LOOPBACK, node.config().gateway.port) as port:
+        change_config(node.path / CONFIG_FILE, {"gateway.port": str(port)}, {})
+        child = processes.start_node(
             node.path, owned=False, program=PROGRAM, pid_file=ENDPOINT_PID_FILE, log_file=LOG_FILE
         )
-
-
-def _port(last: int) -> int:
-    """The one that it had, where pages that are open look for it; another one where that is taken."""
-    for port in (last, 0):
-        with suppress(OSError), closing(bound(LOOPBACK, port)) as held:
-            return int(held.getsockname()[1])
-    return 0
+        until_s = time.monotonic() + START_TIMEOUT_S
+        # Where no port is held, there is nothing to wait for, and a look at it could take it from the endpoint.
+        while port and SHARES_RESERVED and is_free(LOOPBACK, port):
+            if not child.mark.alive or time.monotonic() >= until_s:
+                return False
+            time.sleep(processes.POLL_S)
+            check()
+    return True
 
 
 def endpoint(node: Path) -> ProcessMark | None:

@@ -48,7 +48,7 @@ def found_and_tell(folder: Path, teller: Teller, progress: Progress) -> None:
             if patient is not None:
                 interruption.run(start_cluster(folder))
                 teller.say("The four hospitals are here already.")
-                _end(folder, teller, patient)
+                _end(folder, teller, patient, interruption)
                 teller.say("Then `consilium demo` tells the story again.")
                 return
             take_away(folder)  # it was killed before it had a patient
@@ -60,7 +60,7 @@ def found_and_tell(folder: Path, teller: Teller, progress: Progress) -> None:
                 "None of them is in charge."
             )
             patient = interruption.run(_tell(folder, teller, progress, interruption))
-            _end(folder, teller, patient)
+            _end(folder, teller, patient, interruption)
             told = not interruption.came
         except DemoFailed as failure:
             raise Refused("demo.failed", str(failure)) from None
@@ -94,13 +94,14 @@ def _chart() -> tuple[Payload, ...]:
     return prepare(parse_bundle(adas_chart())).payloads
 
 
-def _end(folder: Path, teller: Teller, patient: Wallet) -> None:
+def _end(folder: Path, teller: Teller, patient: Wallet, interruption: Interruption) -> None:
     """What to do with a network that runs."""
     teller.say("")
     teller.say("The four hospitals go on running.")
     if is_built():
         away = open_cluster(folder)[AWAY]
-        doctor.open_endpoint(away)
+        if not doctor.open_endpoint(away, interruption.check):
+            teller.say(f"{doctor.NAME} cannot log in yet: {typed(away.path / doctor.LOG_FILE)} says why.")
         teller.command(portal_of(folder, patient), f"See and decide what {GIVEN} does, in a browser:")
         teller.command(
             doctor.page_of(away), f"Be {doctor.NAME}, who treats her at {HOSPITALS[AWAY]} (`I work here`):"

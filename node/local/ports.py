@@ -17,7 +17,7 @@ from collections.abc import Collection, Iterable, Iterator
 from types import TracebackType
 from typing import Final
 
-from consilium.p2p.door import ABSENT, addresses_of
+from consilium.p2p.door import ABSENT, PORTS_TRIED_MAX, addresses_of
 
 LOOPBACK: Final = "127.0.0.1"
 SHARES_RESERVED: Final = sys.platform == "linux"
@@ -65,6 +65,29 @@ def held_for_nodes(places: Iterable[tuple[str, int]]) -> Iterator[None]:
             with contextlib.suppress(OSError):
                 stack.enter_context(bound(host, port))
         yield
+
+
+@contextlib.contextmanager
+def chosen_and_held(host: str, wanted: int) -> Iterator[int]:
+    """A port for a process that starts in the block, reserved at each of the host's addresses: the `wanted` one, or
+    the system's choice where that is 0 or taken. 0 where none is found: the process then asks the system itself."""
+    for asked in (wanted, *[0] * PORTS_TRIED_MAX):
+        with contextlib.ExitStack() as stack:
+            port = asked
+            try:
+                for _, address in addresses_of(host):
+                    try:
+                        port = stack.enter_context(bound(address, port)).getsockname()[1]
+                    except OSError as error:
+                        if error.errno not in ABSENT:
+                            raise
+            except OSError:
+                continue
+            if not SHARES_RESERVED:
+                stack.close()
+            yield port
+            return
+    yield 0
 
 
 def bound(host: str, port: int) -> socket.socket:
