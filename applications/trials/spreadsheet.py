@@ -18,6 +18,7 @@ from typing import Final
 
 from consilium.applications.trials.odm import FILE_BYTES_MAX, ITEMS_MAX, Item
 from consilium.applications.trials.refusals import BAD_FILE
+from consilium.client import saved
 from consilium.storage.encodings import as_utf8
 
 PARTICIPANT: Final = (
@@ -102,11 +103,8 @@ def _items(names: list[str], called: list[str], whose: str, row: list[str], line
 
 def text_of(raw: bytes) -> str:
     """A text file, however it was saved. Raises Refused `trials.bad_file`."""
-    utf8 = as_utf8(raw)
     try:
-        text = utf8.decode()
-    except UnicodeDecodeError:
-        text = utf8.decode("cp1252", "replace")  # as spreadsheets on Windows still save it
-    if "\0" in text:
-        raise BAD_FILE("it is not text: save it as CSV, or as plain text")
+        text = saved.text_of(raw)
+    except ValueError:
+        raise BAD_FILE("it is not text: save it as CSV, or as plain text") from None
     return text.replace("\r\n", "\n").replace("\r", "\n")

@@ -25,8 +25,7 @@ from consilium.client.sealing import (
 from consilium.client.sealing.envelope import (
     Context,
     HeaderFields,
-    parse,
-    verify_anchor,
+    parse_anchored,
 )
 from consilium.client.sealing.release import (
     Partial,
@@ -191,8 +190,7 @@ def _open(
 ) -> bytes:
     key = CompartmentKey(chain_id, placed.key, 0, tuple(known.commitments))
     context = Context(chain_id, placed.summary, placed.key, 0, placed.author)
-    verify_anchor(envelope, context, placed.anchor)
-    head = parse(envelope).head
+    head = parse_anchored(envelope, context, placed.anchor).head
     partials: list[Partial] = []
     for one in persons:
         index = known.holders.index(one.identity) + 1
