@@ -28,16 +28,16 @@ class NodeCache:
 
     def put_all(self, nodes: Mapping[bytes, bytes | None]) -> None:
         """Remember nodes in place of earlier ones; None says that none stands there any more."""
-        held = self._nodes
-        count = len(held)
-        self.bytes_held -= sum(map(len, filter(None, map(held.get, nodes))))
+        held, get = self._nodes, self.get
+        count, grown = len(held), 0
+        # In one pass: the first look at a place waits for main memory, and one right after it does not.
         for place, node in nodes.items():
             if node is None:
-                held.pop(place, None)
+                grown -= len(held.pop(place, b""))
             else:
+                grown += len(node) - len(get(place, b""))
                 held[place] = node
-        self.bytes_held += sum(map(len, filter(None, nodes.values())))
-        self.bytes_held += (len(held) - count) * ENTRY_OVERHEAD_BYTES
+        self.bytes_held += grown + (len(held) - count) * ENTRY_OVERHEAD_BYTES
 
     def evict(self, bytes_max: int) -> dict[bytes, bytes]:
         """Give up the oldest until it holds no more than so much. Returns them."""
