@@ -172,11 +172,11 @@ class StateStore:
         self.root_at(height)
         return StateAt(self, height)
 
-    def value_at(self, key: bytes, height: int) -> bytes | None:
-        """The value under `key` after a height. Raises Refused `chain.height_pruned`, `chain.unknown_height`."""
+    def values_at(self, keys: Sequence[bytes], height: int) -> list[bytes | None]:
+        """The values under `keys` after a height. Raises Refused `chain.height_pruned`, `chain.unknown_height`."""
         with self._store.snapshot() as snapshot:
             self.root_at(height, snapshot)
-            return self._value_at(key, height, snapshot)
+            return self._values_at(keys, height, snapshot)
 
     def prove(self, key: bytes, height: int) -> tuple[bytes | None, TrieProof]:
         """The value under `key` after a height, or None, with the proof of it against that height's state root.
@@ -188,7 +188,7 @@ class StateStore:
         with self._store.snapshot() as snapshot:
             root = self.root_at(height, snapshot)
             proof = trie.prove_hash(self.trie_at(height, snapshot, waiting, path), root, path)
-            return self._value_at(key, height, snapshot), proof
+            return self._values_at([key], height, snapshot)[0], proof
 
     @property
     def waiting(self) -> Waiting:
@@ -237,13 +237,18 @@ class StateStore:
         self._cut = [] if self.is_warm else run[-BUCKET_KEYS_MAX - 1 : -1]
         self._trie.learn([stored[1:] for stored, _ in run], [row[1 + row[0] :] for _, row in run])
 
-    def _value_at(self, key: bytes, height: int, snapshot: KeyValueReader) -> bytes | None:
-        path = KEY_TAG.digest_of(key)
+    def _values_at(self, keys: Sequence[bytes], height: int, snapshot: KeyValueReader) -> list[bytes | None]:
+        left = {KEY_TAG.digest_of(key): key for key in keys}
+        found: dict[bytes, bytes | None] = {}
         for later in range(height + 1, last_height(snapshot) + 1):
-            undo = self._undo_of(later, snapshot)
-            if path in undo.values:
-                return undo.values[path]
-        return _value_in(sought(snapshot, schema.STATE + path), key)
+            if not left:
+                break
+            overwritten = self._undo_of(later, snapshot).values
+            for path in [path for path in left if path in overwritten]:
+                found[left.pop(path)] = overwritten[path]
+        for path, key in left.items():
+            found[key] = _value_in(sought(snapshot, schema.STATE + path), key)
+        return [found[key] for key in keys]
 
     def _undo_of(self, height: int, snapshot: KeyValueReader) -> Undo:
         return _remembered(self._undos, height, snapshot, _read_undo)
@@ -273,7 +278,11 @@ class StateAt:
 
     def get(self, key: bytes) -> bytes | None:
         """The value under `key`. Raises Refused `chain.height_pruned` once the height is no longer kept."""
-        return self._state.value_at(key, self.height)
+        return self.get_all([key])[0]
+
+    def get_all(self, keys: Sequence[bytes]) -> list[bytes | None]:
+        """As `get`, of several keys in one look at the store, which costs more than a key does."""
+        return self._state.values_at(keys, self.height)
 
 
 def _remembered(

@@ -43,4 +43,4 @@ class StateReads:
 
     def _values(self, keys: Sequence[bytes]) -> list[tuple[bytes | None, int]]:
         state = self._store.certified_state
-        return [(state.get(key), state.height) for key in keys]
+        return [(value, state.height) for value in state.get_all(keys)]

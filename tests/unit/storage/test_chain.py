@@ -228,6 +228,8 @@ def test_state_and_proofs_of_the_heights_that_are_kept(run: Run) -> None:
             assert value == state.get(key) == run.states[height].get(key)
             assert verify_state(root, key, value, proof)
             assert not verify_state(root, key, b"another", proof)
+        twice = [*keys, *reversed(keys)]
+        assert state.get_all(twice) == [run.states[height].get(key) for key in twice]
     for key in keys:
         assert chain.state.get(key) == run.chain.state.get(key) == run.states[-1].get(key)
     assert refusal(lambda: chain.prove(b"key 1", oldest - 1)) == "chain.height_pruned"

@@ -21,10 +21,10 @@ class Store:
         seen.height = self.height = self.height + 1
         return seen
 
-    def get(self, key):
-        if key == b"pruned":
+    def get_all(self, keys):
+        if b"pruned" in keys:
             raise Refused("chain.height_pruned")
-        return key.upper()
+        return [key.upper() for key in keys]
 
 
 async def test_one_turn_is_one_look_up_to_a_limit() -> None:
