@@ -179,7 +179,8 @@ class StorageSection(Section, frozen=True):
         Meta(
             ge=64 * 1024,
             le=2**30,
-            description="LevelDB's write buffer. The larger, the less it merges; two may be in memory.",
+            description="LevelDB's write buffer; a node takes 75 to 100 % of it. "
+            "The larger, the less it merges; two may be in memory.",
         ),
     ] = 256 * 1024 * 1024
     cache_bytes: Annotated[int, Meta(ge=64 * 1024, le=2**34, description="LevelDB's block cache.")] = (

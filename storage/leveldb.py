@@ -29,7 +29,10 @@ from consilium.storage.kv import Write, prefix_end
 WRITE_BUFFER_BYTES: Final = 64 * 1024 * 1024
 """Large: with the default of 4 MB, writers stall for a second while tables are written."""
 BLOCK_CACHE_BYTES: Final = 32 * 1024 * 1024
-TABLE_FILE_BYTES: Final = 16 * 1024 * 1024
+TABLE_FILE_BYTES: Final = 8 * 1024 * 1024
+"""Small enough for one to stay in level 1, which holds 10 MiB. Where that level is empty, LevelDB flushes each buffer
+straight into it and takes it down by itself. Otherwise four gather in level 0: what they overwrote or deleted ends
+there, and the levels below are written anew once for all four (docs/adr/0085-the-chain-stays-in-leveldb.md)."""
 OPEN_FILES_MAX: Final = 256
 OPEN_FILES_MIN: Final = 74
 """LevelDB's own least: 64 tables and 10 others. Tables that are open are mapped into memory."""

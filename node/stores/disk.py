@@ -68,6 +68,8 @@ RESTORED_FOLDER: Final = "restored"
 """All stores from a backup, whole and checked: to be put in their places."""
 CONTRADICTED_FILE: Final = "contradicted"
 """In the chain's folder: its state is not what the network certified, whatever its checksums say."""
+BUFFER_SPREAD_PARTS: Final = 4
+"""Nodes' write buffers differ by up to one of so many parts."""
 VAULT_BUFFER_BYTES: Final = 4 * 1024 * 1024
 """Small, and with it the tables: those that are open are mapped into memory, and a file of gigabytes is in many."""
 SHARES_BUFFER_BYTES: Final = 1024 * 1024
@@ -142,7 +144,7 @@ def open_stores(config: Config, owner: bytes, stack: ExitStack) -> Stores:
     install_synced(config)
     chain = LevelKV(
         folder / CHAIN_FOLDER,
-        write_buffer_bytes=section.write_buffer_bytes,
+        write_buffer_bytes=own_buffer_bytes(section.write_buffer_bytes, owner),
         cache_bytes=section.cache_bytes,
     )
     stack.callback(chain.close)
@@ -154,6 +156,14 @@ def open_stores(config: Config, owner: bytes, stack: ExitStack) -> Stores:
     promises = PromiseStore(folder / PROMISE_FOLDER, owner)
     stack.callback(promises.close)
     return Stores(chain, promises, vault, shares)
+
+
+def own_buffer_bytes(bytes_max: int, owner: bytes) -> int:
+    """The chain's write buffer: three to four quarters of the setting, by the node.
+
+    All nodes write the same rows, so with equal buffers all would merge at the same moment, and no quorum be spared.
+    """
+    return bytes_max - bytes_max // BUFFER_SPREAD_PARTS * owner[0] // 256
 
 
 def open_envelopes(

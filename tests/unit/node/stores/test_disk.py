@@ -153,6 +153,25 @@ def test_a_damaged_word_is_set_aside_too_and_none_is_known(config: Config) -> No
     assert word_of(config) is None
 
 
+def test_nodes_have_write_buffers_of_their_own_size_within_the_setting(
+    config: Config, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    setting = config.storage.write_buffer_bytes
+    sizes = {disk.own_buffer_bytes(setting, bytes([first]) * 32) for first in range(256)}
+    assert len(sizes) == 256
+    assert setting * 3 // 4 < min(sizes) < max(sizes) == setting
+    asked = {}
+
+    def noting(folder: Path, **options: int) -> LevelKV:
+        asked[folder.name] = options["write_buffer_bytes"]
+        return LevelKV(folder, **options)
+
+    monkeypatch.setattr(disk, "LevelKV", noting)
+    with ExitStack() as stack:
+        open_stores(config, owner_of(config), stack)
+    assert asked[CHAIN_FOLDER] == disk.own_buffer_bytes(setting, owner_of(config))
+
+
 def test_a_running_nodes_stores_are_left_alone(config: Config) -> None:
     with ExitStack() as stack:
         open_stores(config, owner_of(config), stack)
