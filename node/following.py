@@ -34,14 +34,15 @@ def follow(
     """Follow a server until SIGTERM or Ctrl-C; with `is_once` until what is there now is on the ledger. Returns how
     much changed. `is_confirmed`: what the server lacks is gone, however much it is.
 
-    Raises Refused `following.*`, `store.locked`, `rpc.*`.
+    Raises Refused `following.*`, `store.locked`, `rpc.*`; KeyboardInterrupt where a signal ends a single round: records
+    may still wait.
     """
     config = beside.config
     configure_logging(config.log.level, config.log.format)
     log_uncaught()
     deadline = Deadline()
 
-    async def run() -> int:
+    async def run() -> int | None:
         loop, following = asyncio.get_running_loop(), asyncio.current_task()
         loop.set_default_executor(PartedThreads())
 
@@ -54,10 +55,13 @@ def follow(
             try:
                 return await _follow(beside, source, tls, is_once=is_once, is_confirmed=is_confirmed)
             except asyncio.CancelledError:
-                return 0
+                return None
 
     share_interpreter()
-    return asyncio.run(run())
+    changed = asyncio.run(run())
+    if changed is None and is_once:
+        raise KeyboardInterrupt
+    return changed or 0
 
 
 async def _follow(

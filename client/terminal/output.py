@@ -43,7 +43,7 @@ class ExitStatus(IntEnum):
     BAD_INPUT = 2
     """The command was called wrongly, or a file that it was given is not what it should be."""
     UNREACHABLE = 3
-    """No node answered, or not in time: the same command may work later."""
+    """No node answered, or the ledger did not decide, in time: the same command may work later."""
     INTERNAL = 4
     """A bug, or a node that contradicts itself."""
     INTERRUPTED = 130

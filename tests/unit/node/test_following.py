@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -19,6 +20,7 @@ from consilium.gateway.following.rounds import Rounds
 from consilium.gateway.following.source import Source
 from consilium.gateway.following.status import statuses
 from consilium.ledger.errors import Refused
+from consilium.node import following as command
 from consilium.node.config import load_config
 from consilium.node.following import OptedOut
 from consilium.node.intake.journal import JOURNAL_FILE, IntakeJournal
@@ -180,6 +182,22 @@ async def test_where_another_process_records_its_log_is_named(
             with pytest.raises(Refused) as caught:
                 await asyncio.wait_for(rounds.settle(), 10)
     assert "another process" in caught.value.detail
+
+
+@pytest.mark.parametrize("sent", [signal.SIGINT, signal.SIGTERM])
+def test_a_signal_ends_following_in_order_and_a_single_round_as_interrupted(
+    sent: signal.Signals, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def signalled(*_: object, **__: object) -> None:
+        signal.raise_signal(sent)
+        await asyncio.sleep(WITHIN_S)
+
+    monkeypatch.setattr(command, "_follow", signalled)
+    for of_the_process in ("configure_logging", "log_uncaught", "share_interpreter", "Deadline"):
+        monkeypatch.setattr(command, of_the_process, Mock())
+    assert command.follow(Mock(), Mock(), tls=None, is_once=False, is_confirmed=False) == 0
+    with pytest.raises(KeyboardInterrupt):
+        command.follow(Mock(), Mock(), tls=None, is_once=True, is_confirmed=False)
 
 
 @pytest.mark.parametrize(
