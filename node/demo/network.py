@@ -96,11 +96,13 @@ def _chart() -> tuple[Payload, ...]:
 
 def _end(folder: Path, teller: Teller, patient: Wallet, interruption: Interruption) -> None:
     """What to do with a network that runs."""
+    away = open_cluster(folder)[AWAY]
+    # Waited for first: Ctrl-C meanwhile takes away a network of which nothing was promised yet.
+    can_log_in = is_built() and doctor.open_endpoint(away, interruption.check)
     teller.say("")
     teller.say("The four hospitals go on running.")
     if is_built():
-        away = open_cluster(folder)[AWAY]
-        if not doctor.open_endpoint(away, interruption.check):
+        if not can_log_in:
             teller.say(f"{doctor.NAME} cannot log in yet: {typed(away.path / doctor.LOG_FILE)} says why.")
         teller.command(portal_of(folder, patient), f"See and decide what {GIVEN} does, in a browser:")
         teller.command(
