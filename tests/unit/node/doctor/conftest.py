@@ -25,6 +25,7 @@ from consilium.node.doctor.finding import Finding
 from consilium.node.doctor.machine import Machine
 from consilium.node.local.cluster import create_cluster
 from consilium.node.local.ports import Reservation
+from consilium.node.stores.space import Space
 
 QUICK_DISK = 1.0
 MANY_FILES = (65_536, 65_536)
@@ -125,6 +126,11 @@ def sick(founded: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iter
     tools.mkdir()
     monkeypatch.setenv("PATH", f"{tools}:{os.environ['PATH']}")
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
-    machine = Machine(call=call_here, sync_ms=lambda folder: QUICK_DISK, files_max=lambda pid: MANY_FILES)
+    machine = Machine(
+        call=call_here,
+        space=lambda folders, chain: Space(2**40, ""),
+        sync_ms=lambda folder: QUICK_DISK,
+        files_max=lambda pid: MANY_FILES,
+    )
     yield Sick(tmp_path / "net" / "node-0", machine, monkeypatch, tools)
     resource.setrlimit(resource.RLIMIT_NOFILE, limits)
