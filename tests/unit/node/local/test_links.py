@@ -19,6 +19,8 @@ from consilium.node.local.ports import (
 )
 
 TIMEOUT_S = 10.0
+SYSTEM_BUFFERS_MAX = 256 * 1024 * 1024
+"""Linux lets the buffer of one socket grow to 32 MiB, and a link has four sockets."""
 
 
 class Echo:
@@ -96,11 +98,15 @@ async def test_who_does_not_read_holds_back_who_writes(echo: tuple[Echo, int]) -
     port = await link.start()
     async with asyncio.timeout(TIMEOUT_S):
         reader, writer = await asyncio.open_connection(LOOPBACK, port)
-        total = 64 * LINK_BUFFER_BYTES
-        writer.write(b"y" * total)
-        with pytest.raises(TimeoutError):
-            async with asyncio.timeout(0.3):
-                await writer.drain()
+        total, is_held_back = 0, False
+        while not is_held_back:
+            assert total < SYSTEM_BUFFERS_MAX
+            writer.write(b"y" * LINK_BUFFER_BYTES)
+            total += LINK_BUFFER_BYTES
+            try:
+                await asyncio.wait_for(writer.drain(), 0.3)
+            except TimeoutError:
+                is_held_back = True
         buffered = sum(end.transport.get_write_buffer_size() for end in link._ends if end.transport)
         assert buffered <= 2 * LINK_BUFFER_BYTES
         echo[0].reading.set()
