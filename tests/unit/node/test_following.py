@@ -153,7 +153,7 @@ async def test_what_is_put_off_again_and_again_is_named_and_not_lost(
         hospital.put(ADA)
         hospital.put(pulse("one", 61))
         with monkeypatch.context() as away:
-            away.setattr(handing, "UNDECIDED_MAX_S", 1.0, raising=False)
+            away.setattr(handing, "UNDECIDED_MAX_S", 1.0)
             away.setattr(Recording, "record", AsyncMock(side_effect=Refused("vault.unavailable", "silent")))
             assert await rounds.once() == 2
             with pytest.raises(Refused, match=r"following\.undecided") as caught:
@@ -172,7 +172,7 @@ async def test_what_is_put_off_again_and_again_is_named_and_not_lost(
 async def test_where_another_process_records_its_log_is_named(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(handing, "UNDECIDED_MAX_S", 0.1, raising=False)
+    monkeypatch.setattr(handing, "UNDECIDED_MAX_S", 0.1)
     lock = tmp_path / "data" / receiving.LOCK_FOLDER
     lock.mkdir(parents=True)
     with folder_lock(lock):

@@ -239,7 +239,7 @@ async def test_one_run_waits_for_what_an_earlier_process_handed_over(
 async def test_one_run_waits_on_while_the_ledger_decides_on_others(
     hospital: Hospital, road: KeepingRoad, follow, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(handing, "UNDECIDED_MAX_S", 0.02, raising=False)
+    monkeypatch.setattr(handing, "UNDECIDED_MAX_S", 0.02)
 
     async def another_is_decided(key: bytes) -> None:
         road.undecided.remove(max(road.undecided))
