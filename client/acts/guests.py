@@ -196,7 +196,12 @@ async def open_link(
         raise Refused("guest.unknown", "the link is of another network, or older than its patient's decision")
     if min(known.not_after, await _erased_ms(session, known.patient)) <= await session.tip_ms():
         raise Refused("guest.over")
-    letter = await fetch(session, clients, guests.LETTER, place, door, digest=known.sealed, answer=answer)
+    try:
+        letter = await fetch(session, clients, guests.LETTER, place, door, digest=known.sealed, answer=answer)
+    except Refused as refusal:
+        if refusal.code == "letters.not_yours":  # nodes go by their newest block, which is not certified yet
+            raise Refused("guest.over") from refusal
+        raise
     shared = guest_letters.open_shared(letter, secret, answer)
     return Opened(Wallet.of_root(shared.root, shared.label, "guest"), shared, known.not_after)
 

@@ -121,6 +121,15 @@ const acts = {
     return { door, place, answer: toHex(answer), digest: letterDigest(fromHex(letter)), shared,
       own: { ...own, secret: guests.tokenOf(own.secret) }, again: toHex(guests.sealLetter(own, shared, toHex(publicKey))) };
   },
+  // What opening a link comes to where the node refuses its letter.
+  async refused_link({ token, code }) {
+    const [{ openLink }, { Refused }] = await Promise.all(["guests", "refused"].map(client));
+    const call = async (method) => {
+      if (method === "letters.fetch") throw new Refused(code);
+      return {};
+    };
+    return openLink({ chainId: "00".repeat(32), rpc: { call }, state: async () => ({ sealed: "00".repeat(32) }) }, token);
+  },
   async enrolment({ file, passphrase, chain_id, institution }) {
     const { enrolment } = await client("enrolment");
     return enrolment(await Wallet.opened(fromHex(file), passphrase), chain_id, institution);

@@ -100,6 +100,15 @@ def test_what_is_wrong_opens_nothing(
 
 
 @pytest.mark.parametrize(
+    ("code", "told"), [("letters.not_yours", "guest.over"), ("letters.not_here", "letters.not_here")]
+)
+def test_a_link_that_ended_while_its_passcode_was_typed_is_called_over(
+    client: Callable[..., Any], link: dict[str, Any], code: str, told: str
+) -> None:
+    assert client("refused_link", token=link["token"], code=code) == {"refused": told}
+
+
+@pytest.mark.parametrize(
     ("changed", "now_ms", "standing", "until"),
     [
         ({}, NOW_MS, "active", END_MS),

@@ -16,7 +16,7 @@ import { pastEvents } from "./events.js";
 import { answerOf, doorOf, newPasscode, newSecret, ownHalf, sealLetter, secretIn, sharedHalf, tokenOf } from "./guest-letters.js";
 import { tagged } from "./hash.js";
 import { fetchLetter, leave, letterDigest } from "./letters.js";
-import { require } from "./refused.js";
+import { Refused, require } from "./refused.js";
 import { newId } from "./session.js";
 import { loadSodium, sodium } from "./sodium.js";
 import { Wallet } from "./wallet.js";
@@ -166,7 +166,10 @@ export async function openLink(session, token, passcode = "") {
   const [door, answer] = [doorOf(secret), answerOf(secret, passcode)];
   const known = await session.state("guest", door.place);
   require(known, "guest.unknown", "no such link on this network");
-  const letter = await fetchLetter(session, door, stateKey("guest", door.place), known.sealed, answer);
+  const letter = await fetchLetter(session, door, stateKey("guest", door.place), known.sealed, answer).catch((error) => {
+    // The link is this door's own, so it has ended: perhaps while its passcode was typed.
+    throw error instanceof Refused && error.code === "letters.not_yours" ? new Refused("guest.over") : error;
+  });
   const { root, ...shared } = sharedHalf(letter, secret, answer);
   return { session: session.as(guestWallet(root, shared.label)), ...shared };
 }

@@ -13,6 +13,7 @@ from consilium.client.acts.history import accesses_of, consents_of
 from consilium.client.rpc.letters import TRIES_MAX
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.classes import GENERAL, HIV
+from consilium.contracts.people.guests import GUESTS, door_id
 from consilium.gateway.consent_names import called
 from tests.unit.client.acting import DAY_MS, code_of, later, network
 from tests.unit.node.care import Ward, note
@@ -96,6 +97,24 @@ async def test_ending_a_link_ends_everything_but_its_name(care: Ward) -> None:
     (granted,) = await consents_of(care.rpc, care.petra.identity)
     assert granted.revoked_ms is not None
     await guests.dismiss(care.patient, link.guest)
+
+
+async def test_a_link_is_called_over_before_its_end_is_certified(
+    care: Ward, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    link = await invite(care)
+    place = door_id(guest_letters.door_of(guest_letters.secret_in(link.token)).public)
+    before = await care.south.state(GUESTS, place)
+    await guests.dismiss(care.patient, link.guest)
+    await care.tick()
+    session = care.south
+    state = session.state
+
+    async def a_block_behind(slot: Any, *parts: bytes) -> Any:
+        return before if slot is GUESTS else await state(slot, *parts)
+
+    monkeypatch.setattr(session, "state", a_block_behind)
+    assert await code_of(guests.open_link(session, link.token, link.passcode)) == "guest.over"
 
 
 async def test_a_link_whose_consent_alone_was_revoked_is_not_called_open(care: Ward) -> None:
