@@ -113,6 +113,8 @@ class LocalCluster:
         self.folder = folder if folder is not None else self._made / "cluster" if self._made else Path()
         self._children: dict[int, Child] = {}
         self._paused: set[int] = set()
+        self._groups: list[set[int]] | None = None
+        """Who reaches each other, while links are cut."""
         self._died: dict[int, str] = {}
         self._observers = observers
         self._observer_settings = observer_settings
@@ -260,10 +262,12 @@ class LocalCluster:
         """Let nodes of one group reach each other and nobody else; a node in no group is alone."""
         if self._network is None:
             raise RuntimeError("only a LocalCluster(cuttable=True) has links that can be cut")
-        self._network.partition(*groups)
+        self._groups = [set(group) for group in groups]
+        self._network.partition(*self._groups)
 
     def heal(self) -> None:
         """Let everybody reach everybody again."""
+        self._groups = None
         if self._network is not None:
             self._network.heal()
 
@@ -327,6 +331,17 @@ class LocalCluster:
         top = max([await self.height(index) for index in waiting])
         await self.wait_height(top + blocks, waiting, timeout_s)
 
+    async def wait_level(self, timeout_s: float = WAIT_TIMEOUT_S) -> None:
+        """Wait until each node that runs and is not paused has the blocks that any node which it reaches has now.
+
+        A node answers as soon as it has committed a block, and others may take a moment longer: this stands between
+        doing something at one node and looking for it at another. Raises TimeoutError as `wait_height`.
+        """
+        awake = set(self._awake())
+        for group in [awake] if self._groups is None else self._groups:
+            if len(together := sorted(group & awake)) > 1:
+                await self.wait_progress(0, together, timeout_s)
+
     async def commit(self, index: int = 0, timeout_s: float = WAIT_TIMEOUT_S) -> Committed:
         """Commit a harmless transaction by way of a node: its institution enrols an application that nobody uses.
 
@@ -369,9 +384,11 @@ class LocalCluster:
         await cluster.wait_healthy(node, mark, only_answering=not self._waits_for(node))
 
     async def _climb(self, index: int, height: int, reached: dict[int, int]) -> None:
-        while reached.get(index, -1) < height:
+        while True:
             with contextlib.suppress(Refused):
                 reached[index] = await self.height(index)
+            if reached.get(index, -1) >= height:
+                return
             await asyncio.sleep(POLL_S)
 
     def _awake(self) -> list[int]:

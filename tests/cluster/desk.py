@@ -18,7 +18,9 @@ WARD = 0
 
 
 class Desk:
-    """Runs commands. What `run` returns is what the command printed as JSON."""
+    """Runs commands. What `run` returns is what the command printed as JSON.
+
+    A block reaches the other nodes before a person has typed the next command, so each command waits for that."""
 
     def __init__(self, cluster: LocalCluster, folder: Path) -> None:
         self.cluster = cluster
@@ -35,12 +37,14 @@ class Desk:
             "CONSILIUM_PASSPHRASE": "a sentence of several words",
             CLOCK_VARIABLE: str(self.cluster.folder / CLOCK_FILE),
         }
+        await self.cluster.wait_level()
         done = await asyncio.to_thread(CliRunner().invoke, app, [*arguments, "--json"], env=environment)
         assert done.exit_code == status, f"{arguments}\n{done.output}"
         return json.loads(done.stdout)
 
     async def refused(self, code: str, *arguments: str, status: int = 1) -> None:
-        assert (await self.run(*arguments, status=status))["error"]["code"] == code
+        error = (await self.run(*arguments, status=status))["error"]
+        assert error["code"] == code, f"{arguments}\n{error}"
 
     async def person(self, name: str, role: str, home: int) -> str:
         """A wallet `name.wallet`, enrolled by an institution. Returns its id."""

@@ -166,5 +166,8 @@ async def test_an_observer_can_be_cut_off_too() -> None:
         missed = await cluster.commit(0)
         with pytest.raises(TimeoutError):
             await cluster.wait_height(missed.height, [observer], timeout_s=2.0)
+        await cluster.wait_level()  # of those that reach each other
+        assert min([await cluster.height(index) for index in range(cluster.size)]) >= missed.height
         cluster.heal()
-        await cluster.wait_height(missed.height, [observer])
+        await cluster.wait_level()
+        assert await cluster.height(observer) >= missed.height
