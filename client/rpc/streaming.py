@@ -232,9 +232,9 @@ async def _pieces(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
     buffer = bytearray()
     while True:
         async with asyncio.timeout(PIECE_TIMEOUT_S):
-            piece = await response.content.readany()
+            piece = await response.content.read(LARGE_PIECE_BYTES - len(buffer))
         buffer += piece
-        if not piece or len(buffer) >= LARGE_PIECE_BYTES:
+        if not piece or len(buffer) == LARGE_PIECE_BYTES:
             if buffer:
                 yield bytes(buffer)
             buffer.clear()
