@@ -137,6 +137,7 @@ async def test_what_is_erased_leaves_the_bucket_and_does_not_return(endpoint: st
         await recording.enrol(custodian, "patient", patient)
         owner = cluster.session(CUSTODIAN, patient)
         await recording.open_compartments(owner, patient, custodian.identity, lambda kept: None)
+        await cluster.wait_level()
         small, kept = canary("small", 2_000), canary("kept", 2_000)
         imported = await recording.import_records(
             author,

@@ -44,6 +44,7 @@ class Ward:
         consent, _ = await sdk.consent.grant(
             self.patient, self.clinic.identity, ["TREAT"], not_after_ms=until_ms, compartments=every
         )
+        await self.cluster.wait_level()
         return consent
 
     async def decisions(self) -> int:

@@ -137,6 +137,7 @@ async def test_what_came_of_a_visit_is_one_transaction_though_the_primary_dies(t
         offered, _ = await client.offer(
             clinic, lee, licence, begins_ms, minutes=20, places=1, fee=Fee(euros, FEE)
         )
+        await cluster.wait_level()
         home = town.session(BANK, Wallet.create("somebody at home"))
         (hours,) = await client.hours(home, clinic.identity, begins_ms, begins_ms + 1)
         own = await client.book(
