@@ -1,11 +1,12 @@
-"""Run pytest twice, on all cores without clusters and then with them, and sum up as one run.
+"""Run pytest without clusters and with them, and sum up as one run.
 
 Without arguments it leaves out what takes long, and still walks the whole path on a real cluster: a verdict within
-minutes. `--all`, as `.ci/run` says, leaves out nothing, and has both runs at the same time.
+minutes. `--all`, as `.ci/run` says, leaves out nothing.
 
 Cluster tests start real processes with real timeouts, and often wait: three run at a time, and no more, since beside
-many their failures would mean nothing. The other tests take what these leave of the cores. The last line counts both
-runs, in pytest's own words; the status is that of the first run that failed.
+many their failures would mean nothing. With `--all`, tests that only compute take what these leave of the cores: they
+do not mind being kept waiting. The last line counts all runs, in pytest's own words; the status is that of the first
+run that failed.
 """
 
 from __future__ import annotations
@@ -34,10 +35,22 @@ BAR = ("-p", "scripts._test_bar")
 PRELOADED = ("-p", "tests.preloaded")
 """Starts nodes some three times as fast."""
 AT_A_TIME = ("-n", "3", "--dist", "worksteal")
-BESIDE_CLUSTERS = ("--timeout=600",)
+WORKERS_BEYOND_CORES = 2
+"""Tests without clusters wait for almost half of their time, for disks and for blocks of a node in memory."""
+COMPUTING = (
+    "tests/architecture",
+    "tests/scenarios",
+    "tests/simulation",
+    "tests/unit/consensus",
+    "tests/unit/contracts",
+    "tests/unit/ledger",
+    "tests/vectors",
+)
+"""Folders of tests that wait for nothing."""
+BESIDE_OTHERS = ("--timeout=600",)
 """Whoever leaves the cores to others may take longer."""
-NICENESS = 5
-"""Of the tests beside clusters: nodes go first, and nobody starves."""
+NICENESS = 3
+"""Of the tests beside others: nodes go first, and on two cores all end at about the same time."""
 SHOWN_EVERY_S = 1.0
 ONE_RUN_ARGUMENTS = {
     "-m",
@@ -57,34 +70,55 @@ ONE_RUN_ARGUMENTS = {
 def main(arguments: list[str]) -> int:
     if any(argument.split("=")[0] in ONE_RUN_ARGUMENTS for argument in arguments):
         return _pytest(arguments)
-    quick, everything = not arguments, ALL in arguments
-    arguments = [argument for argument in arguments if argument != ALL]
-    without = "not cluster and not slow" if quick else "not cluster"
-    clusters = [] if arguments else [QUICK_CLUSTERS] if quick else _files_with_clusters()
     started = time.monotonic()
-    if not arguments:
+    selection = [argument for argument in arguments if argument != ALL]
+    if not selection:
         subprocess.run([sys.executable, "-m", "scripts._test_compile", *FOLDERS], cwd=ROOT, check=False)
-    parallel = [] if any(argument.startswith("-n") for argument in arguments) else ["-n", "logical"]
-    with tempfile.TemporaryDirectory() as folder:
-        reports = [Path(folder, "without.xml"), Path(folder, "clusters.xml")]
-        others = ["-m", without, f"--junitxml={reports[0]}", *parallel, *arguments]
-        # Whoever says how many tests run at a time means those without clusters: these run one after the other then.
-        at_a_time = AT_A_TIME if parallel and not quick else ("-p", "no:xdist")
-        chosen = ["-m", "cluster", f"--junitxml={reports[1]}", *at_a_time]
-        with_clusters = [*BAR, *PRELOADED, *chosen, *_serial(arguments), *clusters]
-        if everything and parallel:
-            first, second = _both([*BESIDE_CLUSTERS, *others], with_clusters)
-        else:
-            first = _pytest([*BAR, *others])
-            if first not in (0, 1, NO_TESTS_COLLECTED):
-                return first
-            second = _pytest(with_clusters)
-        counts = _counts(reports)
-    if quick:
+    with tempfile.TemporaryDirectory() as name:
+        reports = Path(name)
+        statuses = _everything(reports) if arguments == [ALL] else _chosen(reports, arguments)
+        counts = _counts(sorted(reports.iterdir()))
+    if not arguments:
         print(f"What takes long was left out: scripts/test {ALL} runs everything.")
     print(_summary(counts, time.monotonic() - started))
-    statuses = [status for status in (first, second) if status != NO_TESTS_COLLECTED]
+    statuses = [status for status in statuses if status != NO_TESTS_COLLECTED]
     return next((status for status in statuses if status != 0), 0 if statuses else NO_TESTS_COLLECTED)
+
+
+def _everything(reports: Path) -> list[int]:
+    """The clusters, then the other tests that wait; beside both, those that compute."""
+    computing = [*_marked("not cluster", reports / "computing.xml"), *BESIDE_OTHERS, *COMPUTING]
+    clusters = [*BAR, *PRELOADED, *_marked("cluster", reports / "clusters.xml"), *AT_A_TIME]
+    others = [*BAR, *_marked("not cluster", reports / "others.xml"), *_workers()]
+    return _beside(
+        computing,
+        [*clusters, *_files_with_clusters()],
+        [*others, *(f"--ignore={folder}" for folder in COMPUTING)],
+    )
+
+
+def _chosen(reports: Path, arguments: list[str]) -> list[int]:
+    """Of what the arguments choose, or of what is quick where there are none: the tests without clusters, then those
+    with."""
+    quick = not arguments
+    arguments = [argument for argument in arguments if argument != ALL]
+    without = _marked("not cluster and not slow" if quick else "not cluster", reports / "others.xml")
+    workers = [] if any(argument.startswith("-n") for argument in arguments) else _workers()
+    # Whoever says how many tests run at a time means those without clusters: these run one after the other then.
+    at_a_time = AT_A_TIME if workers and not quick else ("-p", "no:xdist")
+    clusters = [*BAR, *PRELOADED, *_marked("cluster", reports / "clusters.xml"), *at_a_time]
+    return _in_turn(
+        [*BAR, *without, *workers, *arguments],
+        [*clusters, *([QUICK_CLUSTERS] if quick else _serial(arguments))],
+    )
+
+
+def _marked(expression: str, report: Path) -> list[str]:
+    return ["-m", expression, f"--junitxml={report}"]
+
+
+def _workers() -> list[str]:
+    return ["-n", str((os.cpu_count() or 1) + WORKERS_BEYOND_CORES)]
 
 
 def _files_with_clusters() -> list[str]:
@@ -99,13 +133,23 @@ def _pytest(arguments: list[str]) -> int:
     return _status(subprocess.run([sys.executable, "-m", "pytest", *arguments], cwd=ROOT, check=False))
 
 
-def _both(others: list[str], with_clusters: list[str]) -> tuple[int, int]:
-    """Two runs at the same time. What the first says is shown once the second has ended."""
-    command = ["nice", "-n", str(NICENESS), sys.executable, "-m", "pytest", *others]
+def _in_turn(*runs: list[str]) -> list[int]:
+    """One after the other, until one is interrupted or cannot run."""
+    statuses: list[int] = []
+    for run in runs:
+        statuses.append(_pytest(run))
+        if statuses[-1] not in (0, 1, NO_TESTS_COLLECTED):
+            break
+    return statuses
+
+
+def _beside(patient: list[str], *runs: list[str]) -> list[int]:
+    """Runs in turn, and a patient one at the same time. What that one says is shown once they have ended."""
+    command = ["nice", "-n", str(NICENESS), sys.executable, "-m", "pytest", *patient]
     with tempfile.NamedTemporaryFile() as said, open(said.name, encoding="utf-8", errors="replace") as heard:
         process = subprocess.Popen(command, cwd=ROOT, stdout=said, stderr=said)
         try:
-            second = _pytest(with_clusters)
+            statuses = _in_turn(*runs)
         finally:
             ended = False
             while not ended:
@@ -113,7 +157,7 @@ def _both(others: list[str], with_clusters: list[str]) -> tuple[int, int]:
                     process.wait(SHOWN_EVERY_S)
                 ended = process.returncode is not None
                 print(heard.read(), end="", flush=True)
-    return _status(process), second
+    return [*statuses, _status(process)]
 
 
 def _status(process: subprocess.Popen[bytes] | subprocess.CompletedProcess[bytes]) -> int:

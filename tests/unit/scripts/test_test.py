@@ -1,4 +1,4 @@
-"""The runner of the tests: two runs, one status, one last line."""
+"""The runner of the tests: several runs, one status, one last line."""
 
 from __future__ import annotations
 
@@ -70,17 +70,16 @@ def test_clusters_run_several_at_a_time_unless_told_otherwise(
     assert ("worksteal" in runs[1], "no:xdist" in runs[1]) == (several, not several)
 
 
-@pytest.mark.parametrize("statuses", [(0, 0), (1, 0), (0, 1)])
-def test_everything_is_run_at_the_same_time(
-    statuses: tuple[int, int], monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.parametrize("statuses", [[0, 0, 0], [1, 0, 0], [0, 1, 0], [0, 0, 1]])
+def test_with_all_each_test_is_in_one_run(statuses: list[int], monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[list[str]] = []
-    monkeypatch.setattr(_test, "_both", lambda *runs: asked.extend(runs) or statuses)
+    monkeypatch.setattr(_test, "_beside", lambda *runs: asked.extend(runs) or statuses)
     assert _test.main(["--all"]) == max(statuses)
-    others, with_clusters = asked
-    assert others[others.index("-m") + 1] == "not cluster"
-    assert with_clusters[with_clusters.index("-m") + 1] == "cluster"
+    computing, with_clusters, others = asked
+    assert [run[run.index("-m") + 1] for run in asked] == ["not cluster", "cluster", "not cluster"]
     assert "worksteal" in with_clusters
+    folders = [word for word in computing if (PROJECT / word).is_dir()]
+    assert [word.partition("=")[2] for word in others if word.startswith("--ignore=")] == folders != []
 
 
 def test_of_two_runs_at_the_same_time_everything_is_shown(
@@ -92,7 +91,7 @@ def test_of_two_runs_at_the_same_time_everything_is_shown(
     meet += "    while not pathlib.Path({!r}).exists():\n        time.sleep(0.01)\n    assert {}\n"
     (tmp_path / "test_one.py").write_text(meet.format("one", "two", "False"))
     (tmp_path / "test_two.py").write_text(meet.format("two", "one", "True"))
-    assert _test._both(["test_one.py"], ["test_two.py"]) == (1, 0)
+    assert _test._beside(["test_one.py"], ["test_two.py"]) == [0, 1]
     said = capfd.readouterr().out
     assert said.index("1 passed") < said.index("1 failed")
 
