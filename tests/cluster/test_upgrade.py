@@ -35,6 +35,8 @@ NAME = "remedy"
 LEFT_BEHIND = 3
 NOTICE_MS = 20_000
 WAIT_S = 120.0
+PAUSE_S = 0.3
+"""Between two transactions at a node: the load lasts for minutes, and leaves the cores to nodes that start."""
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -89,7 +91,7 @@ async def test_a_network_of_the_first_release_learns_an_application(
 
     settings = {"sync": {"snapshot_gap": 5}}
     async with LocalCluster(4, program=program, observers=2, observer_settings=settings) as cluster:
-        async with Load(cluster, range(3)) as load:
+        async with Load(cluster, range(3), PAUSE_S) as load:
             await load.more(20, WAIT_S)
             for index in range(4):
                 programs[index] = without if index == LEFT_BEHIND else new
