@@ -1,6 +1,7 @@
 """The portal, built from this checkout, in a real browser.
 
-A browser is Debian's `chromium`, or what CONSILIUM_BROWSER names. Without one these tests are skipped.
+A browser is Debian's `chromium-headless-shell` or `chromium`, or what CONSILIUM_BROWSER names. Without one these tests
+are skipped.
 """
 
 from __future__ import annotations
@@ -17,7 +18,8 @@ from scripts import _portal
 from tests.portal.browsers import Browsers
 from tests.portal.visitor import Visitor
 
-NAMES = ("chromium", "chromium-browser", "google-chrome")
+NAMES = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
+"""The first is Chromium without its windows and menus, which cost much and are not looked at."""
 QUIET = (
     "--disable-background-networking",
     "--disable-component-update",
@@ -35,7 +37,9 @@ def browser_program() -> str:
     named = os.environ.get("CONSILIUM_BROWSER")
     found = named or next(filter(None, map(shutil.which, NAMES)), None)
     if found is None:
-        pytest.skip("no browser is here: apt-get install chromium, or name one in CONSILIUM_BROWSER")
+        pytest.skip(
+            "no browser is here: apt-get install chromium-headless-shell, or name one in CONSILIUM_BROWSER"
+        )
     return found
 
 
