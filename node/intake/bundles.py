@@ -11,7 +11,7 @@ import contextlib
 import copy
 import secrets
 import string
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
@@ -80,7 +80,7 @@ class Taken:
     kinds of official numbers that the patient was registered under, `wallet` is the file of the wallet that the
     institution keeps for the patient. `known` counts the file's records that were recorded before, and are left out;
     `corrected` those that took the place of an earlier version. `same` has what those were recorded as that came with
-    an id and were known."""
+    an id and were known, or were older than what is."""
 
     path: Path
     imported: Imported
@@ -335,9 +335,11 @@ class Intake:
         progress: Callable[[int, int], None] = lambda done, total: None,
         *,
         again: bool = False,
+        keep_same: Callable[[Mapping[bytes, bytes]], Awaitable[None]] | None = None,
     ) -> Taken:
         """Enrol the bundle's patient if need be, open the compartments, classify, seal and anchor every entry that was
-        not recorded before; with `again` all of them. New versions take the place of old ones.
+        not recorded before; with `again` all of them. New versions take the place of old ones. `keep_same` is awaited
+        with `Taken.same` before a record leaves, for whoever needs that after a crash.
 
         Raises Refused: the ledger's codes, `records.other_custodian`, and as `Whose.owner`. Taking a file again
         after a failure anchors it as a new bundle; what the failure left behind is named by nothing. Whether the
@@ -364,6 +366,8 @@ class Intake:
             await asyncio.to_thread(self._whose.opened, file, patient)
             notes += await self._delivery_notes(patient, found.payloads)
         notes += found.notes
+        if keep_same is not None:
+            await keep_same(found.same)
         if not found.payloads:
             corrected = await self._recognising.correct(patient)
             return Taken(
@@ -415,6 +419,10 @@ class Intake:
             wallet=kept,
             same=found.same,
         )
+
+    async def correct(self, patient: bytes) -> int:
+        """Have the new versions of an import that was cut off take the place of old ones. Returns how many."""
+        return await self._recognising.correct(patient)
 
     async def _nothing(self, patient: bytes) -> Imported:
         """An import of a file of which all was recorded before."""

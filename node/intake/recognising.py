@@ -62,6 +62,10 @@ class Recognised:
     def leave_out(self, payload: Payload, known: Recorded) -> None:
         """It is recorded already, as that."""
         self.known += 1
+        self.stands_as(payload, known)
+
+    def stands_as(self, payload: Payload, known: Recorded) -> None:
+        """Whoever names it by the id that it came with means that one."""
         if payload.record is not None:
             self.same[payload.record] = known.record
 
@@ -241,6 +245,7 @@ class Recognising:
         is_earlier = 0 < new.updated_ms < newest.updated_ms
         if not is_later and (is_earlier or any(new.content == one.content for one in versions)):
             found.older += 1
+            found.stands_as(payload, newest)
             return False
         found.corrected[new.record] = newest.record
         return True

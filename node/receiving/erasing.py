@@ -95,8 +95,8 @@ def _drop_waiting(table: sqlite3.Connection, identity: bytes) -> None:
         f"code = CASE code WHEN '' THEN ?2 ELSE code END WHERE number IN (SELECT delivery {theirs})",
         (identity, ERASED),
     )
-    table.execute("DELETE FROM share WHERE person = ?", (identity,))
-    table.execute("DELETE FROM queue WHERE person = ?", (identity,))
+    for name in ("share", "queue", "run"):
+        table.execute(f"DELETE FROM {name} WHERE person = ?", (identity,))
 
 
 def _without(records: bytes, own: Set[bytes]) -> bytes:

@@ -196,6 +196,23 @@ class Inbox:
                 "UPDATE share SET batch = ? WHERE number = ?", [(batch, one) for one in numbers]
             )
 
+    def note_run(self, person: bytes, digest: bytes, same: Mapping[bytes, bytes]) -> None:
+        """A run of a batch is about to leave: if it arrives, what was promised under these ids stands under those.
+        Durable on return, and kept until the batch has `arrived`."""
+        with self._file.writing() as table:
+            table.execute("DELETE FROM run WHERE digest = ?", (digest,))
+            table.executemany(
+                "INSERT INTO run VALUES (?, ?, ?, ?)",
+                [(digest, one, person, two) for one, two in same.items()],
+            )
+
+    def run(self, digest: bytes) -> dict[bytes, bytes]:
+        """What was noted when a run left last."""
+        with self._file.reading() as table:
+            return dict(
+                table.execute("SELECT record, stands FROM run WHERE digest = ?", (digest,)).fetchall()
+            )
+
     def arrived(
         self,
         person: bytes,
@@ -232,6 +249,7 @@ class Inbox:
             table.executemany(
                 "UPDATE record SET stands = ? WHERE record = ?", [(two, one) for one, two in same.items()]
             )
+            table.execute("DELETE FROM run WHERE person = ?", (person,))
             if table.execute("SELECT 1 FROM share WHERE person = ?", (person,)).fetchone() is None:
                 table.execute("DELETE FROM queue WHERE person = ?", (person,))
 

@@ -57,6 +57,7 @@ async def opened(
                 session,
                 accounts,
                 journal,
+                inbox,
                 withdrawing,
                 custodians=_Custodians(custodians, session.identity).answering,
                 recorder=recorders.find,

@@ -27,6 +27,7 @@ from consilium.node.intake.journal import IntakeJournal
 from consilium.node.intake.whose import Word
 from consilium.node.receiving.accounts import Accounts
 from consilium.node.receiving.contents import Item, Person, Share
+from consilium.node.receiving.inbox import Inbox
 from consilium.node.receiving.people import document
 from consilium.node.receiving.withdrawing import Withdrawing
 
@@ -63,6 +64,7 @@ class Recording:
         session: Session,
         accounts: Accounts,
         journal: IntakeJournal,
+        inbox: Inbox,
         withdrawing: Withdrawing,
         *,
         custodians: Callable[[], Awaitable[Mapping[bytes, RpcClient]]],
@@ -73,6 +75,7 @@ class Recording:
         self._session = session
         self._accounts = accounts
         self._journal = journal
+        self._inbox = inbox
         self._withdrawing = withdrawing
         self._custodians = custodians
         self._recorder = recorder
@@ -87,13 +90,13 @@ class Recording:
         """Record a person's shares, in their order. Once it returns, they are on the ledger. Raises Refused as
         `Intake.take` and `Withdrawing`."""
         arrived = Arrived()
-        for number, (share, items) in enumerate(runs(shares)):
+        for number, (share, promised) in enumerate(runs(shares)):
+            items = [item.meaning(lambda one: arrived.same.get(one, one)) for item in promised]
             if items[0].raw is None:
                 await self._withdrawing.erase(identity, items)
                 items = await self._withdrawing.last_versions(identity, items)
             if not items:
                 continue
-            items = [item.meaning(lambda one: arrived.same.get(one, one)) for item in items]
             digest = hashlib.sha256(batch + number.to_bytes(4, "big")).digest()
             await self._one(identity, share, items, digest, arrived, is_again=is_again)
         return arrived
@@ -108,34 +111,45 @@ class Recording:
         *,
         is_again: bool,
     ) -> None:
-        if is_again and not await self._is_new(identity, share, items, digest, arrived):
+        if is_again and await self._arrived_before(identity, share, items, digest, arrived):
             return
-        if is_again:
-            # of a run that was cut off, the ledger may have some already, under the first ids
-            fresh = {one.record: new_id() for one in items}
-            items = [msgspec.structs.replace(one, record=fresh[one.record]) for one in items]
-            arrived.same |= fresh
+        # of a run that was cut off, the ledger may have some already, under the first ids
+        ids = {one.record: new_id() if is_again else one.record for one in items}
+        items = [msgspec.structs.replace(one, record=ids[one.record]) for one in items]
+
+        def meant(known: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
+            stand = {promised: known.get(sent, sent) for promised, sent in ids.items()}
+            return {promised: record for promised, record in stand.items() if record != promised}
+
+        async def keep(known: Mapping[bytes, bytes]) -> None:
+            if same := meant(known):
+                await asyncio.to_thread(self._inbox.note_run, identity, digest, same)
+
         try:
-            taken = await (await self._intake(share, identity)).take(self._file(share, items, digest))
+            intake = await self._intake(share, identity)
+            taken = await intake.take(self._file(share, items, digest), keep_same=keep)
         except Refused:
             self._welcomed.pop(identity, None)  # their compartments may be others by now
             raise
         arrived.height = max(arrived.height, taken.imported.height)
-        arrived.same |= {one: taken.same.get(two, two) for one, two in arrived.same.items()} | dict(
-            taken.same
-        )
+        arrived.same |= meant(taken.same)
 
-    async def _is_new(
+    async def _arrived_before(
         self, identity: bytes, share: Share, items: Sequence[Item], digest: bytes, arrived: Arrived
     ) -> bool:
-        """Whether a run that may have gone before has to go. Raises Refused where nobody can tell yet."""
+        """Whether a run that was cut off is on the ledger; what was left to do for it is done then. Raises Refused
+        where nobody can tell yet."""
+        intake = await self._intake(share, identity)
         try:
-            await (await self._intake(share, identity)).require_new(self._file(share, items, digest))
+            await intake.require_new(self._file(share, items, digest))
         except Refused as refusal:
             if refusal.code != _BEFORE:
                 raise
-            arrived.height = int((await self._session.rpc.status())["height"])
+        else:
             return False
+        await intake.correct(identity)
+        arrived.same |= await asyncio.to_thread(self._inbox.run, digest)
+        arrived.height = int((await self._session.rpc.status())["height"])
         return True
 
     async def _intake(self, share: Share, identity: bytes) -> Intake:
