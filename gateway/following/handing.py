@@ -38,6 +38,8 @@ _LATER: Final = ("receiving.full", "receiving.unusable", "records.journal_unusab
 _OF_PERSON: Final = ("bundle.person_", _UNKNOWN_PATIENT, "records.other_custodian", "erasure.erased")
 """What is said of all that a patient has."""
 _FORGOTTEN: Final = "receiving.unusable"
+_WENT: Final = (Fate.TAKEN, Fate.GONE)
+"""The road has it, be it a version or a deletion."""
 LOOKED_AT: Final = 1_000
 UNDECIDED_MAX_S: Final = 300.0
 """So long the ledger may decide on no delivery. A first run can take hours, so what is bounded is standing still."""
@@ -97,7 +99,7 @@ class _News:
 
     def settled(self, fate: Fate) -> Thing:
         """What is known of it from now on. What did not go leaves whose the earlier version is."""
-        went = fate in (Fate.TAKEN, Fate.GONE)
+        went = fate in _WENT
         patient = (
             self.before.patient if self.before is not None and self.is_there and not went else self.patient
         )
@@ -242,9 +244,7 @@ class Handing:
                 if taken is None or taken.standing is Standing.REFUSED:
                     code = _FORGOTTEN if taken is None else taken.code
                     known = await asyncio.to_thread(self._known.find, names)
-                    lost = [
-                        one._replace(fate=Fate.REFUSED) for one in known.values() if one.fate is Fate.TAKEN
-                    ]
+                    lost = [one._replace(fate=Fate.REFUSED) for one in known.values() if one.fate in _WENT]
                     await asyncio.to_thread(self._known.note, lost)
                     for one in lost:
                         self.told.leave_out(one.name, refused_by_others(code, ""))

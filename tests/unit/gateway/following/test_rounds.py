@@ -194,6 +194,27 @@ async def test_what_the_ledger_refuses_later_is_named_and_tried_again(
     assert road.came == ["Patient/1", "Condition/one", "Condition/one"]
 
 
+async def test_a_deletion_that_the_ledger_refuses_is_named_and_tried_again(
+    hospital: Hospital, road: KeepingRoad, follow
+) -> None:
+    hospital.put(patient())
+    hospital.put(allergy("one"))
+    async with follow() as rounds:
+        await rounds.once()
+        await rounds.settle()
+        hospital.delete("Condition/one")
+        road.refused_later.add("Condition/one")
+        await rounds.once()
+        await rounds.settle()
+        assert "records.other_custodian" in rounds._parts.handing.told.left_out["Condition/one"]
+        road.refused_later.clear()
+        rounds._parts.known.say("again", 0.0)
+        assert await rounds.once() == 1
+        await rounds.settle()
+        assert await rounds.once() == 0
+    assert road.taken_out == [("Condition/one", False)] * 2
+
+
 async def dies_once_the_road_has_something(road: KeepingRoad, follow) -> None:
     async def take(delivery):
         await KeepingRoad.take(road, delivery)
