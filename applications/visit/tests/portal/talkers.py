@@ -18,6 +18,8 @@ from tests.portal.visitor import PATIENCE_MS, Visitor
 HERE: Final = Path(__file__).parent
 LOOPBACK: Final = HERE / "loopback.js"
 HEAR_S: Final = 2.0
+ALLOWED: Final = ("camera", "microphone")
+"""A browser offers all its addresses only to a page that has these, and its headless shell asks nobody."""
 ORIGIN: Final = "http://localhost"
 """Nobody listens there: the test answers every request itself."""
 PLACES: Final = {"web": WEB, "visit": ROOT / "applications" / "visit" / "portal", "tests": HERE}
@@ -62,14 +64,14 @@ class Room:
 async def visitor_at(there: Alone, folder: Path, **how: Any) -> Visitor:
     """Somebody at the portal, in a browser of their own."""
     here = {"locale": "en-GB", "viewport": {"width": 1200, "height": 900}, **how}
-    context = await there.browser.new_context(**here)
+    context = await there.browser.new_context(permissions=ALLOWED, **here)
     await context.add_init_script(path=LOOPBACK)
     return Visitor(await context.new_page(), folder)
 
 
 async def side_of(there: Alone, room: Room, side: int) -> tuple[BrowserContext, Page]:
     """Somebody in a browser of their own, in this room."""
-    context = await there.browser.new_context()
+    context = await there.browser.new_context(permissions=ALLOWED)
     await context.add_init_script(path=LOOPBACK)
     await context.expose_function("sayInRoom", room.say)
     await context.expose_function("hearInRoom", room.hear)
