@@ -9,9 +9,13 @@ import pytest
 import typer
 from rich.console import Console
 
+from consilium import applications
 from consilium.client.terminal.output import ExitStatus, Report, example, exit_status, reporting, say, table
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import Contradicted, InvariantBroken, Refused
+
+for _name in applications.names():
+    applications.refusals(_name)  # adds the codes of applications
 
 
 def _end(error: BaseException, as_json: bool = False) -> int:
