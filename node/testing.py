@@ -335,9 +335,10 @@ class LocalCluster:
         """Wait until each node that runs and is not paused has the blocks that any node which it reaches has now.
 
         A node answers as soon as it has committed a block, and others may take a moment longer: this stands between
-        doing something at one node and looking for it at another. Raises TimeoutError as `wait_height`.
+        doing something at one node and looking for it at another. Raises TimeoutError as `wait_height`, and Refused
+        where a node does not say how high it is.
         """
-        awake = set(self._awake())
+        awake = {index for index in self._awake() if index < len(self.clients) and self.pid(index)}
         for group in [awake] if self._groups is None else self._groups:
             if len(together := sorted(group & awake)) > 1:
                 await self.wait_progress(0, together, timeout_s)

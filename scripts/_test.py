@@ -4,9 +4,9 @@ Without arguments it leaves out what takes long, and still walks the whole path 
 minutes. `--all`, as `.ci/run` says, leaves out nothing.
 
 Cluster tests start real processes with real timeouts, and often wait: three run at a time, and no more, since beside
-many their failures would mean nothing. With `--all`, tests that only compute take what these leave of the cores: they
-do not mind being kept waiting. The last line counts all runs, in pytest's own words; the status is that of the first
-run that failed.
+many their failures would mean nothing. With `--all` and no other argument, tests that only compute take what these
+leave of the cores: they do not mind being kept waiting. The last line counts all runs, in pytest's own words; the
+status is that of the first run that failed.
 """
 
 from __future__ import annotations
@@ -35,6 +35,8 @@ BAR = ("-p", "scripts._test_bar")
 PRELOADED = ("-p", "tests.preloaded")
 """Starts nodes some three times as fast."""
 AT_A_TIME = ("-n", "3", "--dist", "worksteal")
+CLUSTERS_CORES = 2
+"""So many are kept busy by the clusters."""
 WORKERS_BEYOND_CORES = 2
 """Tests without clusters wait for almost half of their time, for disks and for blocks of a node in memory."""
 COMPUTING = (
@@ -87,7 +89,9 @@ def main(arguments: list[str]) -> int:
 
 def _everything(reports: Path) -> list[int]:
     """The clusters, then the other tests that wait; beside both, those that compute."""
-    computing = [*_marked("not cluster", reports / "computing.xml"), *BESIDE_OTHERS, *COMPUTING]
+    cores = os.cpu_count() or 1
+    spare = ["-n", str(cores - CLUSTERS_CORES)] if cores > CLUSTERS_CORES + 1 else []
+    computing = [*_marked("not cluster", reports / "computing.xml"), *BESIDE_OTHERS, *spare, *COMPUTING]
     clusters = [*BAR, *PRELOADED, *_marked("cluster", reports / "clusters.xml"), *AT_A_TIME]
     others = [*BAR, *_marked("not cluster", reports / "others.xml"), *_workers()]
     return _beside(
@@ -139,6 +143,7 @@ def _in_turn(*runs: list[str]) -> list[int]:
     for run in runs:
         statuses.append(_pytest(run))
         if statuses[-1] not in (0, 1, NO_TESTS_COLLECTED):
+            print(f"pytest ended with status {statuses[-1]}: what was to follow has not run.", flush=True)
             break
     return statuses
 

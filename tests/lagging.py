@@ -20,14 +20,17 @@ LAG_S = 0.25
 
 
 def pytest_addoption(parser):
-    parser.addoption(
-        "--lagging", default="", metavar="I,J", help="the nodes of each cluster that commit late"
-    )
+    told = "the nodes of each cluster that commit late, by their numbers"
+    parser.addoption("--lagging", type=numbers, default="1,2,3", metavar="I,J", help=told)
+
+
+def numbers(text):
+    return [int(number) for number in text.split(",")]
 
 
 def pytest_sessionstart(session):
     """After `tests.preloaded` has said how nodes are started."""
-    names = {f"node-{index.strip()}" for index in session.config.getoption("lagging").split(",")}
+    names = {f"node-{index}" for index in session.config.getoption("lagging")}
     spawn, words = processes.spawn, len(processes.PROGRAM)
 
     def spawn_late(command, **how):

@@ -119,13 +119,14 @@ async def test_nodes_go_when_their_owner_is_killed(tmp_path: Path) -> None:
 
 async def test_a_node_that_died_by_itself_fails_the_test() -> None:
     async def work() -> None:
-        async with LocalCluster(nodes=1) as cluster:
+        async with LocalCluster(nodes=2) as cluster:
             pid = cluster.pid(0)
             assert pid is not None
             os.kill(pid, signal.SIGKILL)
             async with asyncio.timeout(20):
                 while cluster.pid(0) is not None:  # noqa: ASYNC110 - the system decides it
                     await asyncio.sleep(0.02)
+            await cluster.wait_level()  # the dead are not asked
 
     with pytest.raises(RuntimeError, match="node-0 ended by itself"):
         await work()

@@ -167,7 +167,7 @@ export async function openLink(session, token, passcode = "") {
   const known = await session.state("guest", door.place);
   require(known, "guest.unknown", "no such link on this network");
   const letter = await fetchLetter(session, door, stateKey("guest", door.place), known.sealed, answer).catch((error) => {
-    // The link is this door's own, so it has ended: perhaps while its passcode was typed.
+    // For this node the door opens no more: as a rule the link ended while its passcode was typed.
     throw error instanceof Refused && error.code === "letters.not_yours" ? new Refused("guest.over") : error;
   });
   const { root, ...shared } = sharedHalf(letter, secret, answer);

@@ -33,7 +33,7 @@ def test_the_last_line_reads_as_pytest_writes_it() -> None:
     assert _test._summary(Counter(), 0).strip("=").strip() == "no tests ran in 0.00s"
 
 
-def test_outcomes_are_counted_over_both_runs(tmp_path: Path) -> None:
+def test_outcomes_are_counted_over_all_runs(tmp_path: Path) -> None:
     first, second = tmp_path / "1.xml", tmp_path / "2.xml"
     first.write_text(
         "<testsuites><testsuite><testcase/><testcase><failure/></testcase></testsuite></testsuites>"
@@ -49,7 +49,7 @@ def test_outcomes_are_counted_over_both_runs(tmp_path: Path) -> None:
     ("statuses", "expected"),
     [((0, 0), 0), ((1, 0), 1), ((0, 1), 1), ((0, 5), 0), ((5, 0), 0), ((5, 5), 5), ((5, 1), 1)],
 )
-def test_a_failure_of_either_run_is_the_status(
+def test_a_failure_of_any_run_is_the_status(
     statuses: tuple[int, int], expected: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     runs = iter(statuses)
@@ -96,10 +96,13 @@ def test_of_two_runs_at_the_same_time_everything_is_shown(
     assert said.index("1 passed") < said.index("1 failed")
 
 
-def test_an_interrupted_first_run_ends_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_interrupted_first_run_ends_it(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     runs = iter([2])
     monkeypatch.setattr(_test, "_pytest", lambda arguments: next(runs))
     assert _test.main([]) == 2
+    assert "what was to follow has not run" in capsys.readouterr().out
 
 
 def test_without_a_fitting_python_the_scripts_say_what_to_install() -> None:
