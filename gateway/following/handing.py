@@ -16,6 +16,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final, Protocol
 
 import structlog
+from nacl.utils import random
 
 from consilium.gateway.following.beside import Beside
 from consilium.gateway.following.known import Fate, Known, Thing
@@ -336,14 +337,17 @@ class Handing:
         return beside if who is None else [who, *beside]
 
     def _delivery(self, news: Sequence[_News], beside: Sequence[Version]) -> Delivery:
-        """What goes beside the news makes no difference to the key: after a crash it may be other versions."""
+        """What goes beside the news makes no difference to the key: after a crash it may be other versions.
+
+        A deletion has no mark to tell it from an earlier one that a crash left uncounted, and coming twice it does no
+        harm: so its key is new each time."""
         own = {one.name for one in news}
         changes = [Change(one.name, one.raw) for one in beside if one.name not in own]
         said = []
         for one in news:
             raw = None if one.version is None else one.version.raw
             changes.append(Change(one.name, raw, is_error=one.is_error))
-            said += [one.name.encode(), one.times.to_bytes(8, "big"), one.mark]
+            said += [one.name.encode(), one.times.to_bytes(8, "big"), one.mark or random(MARK_BYTES)]
         return Delivery(_KEY.digest(self._secret, self._base.encode(), *said), self._base, tuple(changes))
 
 

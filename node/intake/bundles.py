@@ -383,6 +383,7 @@ class Intake:
         bundle = new_id()
         await asyncio.to_thread(self._journal.begin, file.sha256, patient, bundle)
         await asyncio.to_thread(self._journal.note_recorded, patient, bundle, found.noted, found.corrected)
+        await self._classing.note(file.bundle, patient, prepared)
 
         async def keep_last(signed: Verified[Transaction]) -> None:
             await asyncio.to_thread(self._journal.close, bundle, signed.raw)
@@ -398,7 +399,6 @@ class Intake:
             keep_last=keep_last,
             unsorted=class_map is None,
         )
-        await self._classing.note(file.bundle, patient, prepared)
         await asyncio.to_thread(self._journal.finish, bundle)
         corrected = await self._recognising.correct(patient)
         if found.corrected and not corrected:

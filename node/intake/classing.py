@@ -33,7 +33,8 @@ class Classing:
         return await asyncio.to_thread(self._prepare, bundle, patient, author)
 
     async def note(self, bundle: Bundle, patient: bytes, prepared: Prepared) -> None:
-        """The bundle is recorded: later ones may refer to it. Durable on return."""
+        """The bundle is about to be recorded: later ones may refer to it, whatever ends this process then. Durable on
+        return."""
         await asyncio.to_thread(self._earlier.note, patient, self.remember(bundle, patient, prepared))
 
     def remember(self, bundle: Bundle, patient: bytes, prepared: Prepared) -> dict[str, tuple[int, ...]]:

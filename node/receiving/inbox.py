@@ -2,7 +2,7 @@
 
 Each commit is synced: a sender who was told *accepted* need not keep anything. A patient's shares of deliveries leave
 in the order in which they came, several together. Which ones go together is written down before they leave: after a
-crash the same go again, and are known as those that may have arrived.
+crash the same go again, and are known as those that may have arrived. So are the ids that their records get.
 """
 
 from __future__ import annotations
@@ -58,6 +58,14 @@ class State(NamedTuple):
     waiting: int
     height: int
     code: str
+
+
+class Run(NamedTuple):
+    """Changes of a batch that go in one import: under which ids those stand, once it arrives, that were promised under
+    others. `is_done`: all were known, so that nothing had to leave."""
+
+    same: Mapping[bytes, bytes]
+    is_done: bool
 
 
 class Inbox:
@@ -196,22 +204,22 @@ class Inbox:
                 "UPDATE share SET batch = ? WHERE number = ?", [(batch, one) for one in numbers]
             )
 
-    def note_run(self, person: bytes, digest: bytes, same: Mapping[bytes, bytes]) -> None:
-        """A run of a batch is about to leave: if it arrives, what was promised under these ids stands under those.
-        Durable on return, and kept until the batch has `arrived`."""
+    def note_run(self, person: bytes, digest: bytes, run: Run) -> None:
+        """Durable on return, and kept until the batch has `arrived`; not at all for who was erased meanwhile."""
+        same = b"".join(promised + stands for promised, stands in run.same.items())
         with self._file.writing() as table:
-            table.execute("DELETE FROM run WHERE digest = ?", (digest,))
-            table.executemany(
-                "INSERT INTO run VALUES (?, ?, ?, ?)",
-                [(digest, one, person, two) for one, two in same.items()],
+            table.execute(
+                "INSERT OR REPLACE INTO run SELECT ?1, ?2, ?3, ?4 WHERE EXISTS (SELECT 1 FROM share WHERE person = ?2)",
+                (digest, person, same, run.is_done),
             )
 
-    def run(self, digest: bytes) -> dict[bytes, bytes]:
-        """What was noted when a run left last."""
+    def noted_run(self, digest: bytes) -> Run:
+        """What was noted last of a run."""
         with self._file.reading() as table:
-            return dict(
-                table.execute("SELECT record, stands FROM run WHERE digest = ?", (digest,)).fetchall()
-            )
+            found = table.execute("SELECT same, is_done FROM run WHERE digest = ?", (digest,)).fetchone()
+        same, is_done = found or (b"", False)
+        ids = _ids(same)
+        return Run(dict(zip(ids[::2], ids[1::2], strict=True)), bool(is_done))
 
     def arrived(
         self,
@@ -287,5 +295,8 @@ def _state(table: sqlite3.Connection, key: bytes) -> State | None:
     if found is None:
         return None
     key, records, waiting, height, code = found
-    parts = [records[start : start + RECORD_BYTES] for start in range(0, len(records), RECORD_BYTES)]
-    return State(key, tuple(None if one == _NONE else one for one in parts), waiting, height, code)
+    return State(key, tuple(None if one == _NONE else one for one in _ids(records)), waiting, height, code)
+
+
+def _ids(joined: bytes) -> list[bytes]:
+    return [joined[start : start + RECORD_BYTES] for start in range(0, len(joined), RECORD_BYTES)]

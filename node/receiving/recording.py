@@ -27,7 +27,7 @@ from consilium.node.intake.journal import IntakeJournal
 from consilium.node.intake.whose import Word
 from consilium.node.receiving.accounts import Accounts
 from consilium.node.receiving.contents import Item, Person, Share
-from consilium.node.receiving.inbox import Inbox
+from consilium.node.receiving.inbox import Inbox, Run
 from consilium.node.receiving.people import document
 from consilium.node.receiving.withdrawing import Withdrawing
 
@@ -49,9 +49,11 @@ class Received:
 
 @dataclass(slots=True)
 class Arrived:
-    """The last block, and what the ledger knew under another id before."""
+    """How far a batch has come: the last block, how many of its items are done with, and the ids under which the ledger
+    has what was promised under others."""
 
     height: int = 0
+    items: int = 0
     same: dict[bytes, bytes] = field(default_factory=dict)
 
 
@@ -84,22 +86,28 @@ class Recording:
         self._welcomed: dict[bytes, ClassMap] = {}
         self._since_s = time.monotonic()
 
+    async def catch_up(self) -> None:
+        """Wait until certified state has all that the node has committed. What this process records it finds anyhow,
+        but what another one recorded a moment ago would seem never to have come. Raises Refused `rpc.*`."""
+        rpc = self._session.rpc
+        tip = await rpc.block(int((await rpc.status())["height"]))
+        if tip.transactions:
+            await rpc.wait(tip.transactions[-1], certified=True)
+
     async def record(
-        self, identity: bytes, batch: bytes, shares: Sequence[Share], *, is_again: bool
-    ) -> Arrived:
+        self, identity: bytes, batch: bytes, shares: Sequence[Share], arrived: Arrived, *, is_again: bool
+    ) -> None:
         """Record a person's shares, in their order. Once it returns, they are on the ledger. Raises Refused as
-        `Intake.take` and `Withdrawing`."""
-        arrived = Arrived()
+        `Intake.take` and `Withdrawing`; `arrived` says how far it came."""
         for number, (share, promised) in enumerate(runs(shares)):
             items = [item.meaning(lambda one: arrived.same.get(one, one)) for item in promised]
             if items[0].raw is None:
                 await self._withdrawing.erase(identity, items)
                 items = await self._withdrawing.last_versions(identity, items)
-            if not items:
-                continue
-            digest = hashlib.sha256(batch + number.to_bytes(4, "big")).digest()
-            await self._one(identity, share, items, digest, arrived, is_again=is_again)
-        return arrived
+            if items:
+                digest = hashlib.sha256(batch + number.to_bytes(4, "big")).digest()
+                await self._one(identity, share, items, digest, arrived, is_again=is_again)
+            arrived.items += len(promised)
 
     async def _one(
         self,
@@ -123,7 +131,7 @@ class Recording:
 
         async def keep(known: Mapping[bytes, bytes]) -> None:
             if same := meant(known):
-                await asyncio.to_thread(self._inbox.note_run, identity, digest, same)
+                await asyncio.to_thread(self._inbox.note_run, identity, digest, Run(same, is_done=False))
 
         try:
             intake = await self._intake(share, identity)
@@ -131,6 +139,11 @@ class Recording:
         except Refused:
             self._welcomed.pop(identity, None)  # their compartments may be others by now
             raise
+        if not taken.imported.records:
+            # The journal has no word of it, and going again it would undo the runs that follow.
+            await asyncio.to_thread(
+                self._inbox.note_run, identity, digest, Run(meant(taken.same), is_done=True)
+            )
         arrived.height = max(arrived.height, taken.imported.height)
         arrived.same |= meant(taken.same)
 
@@ -139,16 +152,14 @@ class Recording:
     ) -> bool:
         """Whether a run that was cut off is on the ledger; what was left to do for it is done then. Raises Refused
         where nobody can tell yet."""
-        intake = await self._intake(share, identity)
-        try:
-            await intake.require_new(self._file(share, items, digest))
-        except Refused as refusal:
-            if refusal.code != _BEFORE:
-                raise
-        else:
+        intake, run = (
+            await self._intake(share, identity),
+            await asyncio.to_thread(self._inbox.noted_run, digest),
+        )
+        if not run.is_done and await _is_new(intake, self._file(share, items, digest)):
             return False
         await intake.correct(identity)
-        arrived.same |= await asyncio.to_thread(self._inbox.run, digest)
+        arrived.same |= run.same
         arrived.height = int((await self._session.rpc.status())["height"])
         return True
 
@@ -174,6 +185,16 @@ class Recording:
     def _file(self, share: Share, items: Sequence[Item], digest: bytes) -> Received:
         person = Person(share.patient, share.patient_url)
         return Received(Path(share.source), document(person, _entries(items), digest).bundle, digest)
+
+
+async def _is_new(intake: Intake, file: Received) -> bool:
+    try:
+        await intake.require_new(file)
+    except Refused as refusal:
+        if refusal.code != _BEFORE:
+            raise
+        return False
+    return True
 
 
 def runs(shares: Sequence[Share]) -> Iterator[tuple[Share, list[Item]]]:

@@ -13,6 +13,7 @@ import time
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager
+from itertools import accumulate
 from pathlib import Path
 from typing import Final
 
@@ -196,9 +197,13 @@ class Receiving:
 
     async def _record(self, group: asyncio.TaskGroup) -> None:
         """A disk that is full stops nobody who reads: what waits is tried again."""
+        has_caught_up = False
         while True:
             self._news.clear()
             try:
+                if not has_caught_up:
+                    await self._recording.catch_up()
+                    has_caught_up = True
                 await self._sweep()
                 await self._begin(group)
             except Refused as refusal:
@@ -250,10 +255,10 @@ class Receiving:
             batch, is_again = secrets.token_bytes(BATCH_BYTES), False
             await asyncio.to_thread(self._inbox.leave, batch, numbers)
         shares = await asyncio.to_thread(self._as_they_stand, [sealed for _, _, sealed in together])
+        arrived = Arrived()
         try:
-            await self._settle(
-                person, numbers, await self._recording.record(person, batch, shares, is_again=is_again)
-            )
+            await self._recording.record(person, batch, shares, arrived, is_again=is_again)
+            await self._settle(person, numbers, arrived)
         except Refused as refusal:
             if is_away(refusal) or refusal.code in _LATER:
                 raise
@@ -261,7 +266,7 @@ class Receiving:
                 left = [self._recorders.forget(one.recorder) for one in shares]
                 if any(left):
                     return  # next time the institution signs
-            await self._apart(person, numbers, shares, refusal)
+            await self._apart(person, numbers, shares, arrived, refusal)
 
     def _as_they_stand(self, sealed: Sequence[bytes]) -> list[Share]:
         """Shares, with the records that are meant by the ids that the ledger knows them under."""
@@ -271,15 +276,24 @@ class Receiving:
         ]
 
     async def _apart(
-        self, person: bytes, numbers: Sequence[int], shares: Sequence[Share], refusal: Refused
+        self,
+        person: bytes,
+        numbers: Sequence[int],
+        shares: Sequence[Share],
+        arrived: Arrived,
+        refusal: Refused,
     ) -> None:
-        """One share was refused: the others go all the same, each by itself."""
+        """One share was refused: those that have not arrived go all the same, each by itself."""
         if len(shares) == 1:
             _log.error("receiving.refused", code=refusal.code, detail=refusal.detail, source=shares[0].source)
             await self._settle(person, numbers, Arrived(), refusal.code)
             return
-        for number in numbers:
+        whole = sum(1 for items in accumulate(len(one.items) for one in shares) if items <= arrived.items)
+        # The last one first: after a crash, what is left of the batch has the runs that it had, by which they are known.
+        for number in reversed(numbers[whole:]):
             await asyncio.to_thread(self._inbox.leave, secrets.token_bytes(BATCH_BYTES), [number])
+        if whole:
+            await self._settle(person, numbers[:whole], arrived)
 
     async def _settle(self, person: bytes, numbers: Sequence[int], arrived: Arrived, code: str = "") -> None:
         await asyncio.to_thread(

@@ -4,12 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+from contextlib import closing
 
 import pytest
 
+from consilium.contracts.kernel.classes import HIV
+from consilium.gateway.conditions import Condition
 from consilium.gateway.server.writing.road import Change, Delivery, Standing
 from consilium.node.intake import bundles
-from consilium.node.receiving.inbox import Inbox
+from consilium.node.intake.earlier import EarlierClasses
+from consilium.node.intake.journal import JOURNAL_FILE, IntakeJournal
+from consilium.node.receiving.inbox import Inbox, Run
 from consilium.node.receiving.road import recording_beside
 from tests.unit.node.receiving.test_road import ADA, SOURCE, Ended, pulse
 from tests.unit.node.receiving.test_road import opened as opened
@@ -32,7 +37,7 @@ async def take(hospital, *changes):
     return await hospital.road.take(Delivery(next(_keys).to_bytes(32, "big"), SOURCE, changes))
 
 
-async def cut_off(opened, monkeypatch, where):
+async def cut_off(opened, monkeypatch, where=None):
     """Record until the process ends: before the first transaction leaves, once it has, or when all is recorded."""
 
     def end(*_, **__):
@@ -42,7 +47,7 @@ async def cut_off(opened, monkeypatch, where):
         async with opened(records=False) as hospital:
             if where == "arrived":
                 patch.setattr(Inbox, "arrived", end)
-            else:
+            elif where:
                 hospital.care.rpc.fail[where] = [Ended()]
             async with recording_beside(hospital.road) as recording, asyncio.timeout(60):
                 with pytest.RaisesGroup(Ended):
@@ -112,3 +117,98 @@ async def test_what_is_deleted_goes_though_an_older_version_came_last(opened):
         first = await hospital.bring(ADA, result("7", 62, day=2))
         await hospital.bring(result("7", 61, day=1))
         assert await chart(hospital, await take(hospital, gone("7")), first) == (3, 2)
+
+
+@pytest.mark.parametrize(
+    ("before", "known", "then", "expected"),
+    [
+        ([], result("7", 61), gone("7"), (3, 2)),
+        ([gone("7")], gone("7"), result("7", 70, day=3), (4, 2)),
+    ],
+    ids=["known, then deleted", "deleted twice, then made anew"],
+)
+async def test_what_was_known_does_not_undo_what_followed_it(
+    opened, monkeypatch, before, known, then, expected
+):
+    async with opened() as hospital:
+        first = await hospital.bring(ADA, result("7", 61))
+        for change in before:
+            await hospital.bring(change)
+    async with opened(records=False) as hospital:
+        await take(hospital, known)
+        last = await take(hospital, then)
+    await cut_off(opened, monkeypatch, "arrived")
+    async with opened() as hospital:
+        assert await chart(hospital, last, first) == expected
+
+
+@pytest.mark.parametrize("leaves", [None, 1, 2, 3])
+async def test_a_refused_share_neither_doubles_nor_loses_the_others(opened, monkeypatch, leaves):
+    """The process ends after so many shares were told with whom they leave."""
+    async with opened() as hospital:
+        first = await hospital.bring(ADA)
+    async with opened(records=False) as hospital:
+        await take(hospital, result("7", 61))
+        await take(hospital, gone("7"))
+        outdated = Condition(is_update=True, version="9")
+        refused = await take(hospital, Change("Observation/8", pulse(1, "8"), condition=outdated))
+        await take(hospital, result("9", 63))
+        last = await take(hospital, result("10", 64))
+    if leaves:
+        leave, calls = Inbox.leave, itertools.count()
+
+        def ending(*arguments):
+            if next(calls) == leaves:
+                raise Ended
+            leave(*arguments)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(Inbox, "leave", ending)
+            await cut_off(opened, monkeypatch)
+    async with opened() as hospital:
+        assert await chart(hospital, last, first) == (5, 4)
+        assert (await hospital.settled(refused)).standing is Standing.REFUSED
+
+
+async def test_nothing_is_recorded_before_what_another_process_recorded_is_certified(opened, monkeypatch):
+    async with opened() as hospital:
+        first = await hospital.bring(ADA, result("7", 61))
+        rpc = hospital.care.rpc
+    (*_, anchored), block, wait = await hospital.care.north.rpc.events(), rpc.block, rpc.wait
+    asked, certified = asyncio.Event(), asyncio.Event()
+
+    async def late(transaction, *arguments, **options):
+        if transaction == anchored.event.transaction and options["certified"]:
+            asked.set()
+            await certified.wait()
+        return await wait(transaction, *arguments, **options)
+
+    monkeypatch.setattr(rpc, "block", lambda height: block(anchored.cursor.height))
+    monkeypatch.setattr(rpc, "wait", late)
+    async with opened() as hospital, asyncio.timeout(60):
+        last = await take(hospital, gone("7"))
+        await asked.wait()
+        assert (await hospital.road.standing(last.key)).standing is Standing.PENDING
+        certified.set()
+        assert await chart(hospital, last, first) == (3, 2)
+
+
+async def test_the_classes_of_a_run_that_was_cut_off_are_known_to_later_ones(opened, monkeypatch, tmp_path):
+    label = {"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}
+    async with opened() as hospital:
+        first = await hospital.bring(ADA)
+    async with opened(records=False) as hospital:
+        last = await take(hospital, Change("Observation/7", pulse(61, meta={"security": [label]})))
+    await cut_off(opened, monkeypatch, "wait")
+    async with opened() as hospital:
+        assert await chart(hospital, last, first) == (2, 2)
+        patient = (await hospital.road.find(first.records[0])).patient
+        earlier = EarlierClasses(IntakeJournal(tmp_path / JOURNAL_FILE), hospital.care.north.wallet)
+        assert earlier.known(patient, ["Observation/7"]) == {"Observation/7": (HIV,)}
+
+
+def test_no_run_is_noted_for_somebody_of_whom_nothing_waits(tmp_path):
+    """They were erased while it was prepared."""
+    with closing(Inbox(tmp_path / "inbox", 1_000)) as inbox:
+        inbox.note_run(bytes(16), bytes(32), Run({bytes(16): bytes([1]) * 16}, is_done=True))
+        assert inbox.noted_run(bytes(32)) == Run({}, is_done=False)
