@@ -289,7 +289,7 @@ class Receiving:
             await self._settle(person, numbers, Arrived(), refusal.code)
             return
         whole = sum(1 for items in accumulate(len(one.items) for one in shares) if items <= arrived.items)
-        # The last one first: after a crash, what is left of the batch has the runs that it had, by which they are known.
+        # The last one first: what a crash leaves of the batch keeps the numbers by which its runs are known.
         for number in reversed(numbers[whole:]):
             await asyncio.to_thread(self._inbox.leave, secrets.token_bytes(BATCH_BYTES), [number])
         if whole:
