@@ -157,6 +157,11 @@ class RpcClient:
         if session is not None:
             await session.close()
 
+    def share_writes(self, other: RpcClient) -> None:
+        """From now on each of the two finds what the other has done, whichever nodes they ask. What this one did
+        before is not waited for any more."""
+        self._own = other._own
+
     @property
     def has_token(self) -> bool:
         """Whether it may ask for the privileged methods of the first URL's node."""

@@ -72,7 +72,12 @@ class Teller:
 @dataclass(frozen=True, slots=True)
 class Stage:
     """Where an application shows itself: a fresh network on this computer, and who listens. `sessions` are the
-    institutions', in the order of their names, each with its own node. The last two issue credentials."""
+    institutions', in the order of their names, each with its own node. The last two issue credentials. What one
+    has done the next one finds, as in a story, though its node may be a block behind."""
 
     sessions: Sequence[Session]
     teller: Teller
+
+    def __post_init__(self) -> None:
+        for one in self.sessions[1:]:
+            one.rpc.share_writes(self.sessions[0].rpc)

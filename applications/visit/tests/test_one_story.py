@@ -64,6 +64,8 @@ class Town:
 
     def __init__(self, cluster: LocalCluster, clinic: int) -> None:
         self.cluster, self.place = cluster, clinic
+        for one in cluster.clients[1:]:
+            one.share_writes(cluster.clients[0])
         self.clinic, self.pharmacy = self.session(clinic), self.session(1 - clinic)
         self.insurer, self.bank = self.session(INSURER), self.session(BANK)
         self.end_ms = self.clinic.clock_ms + 365 * DAY_MS
@@ -137,7 +139,6 @@ async def test_what_came_of_a_visit_is_one_transaction_though_the_primary_dies(t
         offered, _ = await client.offer(
             clinic, lee, licence, begins_ms, minutes=20, places=1, fee=Fee(euros, FEE)
         )
-        await cluster.wait_level()
         home = town.session(BANK, Wallet.create("somebody at home"))
         (hours,) = await client.hours(home, clinic.identity, begins_ms, begins_ms + 1)
         own = await client.book(

@@ -45,6 +45,23 @@ class Follower(FakeNode):
         return (b"new" if self.tip > 7 else b"old"), max(0, self.tip - 1)
 
 
+async def test_clients_that_share_their_writes_find_each_others() -> None:
+    ahead, behind = Follower(), Follower()
+    ahead.tip, behind.tip = 8, 7
+    async with (
+        served(ahead) as first,
+        served(behind) as second,
+        RpcClient(first.url) as writer,
+        RpcClient(second.url) as reader,
+    ):
+        reader.share_writes(writer)
+        await writer.wait(ID, certified=True)
+        asking = asyncio.create_task(reader.state(b"k"))
+        await behind.waiting.acquire()
+        behind.move(8)
+        assert await asking == (b"new", 7)
+
+
 async def test_state_is_answered_once_the_next_header_certifies_what_was_done() -> None:
     node = Follower()
     node.tip = 7
