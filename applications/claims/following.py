@@ -18,7 +18,7 @@ from consilium.applications.claims.billing import Billing
 from consilium.applications.claims.book import Book, KnownClaim, KnownPayment
 from consilium.applications.claims.contract import CHANGED, PAYMENTS, Changed, Claim
 from consilium.applications.claims.paying import Paying
-from consilium.client.acts.history import events_of, in_parts
+from consilium.client.acts.history import certified_events_of, in_parts
 from consilium.client.rpc import BEFORE_ALL, Cursor
 from consilium.client.session import Session
 from consilium.ledger import codec
@@ -42,7 +42,7 @@ async def catch_up(session: Session, book: Book) -> News:
     cursor = BEFORE_ALL if seen is None else Cursor.parse(seen)
     claims: dict[bytes, None] = {}
     payments: defaultdict[bytes, list[bytes]] = defaultdict(list)
-    async for item in events_of(session.rpc, (CHANGED.name,), session.identity, cursor):
+    async for item in certified_events_of(session.rpc, (CHANGED.name,), session.identity, cursor):
         told = codec.decode(item.event.data, Changed, EVENT_BYTES_MAX)
         claims[told.claim] = None
         if told.payment is not None:

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, TypeVar
 from consilium.applications.devices import contract
 from consilium.applications.devices.contract import Anchor, Gateway, Look, StandingPlan
 from consilium.client.acts import records
-from consilium.client.acts.history import events_of
+from consilium.client.acts.history import certified_events_of, events_of
 from consilium.client.judging import CertifiedState
 from consilium.client.rehearsal import rehearse
 from consilium.client.rpc import BEFORE_ALL, Committed, Cursor
@@ -115,7 +115,7 @@ async def closing(session: Session, look: bytes) -> contract.Looked | None:
 async def asked(session: Session, who: bytes, after: Cursor = BEFORE_ALL) -> tuple[list[bytes], Cursor]:
     """What somebody was asked to look at since a place in the chain, and the place up to which that is."""
     found = []
-    async for item in events_of(session.rpc, (contract.FLAGGED.name,), who, after):
+    async for item in certified_events_of(session.rpc, (contract.FLAGGED.name,), who, after):
         found.append(codec.decode(item.event.data, contract.Looked, 1_024).look)
         after = item.cursor
     return found, after

@@ -11,6 +11,7 @@ from consilium.applications.supply import contract, lists, stock, tally
 from consilium.applications.supply.book import Book
 from consilium.applications.supply.moves import Sent
 from consilium.client import letters
+from consilium.client.acts.history import certified_height
 from consilium.client.rpc import BEFORE_ALL, Cursor, EventAt, RpcClient
 from consilium.client.session import Session
 from consilium.ledger import codec
@@ -36,7 +37,7 @@ async def look(session: Session, book: Book, others: Sequence[RpcClient] = ()) -
     """
     after, unread = await book.ask(_seen)
     events = await session.rpc.events(after, kinds=[contract.SENT.name], subject=session.identity)
-    height = await certified_height(session) if events else 0
+    height = await certified_height(session.rpc) if events else 0
     events = [one for one in events if one.cursor.height <= height]
     ids = unread + [
         codec.decode(one.event.data, contract.Moved, EVENT_BYTES_MAX).shipment
@@ -53,12 +54,6 @@ async def look(session: Session, book: Book, others: Sequence[RpcClient] = ()) -
     found = await asyncio.gather(*(fetch(one, known) for one, known in standing if known is not None))
     await book.ask(lambda file: _write(file, found, events))
     return found
-
-
-async def certified_height(session: Session) -> int:
-    """Up to which block state is read."""
-    _, height = await session.rpc.state(contract.RECALLS.key(contract.month_key(0)))
-    return height
 
 
 async def _list(

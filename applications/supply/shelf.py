@@ -14,6 +14,7 @@ from consilium.applications.supply.book import Book, Lot, State, lots_of
 from consilium.applications.supply.events import Amount
 from consilium.applications.supply.recalling import recalled
 from consilium.applications.supply.typed import Named
+from consilium.client.acts.history import certified_height
 from consilium.client.rpc import Cursor
 from consilium.client.session import Session
 
@@ -88,7 +89,7 @@ async def recalls_here(session: Session, book: Book) -> list[Found]:
 async def watched(session: Session, book: Book) -> AsyncIterator[list[Found]]:
     """The same, and from then on each time those that are new. It has no end."""
     known: dict[bytes, None] = {}
-    height = await arrivals.certified_height(session)
+    height = await certified_height(session.rpc)
     while True:
         found = [one for one in await recalls_here(session, book) if one.row.lot.id not in known]
         known |= dict.fromkeys(one.row.lot.id for one in found)
@@ -97,7 +98,7 @@ async def watched(session: Session, book: Book) -> AsyncIterator[list[Found]]:
         async with aclosing(session.rpc.subscribe(Cursor(height + 1, -1), [RECALLED])) as events:
             event = await anext(events)
         for _ in range(LOOKS):  # the next header certifies it
-            height = await arrivals.certified_height(session)
+            height = await certified_height(session.rpc)
             if height >= event.cursor.height:
                 break
             await asyncio.sleep(LOOK_PAUSE_S)

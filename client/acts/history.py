@@ -21,7 +21,7 @@ from consilium.contracts.access import (
     delegation,
 )
 from consilium.contracts.erasure import forgetting
-from consilium.contracts.kernel.operation import EventKind
+from consilium.contracts.kernel.operation import ID_BYTES, EventKind
 from consilium.contracts.records import (
     records,
     takeover,
@@ -163,6 +163,24 @@ async def events_of(
         if len(found) < EVENTS_PER_CALL:
             return
         after = found[-1].cursor
+
+
+async def certified_events_of(
+    rpc: RpcClient, kinds: Sequence[str], subject: bytes | None, after: Cursor = BEFORE_ALL
+) -> AsyncIterator[EventAt]:
+    """As `events_of`, as far as certified state has what they did. It is a block behind the newest event: who keeps a
+    cursor, and looks up in state what an event names, would find nothing and pass it over for good."""
+    height = await certified_height(rpc)
+    async for item in events_of(rpc, kinds, subject, after):
+        if item.cursor.height > height:
+            return
+        yield item
+
+
+async def certified_height(rpc: RpcClient) -> int:
+    """Up to which block state is read."""
+    _, height = await rpc.state(records.RECORDS.key(bytes(ID_BYTES)))
+    return height
 
 
 async def said_last(

@@ -29,6 +29,7 @@ from consilium.applications.claims.tests.town import (
     town,
     visit,
 )
+from consilium.client.acts.history import certified_height
 from consilium.ledger.errors import Refused
 from tests.unit.client.acting import network
 
@@ -54,6 +55,20 @@ async def test_what_came_was_answered_and_paid_is_told_once(there: Town) -> None
     assert await there.books[CLINIC].paid(came.id) == 100_00
     assert (await there.news(CLINIC)).paid == []
     assert await desk.due() == []
+
+
+async def test_a_claim_that_is_not_certified_yet_is_read_the_next_time(
+    there: Town, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await insured(there)
+    rpc = there.sessions[PLAN].rpc
+    before = await certified_height(rpc)
+    await there.send(billed())
+    with monkeypatch.context() as patch:
+        patch.setattr(rpc, "state", AsyncMock(return_value=(None, before)))
+        patch.setattr(rpc, "states", AsyncMock(side_effect=lambda keys: [None] * len(keys)))
+        assert (await there.news(PLAN)).came == []
+    assert len((await there.news(PLAN)).came) == 1
 
 
 async def test_a_text_that_no_node_has_yet_is_read_the_next_time(

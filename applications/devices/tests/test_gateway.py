@@ -6,6 +6,7 @@ import asyncio
 from datetime import UTC
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -18,6 +19,7 @@ from consilium.applications.devices.looks import Plan
 from consilium.applications.devices.recording import content_of
 from consilium.applications.devices.tests.home import DAY_MS, HOUR_MS, MINUTE_MS, Home, bind, home, reading
 from consilium.client.acts import charts, corrections
+from consilium.client.acts.history import certified_height
 from consilium.client.session import Session
 from consilium.contracts.kernel.classes import REPRODUCTIVE
 from consilium.ledger.errors import Refused
@@ -346,6 +348,23 @@ async def test_closing_a_look_corrects_the_chart_at_night(tmp_path: Path) -> Non
         assert not (await at.gateway.tick()).recorded
         await at.pass_time(2 * HOUR_MS)
         assert len((await at.gateway.tick()).recorded) == 1
+
+
+async def test_what_is_asked_is_not_taken_for_closed_before_it_is_certified(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with home(tmp_path) as at, Book(tmp_path / "south.sqlite") as book:
+        south = at.care.south
+        owner = await book.owner(south.identity)
+        await plan_for(at, south.identity, rules="blood glucose below 54")
+        await at.measure(1, 50)
+        before = await certified_height(south.rpc)
+        await at.gateway.flag()
+        with monkeypatch.context() as patch:
+            patch.setattr(south.rpc, "state", AsyncMock(return_value=(None, before)))
+            patch.setattr(south.rpc, "states", AsyncMock(side_effect=lambda keys: [None] * len(keys)))
+            assert await asked_by_others(south, book, owner) == {}
+        assert len(await asked_by_others(south, book, owner)) == 1
 
 
 async def test_another_institution_finds_what_it_is_asked(tmp_path: Path) -> None:
