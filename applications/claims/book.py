@@ -288,9 +288,15 @@ class Book:
     # --- what the ledger told -----------------------------------------------------------------------------------------
 
     async def keep_seen(
-        self, states: Mapping[bytes, Claim | None], payments: Mapping[bytes, Sequence[bytes]], cursor: str
+        self,
+        states: Mapping[bytes, Claim | None],
+        payments: Mapping[bytes, Sequence[bytes]],
+        cursor: str,
+        unread: Mapping[bytes, Refused],
+        read: Iterable[bytes],
     ) -> None:
-        """How far claims are, and which of them each payment is for, by the ledger's events up to there."""
+        """How far claims are, and which of them each payment is for, by the ledger's events up to there; the claims and
+        payments that could not be read, and why; and those that now could. In one step: no event names them again."""
         stages = [
             (one, "over", False, False, None)
             if state is None
@@ -302,9 +308,11 @@ class Book:
             for payment, claims in payments.items()
             for place, claim in enumerate(claims)
         ]
-        await self._write(
-            [*((_STAGE, one) for one in stages), *((_PART, one) for one in parts), (_SEEN, (cursor,))]
-        )
+        writes: list[Write] = [*((_STAGE, one) for one in stages), *((_PART, one) for one in parts)]
+        writes += [("DELETE FROM unread WHERE id = ?", (one,)) for one in read]
+        said = "INSERT OR REPLACE INTO unread VALUES (?, ?, ?)"
+        writes += [(said, (one, why.code, why.detail)) for one, why in unread.items()]
+        await self._write([*writes, (_SEEN, (cursor,))])
 
     async def reply_seen(self, claim: bytes) -> bytes | None:
         """The digest of the answer that was seen last."""
@@ -315,12 +323,6 @@ class Book:
         """Up to where the ledger's events were looked through."""
         found = await self._rows("SELECT cursor FROM seen")
         return found[0][0] if found else None
-
-    async def keep_unread(self, unread: Mapping[bytes, Refused], read: Iterable[bytes] = ()) -> None:
-        """Claims and payments that could not be read, and why; and those that now could."""
-        writes: list[Write] = [("DELETE FROM unread WHERE id = ?", (one,)) for one in read]
-        said = "INSERT OR REPLACE INTO unread VALUES (?, ?, ?)"
-        await self._write([*writes, *((said, (one, why.code, why.detail)) for one, why in unread.items())])
 
     async def unread(self) -> dict[bytes, Refused]:
         """Those that could not be read until now."""

@@ -72,8 +72,7 @@ async def catch_up(session: Session, book: Book) -> News:
             news.unread[thing] = refusal
 
     await in_parts([*states, *payments], read)
-    await book.keep_seen(states, payments, str(cursor))
-    await book.keep_unread(news.unread, before.keys() - news.unread.keys())
+    await book.keep_seen(states, payments, str(cursor), news.unread, before.keys() - news.unread.keys())
     return news
 
 

@@ -36,7 +36,7 @@ _T = TypeVar("_T")
 
 
 class OwnWrites:
-    """What one `RpcClient` was told of, and which addresses are known to have it."""
+    """What an `RpcClient` was told of, or several that share their writes, and which addresses are known to have it."""
 
     def __init__(self) -> None:
         self._newest: values.CommittedValue | None = None

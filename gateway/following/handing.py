@@ -328,7 +328,8 @@ class Handing:
             if refusal.code != _UNKNOWN_PATIENT or not patient or not says_whose:
                 raise
             # The road forgot the patient, or never heard of them: their resource came in no page of ours.
-            await self._road.take(self._delivery(news, await self._with(patient, beside)))
+            delivery = self._delivery(news, await self._with(patient, beside))
+            await self._road.take(delivery)
         self._beside.given(patient, beside)
         return delivery.key
 

@@ -43,7 +43,16 @@ TRY_AGAIN_MS: Final = 2_000
 SWEEP_EVERY_S: Final = 600.0
 BATCH_BYTES: Final = 16
 RECORDERS_MAX: Final = 1_000
-_LATER: Final = frozenset({"transaction.expired", "store.full", "store.io_error", "records.journal_unusable"})
+_LATER: Final = frozenset(
+    {
+        "transaction.expired",
+        "store.full",
+        "store.io_error",
+        "records.journal_unusable",
+        "receiving.full",
+        "receiving.unusable",
+    }
+)
 """Refusals that say nothing of the records: they are tried again."""
 _LOGGED_OUT: Final = frozenset({"identity.key_not_authorised", "identity.session_over", "identity.suspended"})
 """Who recorded has left meanwhile."""
@@ -286,7 +295,7 @@ class Receiving:
         """One share was refused: those that have not arrived go all the same, each by itself."""
         if len(shares) == 1:
             _log.error("receiving.refused", code=refusal.code, detail=refusal.detail, source=shares[0].source)
-            await self._settle(person, numbers, Arrived(), refusal.code)
+            await self._settle(person, numbers, Arrived(same=arrived.same), refusal.code)
             return
         whole = sum(1 for items in accumulate(len(one.items) for one in shares) if items <= arrived.items)
         # The last one first: what a crash leaves of the batch keeps the numbers by which its runs are known.

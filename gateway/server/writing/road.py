@@ -38,10 +38,10 @@ class Change:
 class Delivery:
     """What came in one piece and is taken whole or not at all.
 
-    `key` (32 bytes) is the same where the same comes again, and never else. `source` names who brought it, for the log;
-    where it is the address of a FHIR server (`https://…`), references are names there: two servers may both have an
-    `Observation/7`. `recorder` is a session of the practitioner who recorded it, None where the institution does by
-    itself.
+    `key` (32 bytes) is never that of another delivery; what comes again under it is taken once. `source` names who
+    brought it, for the log; where it is the address of a FHIR server (`https://…`), references are names there: two
+    servers may both have an `Observation/7`. `recorder` is a session of the practitioner who recorded it, None where
+    the institution does by itself.
 
     A resource is about a patient whose Patient is in the same delivery, or was in one of the same source before, or who
     is named by the ledger's id (`Patient/5b0c…`). What is about nobody, such as a Practitioner, comes with what refers

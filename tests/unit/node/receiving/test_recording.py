@@ -11,9 +11,11 @@ import pytest
 from consilium.contracts.kernel.classes import HIV
 from consilium.gateway.conditions import Condition
 from consilium.gateway.server.writing.road import Change, Delivery, Standing
+from consilium.ledger.errors import Refused
 from consilium.node.intake import bundles
 from consilium.node.intake.earlier import EarlierClasses
 from consilium.node.intake.journal import JOURNAL_FILE, IntakeJournal
+from consilium.node.receiving import road
 from consilium.node.receiving.inbox import Inbox, Run
 from consilium.node.receiving.road import recording_beside
 from tests.unit.node.receiving.test_road import ADA, SOURCE, Ended, pulse
@@ -212,3 +214,21 @@ def test_no_run_is_noted_for_somebody_of_whom_nothing_waits(tmp_path):
     with closing(Inbox(tmp_path / "inbox", 1_000)) as inbox:
         inbox.note_run(bytes(16), bytes(32), Run({bytes(16): bytes([1]) * 16}, is_done=True))
         assert inbox.noted_run(bytes(32)) == Run({}, is_done=False)
+
+
+@pytest.mark.parametrize("step", ["note_run", "arrived"])
+async def test_a_disk_that_is_full_for_a_moment_refuses_nothing_that_was_accepted(opened, monkeypatch, step):
+    faults, real = [Refused("receiving.full", "no room")], getattr(Inbox, step)
+
+    def full(*arguments, **options):
+        if faults:
+            raise faults.pop()
+        real(*arguments, **options)
+
+    monkeypatch.setattr(road, "TRY_AGAIN_MS", 1)
+    async with opened() as hospital:
+        first = await hospital.bring(ADA, result("7", 61))
+        monkeypatch.setattr(Inbox, step, full)
+        last = await take(hospital, result("7", 61), result("8", 62))
+        assert await chart(hospital, last, first) == (3, 3)
+    assert not faults
