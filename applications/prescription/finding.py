@@ -28,6 +28,7 @@ from consilium.client.session import Session
 from consilium.contracts.kernel.letters import LetterKind
 from consilium.contracts.people import identity
 from consilium.ledger import codec
+from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX
 from consilium.ledger.state import Change
 
@@ -163,10 +164,25 @@ async def read_note(session: Session, found: Found, kind: LetterKind, others: Se
 
 
 async def _letter(session: Session, found: Found, kind: LetterKind, others: Sequence[RpcClient]) -> bytes:
-    """A sealed text that the slip names; who has the slip itself asks by its own key."""
+    """A sealed text that the slip names; who has the slip itself asks by its own key. Where somebody has moved the slip
+    since it was found, it is asked for at the new place."""
     key = found.slip.signing if isinstance(found.slip, Slip) else None
     digest = kind.named_by(found.state, 0)
-    return await letters.fetch(session, others, kind, found.place, key, digest=digest)
+    place = found.place
+    for _ in range(LOOKS - 1):
+        try:
+            return await letters.fetch(session, others, kind, place, key, digest=digest)
+        except Refused as refusal:
+            if refusal.code == "letters.not_yours":
+                await asyncio.sleep(
+                    LOOK_PAUSE_S
+                )  # nodes go by their newest block, which state shows a moment later
+            elif refusal.code != "letters.not_named":
+                raise
+            asked, place = place, (await look(session, found.slip)).place
+            if place == asked and refusal.code == "letters.not_named":
+                raise
+    return await letters.fetch(session, others, kind, place, key, digest=digest)
 
 
 async def _at(session: Session, slip: View, place: bytes, number: int) -> Found | None:

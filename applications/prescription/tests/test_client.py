@@ -13,9 +13,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from consilium.applications.prescription import client, contract, document, permits, slip, told
+from consilium.applications.prescription import client, contract, document, finding, permits, slip, told
+from consilium.applications.prescription.counter import in_turn
 from consilium.applications.prescription.document import Dispense, Limits, Prescription
-from consilium.client import sdk
+from consilium.client import letters, sdk
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.ledger import codec
@@ -123,6 +124,29 @@ async def test_the_rest_is_given_elsewhere_once_the_first_pharmacy_lets_go() -> 
         done = await client.fill(here.harbour, paper, given(2, 40))
         assert done.state.state == "filled"
         assert done.note.given() == 60
+
+
+@pytest.mark.parametrize("is_certified", [True, False])
+async def test_who_reads_a_slip_while_another_fills_it_is_told_that_it_is_filled(
+    monkeypatch: pytest.MonkeyPatch, is_certified: bool
+) -> None:
+    monkeypatch.setattr(finding, "LOOK_PAUSE_S", 0.0)
+    async with town() as here:
+        code = (await here.issue()).slip.code
+        fetch = letters.fetch
+
+        async def overtaken(*arguments: Any, **options: Any) -> bytes:
+            monkeypatch.setattr(letters, "fetch", fetch)
+            await client.fill(here.harbour, slip.read(code), given(1, 60))
+            if not is_certified:
+                raise Refused("letters.not_yours")
+            return await fetch(*arguments, **options)
+
+        monkeypatch.setattr(letters, "fetch", overtaken)
+        late = in_turn(
+            here.linden, slip.read(code), lambda found: client.fill(here.linden, found, given(2, 60))
+        )
+        assert await said(late) == ("used_up", "ledger")
 
 
 async def test_a_pharmacy_s_own_program_refuses_what_the_ledger_cannot_see() -> None:
