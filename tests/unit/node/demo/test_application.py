@@ -9,6 +9,7 @@ import pytest
 from typer.testing import CliRunner
 
 from consilium import applications
+from consilium.client.rpc import RpcClient
 from consilium.client.terminal.telling import Stage
 from consilium.node.cli.main import app
 from consilium.node.demo import application
@@ -30,11 +31,11 @@ class Network:
         ended.append(self.names[0])
 
     def session(self, place: int) -> Any:
-        return self.names[place]
+        return SimpleNamespace(name=self.names[place], rpc=RpcClient("http://127.0.0.1:1"))
 
 
 async def tell(stage: Stage) -> None:
-    stage.teller.tell(f"{stage.sessions[1]} is here.")
+    stage.teller.tell(f"{stage.sessions[1].name} is here.")
 
 
 def test_it_is_given_a_network_that_is_gone_afterwards(monkeypatch: pytest.MonkeyPatch) -> None:
