@@ -35,6 +35,8 @@ from consilium.ledger.state import Change
 NAMES_AHEAD_MAX: Final = 32
 MOVES_MAX: Final = 10_000
 
+_MOVING: Final = ("letters.not_here", "letters.not_yours")
+"""What a node says where it, or the peer that has the text, knows of a move that state shows only a moment later."""
 _PEOPLE: Final = (identity.IDENTITIES.prefix, identity.KEYS.prefix, contract.ACCREDITED.prefix)
 _SOURCES: Final[WeakKeyDictionary[Session, Remembering]] = WeakKeyDictionary()
 
@@ -173,10 +175,8 @@ async def _letter(session: Session, found: Found, kind: LetterKind, others: Sequ
         try:
             return await letters.fetch(session, others, kind, place, key, digest=digest)
         except Refused as refusal:
-            if refusal.code == "letters.not_yours":
-                await asyncio.sleep(
-                    LOOK_PAUSE_S
-                )  # nodes go by their newest block, which state shows a moment later
+            if refusal.code in _MOVING:
+                await asyncio.sleep(LOOK_PAUSE_S)
             elif refusal.code != "letters.not_named":
                 raise
             asked, place = place, (await look(session, found.slip)).place

@@ -126,9 +126,9 @@ async def test_the_rest_is_given_elsewhere_once_the_first_pharmacy_lets_go() -> 
         assert done.note.given() == 60
 
 
-@pytest.mark.parametrize("is_certified", [True, False])
+@pytest.mark.parametrize("at_first", [None, "letters.not_yours", "letters.not_here"])
 async def test_who_reads_a_slip_while_another_fills_it_is_told_that_it_is_filled(
-    monkeypatch: pytest.MonkeyPatch, is_certified: bool
+    monkeypatch: pytest.MonkeyPatch, at_first: str | None
 ) -> None:
     monkeypatch.setattr(finding, "LOOK_PAUSE_S", 0.0)
     async with town() as here:
@@ -138,8 +138,8 @@ async def test_who_reads_a_slip_while_another_fills_it_is_told_that_it_is_filled
         async def overtaken(*arguments: Any, **options: Any) -> bytes:
             monkeypatch.setattr(letters, "fetch", fetch)
             await client.fill(here.harbour, slip.read(code), given(1, 60))
-            if not is_certified:
-                raise Refused("letters.not_yours")
+            if at_first is not None:  # the move is not certified yet
+                raise Refused(at_first)
             return await fetch(*arguments, **options)
 
         monkeypatch.setattr(letters, "fetch", overtaken)
