@@ -366,8 +366,6 @@ class Intake:
             await asyncio.to_thread(self._whose.opened, file, patient)
             notes += await self._delivery_notes(patient, found.payloads)
         notes += found.notes
-        if keep_same is not None:
-            await keep_same(found.same)
         if not found.payloads:
             corrected = await self._recognising.correct(patient)
             return Taken(
@@ -380,6 +378,8 @@ class Intake:
                 corrected=corrected,
                 same=found.same,
             )
+        if keep_same is not None:
+            await keep_same(found.same)
         bundle = new_id()
         await asyncio.to_thread(self._journal.begin, file.sha256, patient, bundle)
         await asyncio.to_thread(self._journal.note_recorded, patient, bundle, found.noted, found.corrected)

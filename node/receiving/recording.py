@@ -152,10 +152,8 @@ class Recording:
     ) -> bool:
         """Whether a run that was cut off is on the ledger; what was left to do for it is done then. Raises Refused
         where nobody can tell yet."""
-        intake, run = (
-            await self._intake(share, identity),
-            await asyncio.to_thread(self._inbox.noted_run, digest),
-        )
+        intake = await self._intake(share, identity)
+        run = await asyncio.to_thread(self._inbox.noted_run, digest)
         if not run.is_done and await _is_new(intake, self._file(share, items, digest)):
             return False
         await intake.correct(identity)
