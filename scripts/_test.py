@@ -148,9 +148,9 @@ def _in_turn(*runs: list[str]) -> list[int]:
     return statuses
 
 
-def _beside(patient: list[str], *runs: list[str]) -> list[int]:
-    """Runs in turn, and a patient one at the same time. What that one says is shown once they have ended."""
-    command = ["nice", "-n", str(NICENESS), sys.executable, "-m", "pytest", *patient]
+def _beside(background: list[str], *runs: list[str]) -> list[int]:
+    """Runs in turn, and one in the background meanwhile. What that one says is shown once they have ended."""
+    command = ["nice", "-n", str(NICENESS), sys.executable, "-m", "pytest", *background]
     with tempfile.NamedTemporaryFile() as said, open(said.name, encoding="utf-8", errors="replace") as heard:
         process = subprocess.Popen(command, cwd=ROOT, stdout=said, stderr=said)
         try:
