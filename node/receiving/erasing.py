@@ -13,10 +13,10 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
 
+from consilium.node.receiving.inbox import RECORD_BYTES, ids_in
 from consilium.node.receiving.inbox_file import INBOX_FILE, InboxFile
 
 ERASED: Final = "erasure.erased"
-_ID_BYTES: Final = 16
 
 
 def clear_erased(folder: Path, is_erased: Callable[[bytes], bool]) -> None:
@@ -101,5 +101,4 @@ def _drop_waiting(table: sqlite3.Connection, identity: bytes) -> None:
 
 def _without(records: bytes, own: Set[bytes]) -> bytes:
     """The ids that were promised for a delivery, without these."""
-    each = (records[start : start + _ID_BYTES] for start in range(0, len(records), _ID_BYTES))
-    return b"".join(bytes(_ID_BYTES) if one in own else one for one in each)
+    return b"".join(bytes(RECORD_BYTES) if one in own else one for one in ids_in(records))

@@ -218,7 +218,7 @@ class Inbox:
         with self._file.reading() as table:
             found = table.execute("SELECT same, is_done FROM run WHERE digest = ?", (digest,)).fetchone()
         same, is_done = found or (b"", False)
-        ids = _ids(same)
+        ids = ids_in(same)
         return Run(dict(zip(ids[::2], ids[1::2], strict=True)), bool(is_done))
 
     def arrived(
@@ -295,8 +295,9 @@ def _state(table: sqlite3.Connection, key: bytes) -> State | None:
     if found is None:
         return None
     key, records, waiting, height, code = found
-    return State(key, tuple(None if one == _NONE else one for one in _ids(records)), waiting, height, code)
+    return State(key, tuple(None if one == _NONE else one for one in ids_in(records)), waiting, height, code)
 
 
-def _ids(joined: bytes) -> list[bytes]:
+def ids_in(joined: bytes) -> list[bytes]:
+    """Ids of records, as a column has them one behind the other."""
     return [joined[start : start + RECORD_BYTES] for start in range(0, len(joined), RECORD_BYTES)]
