@@ -12,6 +12,7 @@ from consilium.contracts.kernel.operation import Refusal
 from consilium.ledger.catalogue import AREAS, CATALOGUE
 from scripts.tables.handlers import outcomes
 from tests.architecture.rules import FLOORS, PROJECT, product_files
+from tests.tables import for_each
 
 CODE = re.compile(r"[a-z][a-z0-9_]*\.[a-z][a-z0-9_]*")
 RAISED = re.compile(r"""\bRefused\(\s*(["'])(?P<code>[^"']+)\1""")
@@ -30,7 +31,7 @@ def _refusals(contract: ModuleType) -> dict[str, Refusal]:
     return {name: value for name, value in vars(contract).items() if isinstance(value, Refusal)}
 
 
-@pytest.mark.parametrize("code", sorted(CATALOGUE))
+@for_each("code", sorted(CATALOGUE))
 def test_codes_and_their_entries_are_well_formed(code: str) -> None:
     assert CODE.fullmatch(code)
     entry = CATALOGUE[code]

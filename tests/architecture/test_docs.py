@@ -5,9 +5,8 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-import pytest
-
 from tests.architecture.rules import FLOORS, PROJECT
+from tests.tables import for_each
 
 PAGES = sorted(
     page
@@ -36,12 +35,12 @@ def _exists(name: str) -> bool:
     return (PROJECT / name).exists() or (PROJECT / f"{name}.py").exists()
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(PROJECT)))
+@for_each("page", PAGES, ids=lambda page: str(page.relative_to(PROJECT)))
 def test_files_that_are_named_exist(page: Path) -> None:
     assert sorted({name for name in _names(page) if not _exists(name)}) == []
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(PROJECT)))
+@for_each("page", PAGES, ids=lambda page: str(page.relative_to(PROJECT)))
 def test_links_lead_somewhere(page: Path) -> None:
     broken = []
     for target, anchor in LINK.findall(CODE.sub("", page.read_text(encoding="utf-8"))):

@@ -6,7 +6,6 @@ import inspect
 from collections.abc import Callable
 from typing import Any
 
-import pytest
 import typer
 
 from consilium import applications
@@ -14,6 +13,7 @@ from consilium.client import sdk
 from consilium.contracts.registry import CONTRACTS
 from consilium.node.cli.main import app
 from consilium.node.cli.operations import COMMANDS
+from tests.tables import for_each
 
 SHARED = sorted(spec.name for contract in CONTRACTS for spec in contract.operations)
 OF_APPLICATIONS = sorted(spec.name for contract in applications.contracts() for spec in contract.operations)
@@ -42,7 +42,7 @@ def test_every_operation_has_a_command_or_the_same_reason() -> None:
     assert sorted([*COMMANDS, *sdk.NODES, *sdk.FOUNDERS]) == SHARED
 
 
-@pytest.mark.parametrize("operation", [*sorted(sdk.OPERATIONS), *OF_APPLICATIONS])
+@for_each("operation", [*sorted(sdk.OPERATIONS), *OF_APPLICATIONS])
 def test_the_function_is_documented_and_reached_from_the_sdk(operation: str) -> None:
     function = _function(operation)
     module = operation.split(".")[0] if operation in OF_APPLICATIONS else function.__module__.split(".")[-1]
@@ -51,7 +51,7 @@ def test_the_function_is_documented_and_reached_from_the_sdk(operation: str) -> 
     assert inspect.getdoc(function)
 
 
-@pytest.mark.parametrize("operation", [*sorted(COMMANDS), *OF_APPLICATIONS])
+@for_each("operation", [*sorted(COMMANDS), *OF_APPLICATIONS])
 def test_the_command_is_there(operation: str) -> None:
     found: Any = typer.main.get_command(app)
     for name in _command(operation):
@@ -59,7 +59,7 @@ def test_the_command_is_there(operation: str) -> None:
         found = found.commands[name]
 
 
-@pytest.mark.parametrize("operation", [*sorted(sdk.OPERATIONS), *OF_APPLICATIONS])
+@for_each("operation", [*sorted(sdk.OPERATIONS), *OF_APPLICATIONS])
 def test_the_function_makes_the_operation(operation: str) -> None:
     """Its module, or the one that it calls, names the operation: a table that points elsewhere is caught. An
     application may name it without itself."""

@@ -10,7 +10,6 @@ from __future__ import annotations
 from typing import Any
 
 import msgspec
-import pytest
 from msgspec import inspect
 
 from consilium import applications
@@ -19,6 +18,7 @@ from consilium.contracts.access.decision import TABLE
 from consilium.contracts.kernel.purposes import PURPOSES
 from consilium.ledger import codec
 from consilium.ledger.execution import EVENT_BYTES_MAX, RESULT_BYTES_MAX
+from tests.tables import for_each
 
 REGISTRY = applications.registry()
 WORDS = (*PURPOSES, *(row.basis for row in TABLE.rows), access.UNKNOWN, access.ERASED)
@@ -72,7 +72,7 @@ ASKED = ("contracts.access.access.Decision", "access.decided", "access.request")
 """A request with a longer answer is refused; what is told of it says less than the answer."""
 
 
-@pytest.mark.parametrize("name", sorted({**SLOTS, **EVENTS, **RESULTS}))
+@for_each("name", sorted({**SLOTS, **EVENTS, **RESULTS}))
 def test_the_largest_value_fits(name: str) -> None:
     kind, bytes_max = {**SLOTS, **EVENTS, **RESULTS}[name]
     needed = largest(inspect.type_info(kind))

@@ -15,6 +15,7 @@ import pytest
 
 from consilium import applications
 from consilium.ledger.state import MemoryState
+from tests.tables import for_each
 from tests.unit.contracts import golden_cases, golden_writing_cases
 
 PROJECT = Path(__file__).resolve().parents[3]
@@ -48,12 +49,12 @@ def built() -> dict[str, list[dict[str, Any]]]:
     return cases
 
 
-@pytest.mark.parametrize("operation", OPERATIONS)
+@for_each("operation", OPERATIONS)
 def test_the_files_are_what_the_cases_make(operation: str, built: dict[str, list[dict[str, Any]]]) -> None:
     assert load(operation) == json.loads(dump(built[operation]))
 
 
-@pytest.mark.parametrize("operation", OPERATIONS)
+@for_each("operation", OPERATIONS)
 @pytest.mark.usefixtures("built")
 def test_from_the_file_alone(operation: str) -> None:
     cases = load(operation)
@@ -67,7 +68,7 @@ def test_from_the_file_alone(operation: str) -> None:
     assert len(names) == len({*names})
 
 
-@pytest.mark.parametrize("operation", OPERATIONS)
+@for_each("operation", OPERATIONS)
 @pytest.mark.usefixtures("built")
 def test_another_messagepack_writes_the_same_bytes(operation: str) -> None:
     for case in load(operation):

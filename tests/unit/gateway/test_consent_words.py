@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -15,6 +14,7 @@ from consilium.gateway.consent_fhir import ConsentRefused, Draft, read_consent
 from consilium.gateway.consent_fhir_out import write_consent
 from consilium.gateway.consent_words import purpose_words, sentences
 from consilium.ledger.codec import UINT_MAX
+from tests.tables import for_each
 from tests.unit.gateway.ihe_pcf import KNOWN, MAP, MOTHER, NOW_MS, PATIENT
 
 LEE = KNOWN.parties["Practitioner/ex-practitioner"]
@@ -81,7 +81,7 @@ def test_every_condition_is_said() -> None:
         assert words in told
 
 
-@pytest.mark.parametrize("code", PURPOSES)
+@for_each("code", PURPOSES)
 def test_every_purpose_has_words(code: str) -> None:
     assert " " in purpose_words(code) or purpose_words(code).islower()
 

@@ -9,11 +9,11 @@ import random
 from decimal import Decimal
 from typing import Any
 
-import pytest
 from fhir.resources.R4B import get_fhir_model_class
 
 from consilium.client.fhir.definitions import ElementDefinition, resource_types, types
 from consilium.gateway.structure import check_resource
+from tests.tables import for_each
 from tests.unit.gateway.models_of_r4b import WITHOUT_MODEL, model_faults
 
 PER_TYPE = 4
@@ -121,7 +121,7 @@ class Inventor:
         return value
 
 
-@pytest.mark.parametrize("name", sorted(resource_types()))
+@for_each("name", sorted(resource_types()))
 def test_valid_r4_passes_both(name: str) -> None:
     for number in range(PER_TYPE):
         resource = Inventor(f"{name}/{number}").resource(name)

@@ -16,9 +16,10 @@ from consilium.ledger.errors import (
     Refused,
     sole_error,
 )
+from tests.tables import for_each
 
 
-@pytest.mark.parametrize("code", sorted(CATALOGUE))
+@for_each("code", sorted(CATALOGUE))
 def test_a_refusal_knows_its_entry(code: str) -> None:
     refusal = Refused(code, "because")
     assert (refusal.code, refusal.detail, refusal.entry) == (code, "because", CATALOGUE[code])

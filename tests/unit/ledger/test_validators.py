@@ -18,6 +18,7 @@ from consilium.ledger.validators import (
     lost_after,
     primary,
 )
+from tests.tables import for_each
 from tests.unit.ledger.world import some
 
 SIZES = range(1, VALIDATORS_MAX + 1)
@@ -34,7 +35,7 @@ def set_of(size: int) -> ValidatorSet:
 # ---- thresholds
 
 
-@pytest.mark.parametrize("n", SIZES)
+@for_each("n", SIZES)
 def test_thresholds(n: int) -> None:
     validators = set_of(n)
     f, quorum = validators.f, validators.quorum

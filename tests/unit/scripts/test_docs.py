@@ -12,6 +12,7 @@ from scripts import _docs
 from scripts.tables.contracts import OF_ALL, duration
 from scripts.tables.handlers import outcomes
 from scripts.tables.markdown import prose, table
+from tests.tables import for_each
 from tests.unit.contracts.samples import bills, slips
 
 PROJECT = Path(__file__).resolve().parents[3]
@@ -87,7 +88,7 @@ def test_times_are_for_people() -> None:
     assert found == ["30 days", "24 hours", "15 minutes", "1500 ms"]
 
 
-@pytest.mark.parametrize("operation", sorted(applications.registry().operations))
+@for_each("operation", sorted(applications.registry().operations))
 def test_whatever_an_operation_does_was_found_in_its_handler(operation: str) -> None:
     """Golden cases have the codes and events that really came."""
     name = operation.partition(".")[0]

@@ -13,6 +13,7 @@ from consilium import applications
 from consilium.client.terminal.output import ExitStatus, Report, example, exit_status, reporting, say, table
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import Contradicted, InvariantBroken, Refused
+from tests.tables import for_each
 
 for _name in applications.names():
     applications.refusals(_name)  # adds the codes of applications
@@ -57,7 +58,7 @@ def test_the_status_tells_what_happened(
     assert len(lines) == 2
 
 
-@pytest.mark.parametrize("code", sorted(CATALOGUE))
+@for_each("code", sorted(CATALOGUE))
 def test_every_code_has_a_status_other_than_done(code: str) -> None:
     assert exit_status(code) in (1, 2, 3, 4)
 

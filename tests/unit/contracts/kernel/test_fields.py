@@ -5,17 +5,17 @@ from __future__ import annotations
 import inspect
 
 import msgspec
-import pytest
 
 from consilium import applications
 from consilium.contracts.kernel.fields import BELOW, reasons_of
 from consilium.ledger import codec
 from scripts.tables.contracts import wire_types
+from tests.tables import for_each
 
 TYPES = wire_types(applications.registry().contracts)
 
 
-@pytest.mark.parametrize("name", sorted(TYPES))
+@for_each("name", sorted(TYPES))
 def test_every_field_says_why_it_is_there(name: str) -> None:
     reasons = reasons_of(TYPES[name])
     assert list(reasons) == list(TYPES[name].__struct_fields__)
@@ -30,7 +30,7 @@ def test_a_field_without_a_reason_is_seen() -> None:
     assert {*BELOW} <= {kind.__name__ for kind in TYPES.values()}
 
 
-@pytest.mark.parametrize("name", sorted(TYPES))
+@for_each("name", sorted(TYPES))
 def test_every_field_is_bounded(name: str) -> None:
     info = msgspec.inspect.type_info(TYPES[name])
     assert isinstance(info, msgspec.inspect.StructType)
@@ -86,7 +86,7 @@ def test_the_only_free_strings_are_codes() -> None:
     assert free == checked | {"called", "name", "scheme"}
 
 
-@pytest.mark.parametrize("operation", sorted(applications.registry().operations))
+@for_each("operation", sorted(applications.registry().operations))
 def test_the_type_of_a_body_begins_with_its_operation(operation: str) -> None:
     """`scripts/docs` writes the page from these: who may submit it comes first."""
     text = inspect.getdoc(applications.registry().operations[operation].body) or ""

@@ -13,6 +13,7 @@ from typer.testing import CliRunner
 
 from consilium.client.terminal.address_book import AddressBook
 from consilium.node.cli import described, main
+from tests.tables import for_each
 
 DESCRIBED = json.loads(described.FILE.read_text("utf-8"))
 COMMANDS = [(*filter(None, [group]), *name.split()) for group in DESCRIBED for name in DESCRIBED[group]]
@@ -30,7 +31,7 @@ finally:
 """Says on standard error what of the heavy modules was imported."""
 
 
-@pytest.mark.parametrize("words", COMMANDS, ids=" ".join)
+@for_each("words", COMMANDS, ids=" ".join)
 def test_the_help_is_that_of_the_command(words: tuple[str, ...], monkeypatch: pytest.MonkeyPatch) -> None:
     real = CliRunner().invoke(main.app, [*words, "--help"]).stdout
     monkeypatch.setattr(main, "_only_told", [*words])

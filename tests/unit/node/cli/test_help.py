@@ -15,6 +15,7 @@ from typer.testing import CliRunner
 
 import consilium
 from consilium.node.cli.main import app
+from tests.tables import for_each
 
 ROOT = typer.main.get_command(app)
 
@@ -46,7 +47,7 @@ def test_the_commands_that_the_project_promises_are_there() -> None:
     assert promised <= set(NAMES)
 
 
-@pytest.mark.parametrize("name", NAMES)
+@for_each("name", NAMES)
 def test_every_command_has_help_an_example_and_json(name: str) -> None:
     command = COMMANDS[tuple(name.split())]
     assert (command.help or "").strip()
@@ -59,20 +60,20 @@ def test_every_command_has_help_an_example_and_json(name: str) -> None:
             assert parameter.help, f"{name} {parameter.opts}"
 
 
-@pytest.mark.parametrize("name", NAMES)
+@for_each("name", NAMES)
 def test_no_command_takes_a_passphrase_as_an_argument(name: str) -> None:
     options = {opt for parameter in COMMANDS[tuple(name.split())].params for opt in parameter.opts}
     assert not options & {"--passphrase", "--password"}
 
 
-@pytest.mark.parametrize("name", NAMES)
+@for_each("name", NAMES)
 def test_help_is_printed(name: str) -> None:
     shown = CliRunner().invoke(app, [*name.split(), "--help"])
     assert shown.exit_code == 0
     assert "Example" in shown.stdout
 
 
-@pytest.mark.parametrize("name", NAMES)
+@for_each("name", NAMES)
 def test_the_examples_give_what_the_command_takes(name: str) -> None:
     parameters = COMMANDS[tuple(name.split())].params
     known = {opt for one in parameters for opt in (*one.opts, *one.secondary_opts)}
@@ -106,7 +107,7 @@ def test_all_that_is_missing_is_named_at_once() -> None:
     assert "Missing option '--out'." in CliRunner().invoke(app, ["keys", "create"]).stderr
 
 
-@pytest.mark.parametrize("name", ["", *NAMES])
+@for_each("name", ["", *NAMES])
 def test_help_fits_80_columns_and_is_wrapped_once(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "80")
     lines = CliRunner().invoke(app, [*name.split(), "--help"]).stdout.splitlines()

@@ -8,10 +8,10 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-import pytest
 from rich.console import Console
 
 from consilium.client.terminal.output import SHEET, table
+from tests.tables import for_each
 
 ROOT = Path(__file__).parents[4]
 COLUMNS = 80
@@ -84,7 +84,7 @@ def rendered(columns: tuple[str, ...], row: list[str]) -> str:
     return console.file.getvalue()
 
 
-@pytest.mark.parametrize(("place", "columns"), [pytest.param(*one, id=one[0]) for one in tables()])
+@for_each(("place", "columns"), tables(), ids=lambda row: row[0])
 def test_no_word_is_broken(place: str, columns: tuple[str, ...]) -> None:
     row = [LONG.get(name, "12" if name in SHORT else ID) for name in columns]
     shown = rendered(columns, row)

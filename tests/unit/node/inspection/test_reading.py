@@ -20,6 +20,7 @@ from consilium.node.inspection.reading import Unfit
 from consilium.node.inspection.shapes import shapes
 from scripts.tables import formats
 from scripts.tables.browser import Shapes
+from tests.tables import for_each
 
 PROJECT = Path(__file__).resolve().parents[4]
 GOLDEN = sorted([*PROJECT.glob("tests/golden/**/*.json"), *PROJECT.glob("applications/*/golden/*.json")])
@@ -85,7 +86,7 @@ def test_the_table_names_the_fields_of_the_types() -> None:
         assert shapes().tags.get(name) == kind.__struct_config__.tag
 
 
-@pytest.mark.parametrize("path", GOLDEN, ids=lambda path: f"{path.parent.name}/{path.stem}")
+@for_each("path", GOLDEN, ids=lambda path: f"{path.parent.name}/{path.stem}")
 def test_both_readers_say_the_same(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Over all recorded bytes, held against every type: either both refuse them, or both read the same values."""
     for name in ("HELD", "OPENED", "SECRET", "IDENTIFIERS"):  # what stands within bytes is read by itself
@@ -102,7 +103,7 @@ def test_both_readers_say_the_same(path: Path, monkeypatch: pytest.MonkeyPatch) 
             assert by_msgpack(name, value) == by_the_product(kind, raw), name
 
 
-@pytest.mark.parametrize(
+@for_each(
     "path", [one for one in GOLDEN if "." in one.stem], ids=lambda path: f"{path.parent.name}/{path.stem}"
 )
 def test_what_stands_within_bytes_is_read_by_its_name(path: Path) -> None:

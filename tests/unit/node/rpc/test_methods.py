@@ -19,6 +19,7 @@ from consilium.node.rpc.dispatch import (
 from consilium.node.rpc.methods import METHODS
 from consilium.node.rpc.params import SUBMIT_TRANSACTIONS_MAX
 from tests.conftest import PROJECT
+from tests.tables import for_each
 from tests.unit.node.fake_node import GENESIS, FakeNode, event_at, transaction_id
 
 ID = transaction_id(b"one")
@@ -278,7 +279,7 @@ async def test_discover_lists_every_method_with_a_schema(rpc: Rpc) -> None:
 PAGE = (PROJECT / "docs" / "rpc.md").read_text(encoding="utf-8")
 
 
-@pytest.mark.parametrize("name", sorted(METHODS))
+@for_each("name", sorted(METHODS))
 def test_each_method_is_documented(name: str) -> None:
     """Its section names every parameter, says whether it is privileged, and shows a request that fits."""
     section = re.search(rf"^### {re.escape(name)}\n(.*?)(?=^##|\Z)", PAGE, re.MULTILINE | re.DOTALL)
