@@ -188,7 +188,10 @@ def says_who(patient: Mapping[str, Any], full_url: str | None = None, systems: I
         mark = _SYSTEM_TAG.digest(system.encode()).hex()[:SYSTEM_CHARS]
         found = numbers[one.get("use") == _FORMER_USE]
         # As all write it, and as it is written here: under that key the released program opened the account.
-        for key in (_key("identifier", system, _number(one["value"])), released_key({"identifier": [one]})):
+        for key in (
+            _key("identifier", system, normalise_number(one["value"])),
+            released_key({"identifier": [one]}),
+        ):
             found.setdefault(key, RecordNumber(key, mark))
     others = [
         one for one in patient.get("identifier", []) if one.get("value") is not None and one not in counted
@@ -279,7 +282,7 @@ def _chosen_by_released(patient: Mapping[str, Any]) -> Mapping[str, Any] | None:
     )
 
 
-def _number(value: str) -> str:
+def normalise_number(value: str) -> str:
     """A number as all write it alike: without spaces, in capitals. Signs and leading zeros tell numbers apart."""
     return _DASHES.sub("-", "".join(unicodedata.normalize("NFKC", value).split())).upper()
 

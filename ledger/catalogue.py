@@ -2375,6 +2375,12 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The hospital's FHIR server answered something that FHIR does not know, or that has no end.",
             "Ask whoever runs the server, with what the message names. It is asked again by itself.",
         ),
+        "following.bad_list": _entry(
+            "An opt-out list on the hospital's FHIR server is incomplete, or has a member that the connector cannot "
+            "interpret. The connector imports nothing until the list is corrected.",
+            "Correct the list that the message names. List each patient as `Patient/ID` or by an identifier. If a "
+            "member is another Group, remove it and give that Group as a further opt-out list.",
+        ),
         "following.bad_source": _entry(
             "The hospital's FHIR server cannot be followed as the options or `[follow]` say.",
             "Correct what the message names.",

@@ -182,7 +182,7 @@ class Handing:
     async def take(self, found: Iterable[Version], *, again: bool = False) -> int:
         """Hand over what is new among these; with `again` also what was held or refused before. Once it returns, the
         road has it. Returns how many went. Raises Refused where nothing can be handed over at the moment."""
-        came = newest(found)
+        came = newest(one for one in found if not self._patients.is_opt_out_list(one.name))
         known = await asyncio.to_thread(self._known.find, came)
         for one in came.values():
             if one.is_nobodys or one.kind == PATIENT:
@@ -265,9 +265,17 @@ class Handing:
         return whose.pop() if len(whose) == 1 else ""
 
     async def _is_held(self, one: _News) -> bool:
-        """Whether its patient stays out. What never was true is taken out all the same."""
-        if one.version is None or not one.patient or (one.is_error and one.is_there):
+        """Return whether a resource must not be imported, and record why. A retraction is never held."""
+        if one.version is None or (one.is_error and one.is_there):
             return False
+        if not one.patient:
+            if self._patients.is_restricted:
+                await asyncio.to_thread(self._known.note, [one.settled(Fate.REFUSED)])
+                reason = (
+                    "it does not refer to exactly one Patient by id, so the patient lists cannot be applied"
+                )
+                self.told.leave_out(one.name, Refused("bundle.no_patient", reason))
+            return self._patients.is_restricted
         who = one.version if one.name == one.patient else None
         if not await self._patients.is_out(one.patient, who, self._beside.find):
             return False

@@ -1,68 +1,79 @@
-"""Who stays out: whom the hospital's lists name, who is not in the Group that is followed, and who opted out on the
-ledger.
+"""Decide which patients the connector excludes.
 
-What is about them is noted and not taken in, until they come back. What never was true is taken out all the same.
+It excludes patients who are on an opt-out list, who are not in the followed Group, or who opted out on the ledger.
+Their records are held until the exclusion ends. Retractions of imported records are still applied.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator, Mapping
-from typing import Any, Final
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any
 
 from consilium.gateway.following.asking import Asking
+from consilium.gateway.following.members import Members, read_members
 from consilium.gateway.following.served import json_of
-from consilium.gateway.following.versions import PATIENT, Version, name_of
+from consilium.gateway.following.versions import Version
 
 OptedOut = Callable[[Mapping[str, Any]], Awaitable[bool]]
 """Whether the person whom a Patient resource describes opted out on the ledger."""
 Find = Callable[[str], Awaitable[Version | None]]
 
-_OUT_OF_LIST: Final = frozenset({"deleted", "inactive"})
-
 
 class Patients:
-    """See the module. The lists are read anew at the beginning of each round."""
+    """The exclusions of one server. The lists are read again at the start of each sync cycle."""
 
     def __init__(self, asking: Asking, opted_out: OptedOut) -> None:
         self._asking = asking
         self._opted_out = opted_out
-        self._out: frozenset[str] = frozenset()
-        self._members: frozenset[str] | None = None
-        self._asked: dict[str, bool] = {}
+        self._out = Members()
+        self._members: Members | None = None
+        self._excluded: dict[str, bool] = {}
+
+    @property
+    def is_restricted(self) -> bool:
+        """Whether the server's lists exclude any patient."""
+        return bool(self._out) or self._members is not None
+
+    def is_opt_out_list(self, name: str) -> bool:
+        """Return whether a resource is an opt-out list, which must not be imported into any chart."""
+        return name in self._asking.source.opted_out
 
     async def read(self) -> bool:
-        """Read the lists. Returns whether somebody may have come back since. Raises Refused `following.*`: nobody's
-        records are taken in while it is not known who stays out."""
+        """Read the lists, and return whether they changed.
+
+        Raises:
+            Refused: `following.*` if a list cannot be read. The caller must then import nothing.
+        """
         source, before = self._asking.source, (self._out, self._members)
-        out = [await self._of(name) for name in source.opted_out]
-        self._out = frozenset().union(*out)
-        self._members = await self._of(source.group) if source.group else None
-        self._asked.clear()
-        return before != (self._out, self._members)
+        out = Members()
+        for name in source.opted_out:
+            out |= await self._read_list(name, is_opt_out=True)
+        members = await self._read_list(source.group, is_opt_out=False) if source.group else None
+        self._out, self._members = out, members
+        self._excluded.clear()
+        return before != (out, members)
 
-    async def is_out(self, patient: str, said: Version | None, find: Find) -> bool:
-        """Whether a patient stays out, of whom the server says this; without it, `find` asks."""
-        if patient in self._out or (self._members is not None and patient not in self._members):
+    async def is_out(self, patient: str, resource: Version | None, find: Find) -> bool:
+        """Return whether `patient` is excluded. If `resource` is None, `find` fetches the Patient."""
+        members = self._members
+        if patient in self._out.references:
             return True
-        if patient not in self._asked or said is not None:
-            who = said or await find(patient)
-            self._asked[patient] = who is not None and await self._opted_out(who.value)
-        return self._asked[patient]
+        if members is not None and not members.identifiers and patient not in members.references:
+            return True
+        if patient not in self._excluded or resource is not None:
+            self._excluded[patient] = await self._excludes(patient, resource or await find(patient))
+        return self._excluded[patient]
 
-    async def _of(self, name: str) -> frozenset[str]:
-        found = json_of(await self._asking.read(f"{self._asking.source.base}/{name}"), name.partition("/")[0])
-        return frozenset(_members(found, self._asking.source.base))
+    async def _excludes(self, patient: str, resource: Version | None) -> bool:
+        members = self._members
+        if resource is None:
+            # Without the Patient, an identifier on a list can be neither ruled out nor confirmed.
+            return bool(self._out.identifiers) or (members is not None and patient not in members.references)
+        if self._out.may_include(resource) or (members is not None and not members.includes(resource)):
+            return True
+        return await self._opted_out(resource.value)
 
-
-def _members(found: Mapping[str, Any], base: str) -> Iterator[str]:
-    """The patients in a Group or List."""
-    is_group = found.get("resourceType") == "Group"
-    listed = found.get("member" if is_group else "entry")
-    for one in listed if isinstance(listed, list) else []:
-        if not isinstance(one, dict) or any(one.get(flag) is True for flag in _OUT_OF_LIST):
-            continue
-        who = one.get("entity" if is_group else "item")
-        said = who.get("reference") if isinstance(who, dict) else None
-        name = name_of(said, base) if isinstance(said, str) else None
-        if name is not None and name.startswith(f"{PATIENT}/"):
-            yield name
+    async def _read_list(self, name: str, *, is_opt_out: bool) -> Members:
+        source = self._asking.source
+        resource = json_of(await self._asking.read(f"{source.base}/{name}"), name.partition("/")[0])
+        return read_members(resource, name, source, is_opt_out=is_opt_out)

@@ -43,6 +43,8 @@ class Source:
             raise _bad("who logs in has a client id and a key")
         if self.key is not None and not is_safe(self.url):
             raise _bad(f"{self.url}: whoever logs in needs https://, or http:// on this computer")
+        if "" in self.opted_out:
+            raise _bad("the name of an opt-out list is empty: expected a name such as Group/7")
         for name in (self.group, *self.opted_out):
             kind, _, identifier = name.partition("/")
             if name and (kind not in ("Group", "List") or not identifier or "/" in identifier):

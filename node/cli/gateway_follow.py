@@ -121,26 +121,37 @@ def follow(
 def _source(
     config: Config, url: str, client_id: str, key: Path | None, group: str, opted_out: list[str] | None
 ) -> tuple[Source, ssl.SSLContext | None]:
-    """What was typed, and for the rest `[follow]`, where that is about the same server. Raises Refused `config.*`,
-    `following.bad_source`."""
+    """Combine the options with `[follow]`, which applies unless its `url` names another server.
+
+    Raises:
+        Refused: `config.*`, or `following.bad_source`, also if a configured patient list would be ignored.
+    """
     from consilium.gateway.following import keys
     from consilium.gateway.following.source import Source
 
     section = config.follow
-    if url and url.rstrip("/") != section.url.rstrip("/"):
-        section = FollowSection(url=url)
-    if not section.url:
+    if url and section.url and url.rstrip("/") != section.url.rstrip("/"):
+        for setting, given in (("opted_out", opted_out), ("group", group)):
+            if getattr(section, setting) and not given:
+                raise Refused(
+                    "following.bad_source",
+                    f"`{setting}` in `[follow]` applies to {section.url}, not to {url}: omit the address, or give "
+                    f"--{setting.replace('_', '-')}, or set CONSILIUM_FOLLOW_{setting.upper()} to an empty value if "
+                    "this server has no such list",
+                )
+        section = FollowSection()
+    if not (url or section.url):
         raise Refused("following.bad_source", "give the server's address, or name it as `url` in `[follow]`")
     key_path = key or (config.folder / section.key_file if section.key_file else None)
     source = Source(
-        url=section.url,
+        url=section.url or url,
         client_id=client_id or section.client_id,
         key=None if key_path is None else keys.read(key_path),
         token_url=section.token_url,
         scope=section.scope,
         hosts=tuple(section.hosts),
         group=group or section.group,
-        opted_out=tuple(section.opted_out if opted_out is None else opted_out),
+        opted_out=tuple(dict.fromkeys([*section.opted_out, *(opted_out or ())])),
         types=tuple(section.types),
         by=section.by,
         every_s=section.every_s,

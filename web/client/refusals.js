@@ -365,6 +365,7 @@ export default {
   "erasure.unknown_record": ["This patient has no such record.", "Check the record's id, and whose it is."],
   "evidence.invalid": ["The evidence does not hold two different contents, signed by one validator for the same kind of vote, height and view of this chain.", "Nothing to do: it convinces nobody. Whoever sent it is mistaken or malicious."],
   "following.bad_answer": ["The hospital's FHIR server answered something that FHIR does not know, or that has no end.", "Ask whoever runs the server, with what the message names. It is asked again by itself."],
+  "following.bad_list": ["An opt-out list on the hospital's FHIR server is incomplete, or has a member that the connector cannot interpret. The connector imports nothing until the list is corrected.", "Correct the list that the message names. List each patient as `Patient/ID` or by an identifier. If a member is another Group, remove it and give that Group as a further opt-out list."],
   "following.bad_source": ["The hospital's FHIR server cannot be followed as the options or `[follow]` say.", "Correct what the message names."],
   "following.busy": ["The hospital's FHIR server asks for a pause.", "Nothing to do: it is asked again when it says. If that goes on, raise `every_s` in `[follow]`, or ask whoever runs the server for a higher limit."],
   "following.denied": ["The hospital's FHIR server does not let us read.", "Register the public key there that `consilium gateway follow --new-key` showed, with the client id and a scope such as `system/*.rs`."],
