@@ -25,7 +25,7 @@ from typing import Literal
 
 import msgspec
 
-from consilium.applications.prescription import amounts, checks, contract, document, told
+from consilium.applications.prescription import amounts, checks, contract, document, fhir, told
 from consilium.applications.prescription import slip as slips
 from consilium.applications.prescription.document import Dispense, Limits, Note, Prescription, Text
 from consilium.applications.prescription.finding import Found as Found
@@ -113,6 +113,7 @@ async def issue_signed(
     keep: Keep | None = None,
 ) -> Found:
     """Prescribe what a doctor signed for this new slip, on a device of their own."""
+    fhir.require_dispensable(text.prescription)
     time_ms = await session.tip_ms()
     if time_ms >= text.limits.until_ms:
         raise contract.BAD_LIMITS("its last day is over")
@@ -194,7 +195,7 @@ async def claim(
         claiming = _claiming(session, found, time_ms)
         await rehearsed(session, found.known, [claiming], time_ms)
         found = await show(session, found, others=others)
-        _require_time(found, time_ms)
+        _require_fillable(found, time_ms)
         return await settled(session, found, [claiming], others=others, keep=keep)
     found = await look(session, slip.view)
     claiming = operation("prescription.claim", slip.claim.body)
@@ -202,7 +203,7 @@ async def claim(
     found = await settled(session, found, [claiming], others=others, keep=keep)
     try:
         found = await show(session, found, others=others)
-        _require_time(found, time_ms)
+        _require_fillable(found, time_ms)
     except Refused:
         await release(session, found)
         raise
@@ -237,7 +238,7 @@ async def fill(
     if is_reported:
         note, sealed = await read_note(session, found, contract.REPORT_LETTER, others), None
         given = note.entries[-1].amount
-        _require_time(found, time_ms)
+        _require_fillable(found, time_ms)
         with reading():
             checks.require_amount_left(_text(found).limits, found.note or Note(), given, time_ms)
     else:
@@ -381,8 +382,10 @@ def _text(found: Found) -> Text:
     return found.text
 
 
-def _require_time(found: Found, time_ms: int) -> None:
+def _require_fillable(found: Found, time_ms: int) -> None:
     with reading():
+        # Earlier releases issued requests that are not orders, and their tokens are still on the ledger.
+        fhir.require_dispensable(_text(found).prescription)
         checks.require_time(_text(found).limits, found.note or Note(), time_ms)
 
 
@@ -390,7 +393,7 @@ def _giving(
     session: Session, found: Found, dispenses: Sequence[Dispense], amount: Decimal | None, time_ms: int
 ) -> tuple[Note, Decimal]:
     """The note with what is given, and how much that is. Raises RefusedByReader."""
-    _require_time(found, time_ms)
+    _require_fillable(found, time_ms)
     text, before = _text(found), found.note or Note()
     with reading():
         checks.require_transfers(text.limits, told.transfers(found.state))

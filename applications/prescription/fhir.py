@@ -30,8 +30,9 @@ from consilium.applications.prescription.fhir_values import amount_of, days_of, 
 from consilium.applications.prescription.refusals import BAD_DOCUMENT
 from consilium.applications.prescription.rules import form
 from consilium.applications.prescription.rules.form import Rules
-from consilium.client.fhir.document import Document, Found
+from consilium.client.fhir.document import Document, Found, items
 from consilium.client.fhir.members import Member
+from consilium.ledger.errors import Refused
 
 PART: Final = "https://fhir.kbv.de/StructureDefinition/KBV_EX_ERP_Multiple_Prescription"
 """Germany's extension for one part of several, with a period of its own."""
@@ -49,6 +50,12 @@ SECRETS: Final = ("AccessCode", "Secret")
 OVER: Final = frozenset({"cancelled", "completed", "entered-in-error", "stopped"})
 """The states of a MedicationRequest on which nothing is given any more."""
 ORDERED: Final = OVER | {"", "active", "draft", "on-hold", "unknown"}
+NOT_DISPENSABLE: Final = OVER | {"draft", "on-hold"}
+"""The statuses which say that a pharmacy must not dispense a MedicationRequest."""
+ORDER_INTENTS: Final = frozenset(
+    {"order", "original-order", "reflex-order", "filler-order", "instance-order"}
+)
+INTENTS: Final = ORDER_INTENTS | {"proposal", "plan", "option"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,13 +102,63 @@ def read_prescription(raw: bytes, rules: Rules | None = None) -> Prescription:
     orders = read_orders(raw, rules)
     if len(orders) > 1:
         raise BAD_DOCUMENT(f"it has {len(orders)} prescriptions: issue each by itself")
-    if orders[0].status in OVER:
-        raise BAD_DOCUMENT(f"MedicationRequest.status is {orders[0].status}: nothing is to be given")
+    require_dispensable(orders[0].prescription)
     return orders[0].prescription
 
 
+def require_dispensable(prescription: Prescription) -> None:
+    """Check that no modifier element of the prescription's MedicationRequest forbids dispensing.
+
+    A program may build a prescription without a FHIR document. Such a prescription passes.
+
+    Raises:
+        Refused: `prescription.bad_document` or `prescription.bad_member`, naming the element.
+    """
+    try:
+        document = document_of(prescription.bundle)
+    except Refused:
+        return
+    requests = [member_of(found.value, found.kind) for found in document.of("MedicationRequest")]
+    matching = [request for request in requests if _request_id(request) == prescription.request]
+    for request in matching or requests:
+        if reason := _reason_not_to_dispense(request):
+            raise BAD_DOCUMENT(
+                f"MedicationRequest.{reason}, so {_request_id(request)!r} is not an order to dispense. "
+                "If the patient needs this medication, the prescriber must write an active order"
+            )
+
+
+def _reason_not_to_dispense(request: Member) -> str | None:
+    if request["doNotPerform"].truth():
+        return "doNotPerform is true"
+    if (status := request["status"].word(ORDERED)) in NOT_DISPENSABLE:
+        return f"status is {status}"
+    if (intent := request["intent"].word(INTENTS)) and intent not in ORDER_INTENTS:
+        return f"intent is {intent}"
+    # FHIR forbids acting on a resource whose modifiers the reader does not understand.
+    if request["implicitRules"]:
+        return "implicitRules names rules that this program does not know"
+    if path := next(_modifier_extensions(request.value), None):
+        return f"{path} may change the meaning of the request"
+    return None
+
+
+def _modifier_extensions(element: Any) -> Iterator[str]:
+    """Yield the path of each modifier extension in an element, except in contained resources."""
+    for item in items(element):
+        for name, value in item.items():
+            if name == "modifierExtension" and value:
+                yield name
+            elif name != "contained":
+                yield from (f"{name}.{path}" for path in _modifier_extensions(value))
+
+
+def _request_id(request: Member) -> str:
+    return request["id"].text() or request["identifier"]["value"].text() or "prescription"
+
+
 def read_orders(raw: bytes, rules: Rules | None = None) -> list[Order]:
-    """All prescriptions in a document, those that are over too. Raises as `read_prescription`."""
+    """All prescriptions in a document, including those that `require_dispensable` refuses."""
     document = document_of(raw)
     found = document.require("MedicationRequest")
     chosen = rules or rules_shown(document)
@@ -145,7 +202,7 @@ def _order(document: Document, found: Found, rules: Rules) -> Order:
     prior = request["priorPrescription"]
     prescription = Prescription(
         bundle=taken(document, found),
-        request=request["id"].text() or request["identifier"]["value"].text() or "prescription",
+        request=_request_id(request),
         patient=_person(document, found, request["subject"]),
         medicine=medicine,
         products=products,

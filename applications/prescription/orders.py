@@ -13,7 +13,6 @@ import msgspec
 from consilium.applications.prescription import fhir, typed
 from consilium.applications.prescription.document import Limits, Prescription
 from consilium.applications.prescription.limits import limits_of
-from consilium.applications.prescription.refusals import BAD_DOCUMENT
 from consilium.applications.prescription.rules import form
 from consilium.applications.prescription.rules.adopted import rules_in_force
 from consilium.applications.prescription.rules.form import PLAIN
@@ -54,9 +53,11 @@ async def ordered(
             "cli.bad_value",
             f"{country[:40]!r}: there are rules of {known}; without a country, plain ones hold",
         )
-    found = [one.prescription for one in fhir.read_orders(raw, rules) if one.status not in fhir.OVER]
-    if not found:
-        raise BAD_DOCUMENT("nothing is to be given on any prescription in it")
+    requests = fhir.read_orders(raw, rules)
+    found = [one.prescription for one in requests if one.status not in fhir.OVER]
+    # Check every request before the caller issues the first. If all have ended, the error names a status.
+    for prescription in found or [requests[0].prescription]:
+        fhir.require_dispensable(prescription)
     if until_ms is not None:
         # A date that was typed is the end of that day in UTC, and means that day everywhere.
         zone = ZoneInfo(rules.zone) if until_ms % DAY_MS else UTC

@@ -34,6 +34,8 @@ def directions_of(prescription: Prescription) -> str:
     asked = [one.value for one in document.of("MedicationRequest")]
     said = [one for one in asked if one.get("id") == prescription.request]
     texts = [str(dosage.get("text") or "") for one in said for dosage in items(one.get("dosageInstruction"))]
+    if any(texts) and not all(texts):
+        texts.append("(The prescription has further dosage instructions that are not shown here.)")
     return " ".join(filter(None, texts))
 
 

@@ -19,7 +19,7 @@ from typing import Any, ClassVar, Final
 from consilium.applications.prescription import client, contract, fhir, limits
 from consilium.applications.prescription import slip as slips
 from consilium.applications.prescription.document import Dispense, Prescription
-from consilium.applications.prescription.fhir_values import document_of
+from consilium.applications.prescription.fhir_values import OTHERS, document_of
 from consilium.applications.prescription.replay_parties import DOCTOR, PHARMACY, Parties
 from consilium.applications.prescription.rules.form import PLAIN, Rules
 from consilium.applications.prescription.slip import Slip, View
@@ -355,10 +355,20 @@ class Replay(Adapter):
             (name for name in step.case.about.get("parties", ()) if name.startswith(DOCTOR)), DOCTOR
         )
         for order in fhir.read_orders(raw, _rules(step.case)):
-            issuing = {"op": "issue", "by": doctor, "resource": order.prescription.bundle}
+            issuing = {"op": "issue", "by": doctor, "resource": _while_active(order)}
             await self.do_issue(replace(step, said=issuing))
             if order.status in fhir.OVER:
                 await self.do_cancel(replace(step, said=issuing | {"op": "cancel"}))
+
+
+def _while_active(order: fhir.Order) -> bytes:
+    """Return the order's document as it was before the order ended."""
+    if order.status not in fhir.OVER:
+        return order.prescription.bundle
+    request = document_of(order.prescription.bundle)
+    found = request.require("MedicationRequest")[0]
+    found.value["status"] = "active"
+    return request.excerpt(found, request.reached(found, OTHERS))
 
 
 def _sums(every: Sequence[_Prescribed], facts: Sequence[Mapping[str, Any]]) -> dict[str, Any]:

@@ -8,14 +8,26 @@ from dataclasses import dataclass
 from datetime import date
 from decimal import Decimal
 from fractions import Fraction
+from pathlib import Path
 from typing import Any
 
 import msgspec
 import pytest
 
-from consilium.applications.prescription import client, contract, document, finding, permits, slip, told
+from consilium.applications.prescription import (
+    client,
+    contract,
+    document,
+    fhir,
+    finding,
+    orders,
+    permits,
+    slip,
+    told,
+)
 from consilium.applications.prescription.counter import in_turn
 from consilium.applications.prescription.document import Dispense, Limits, Prescription
+from consilium.applications.prescription.tests.test_fhir import NOT_ORDERS, bundle, raw, request
 from consilium.client import letters, sdk
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
@@ -476,3 +488,34 @@ async def test_ended_slips_are_cleared() -> None:
         await here.days(401)
         await client.clear(here.harbour, [paper])
         assert await said(client.look(here.clinic, paper)) == ("unknown", "client")
+
+
+async def test_a_request_that_is_not_an_order_is_never_issued(tmp_path: Path) -> None:
+    async with town() as here:
+        kept: list[Any] = []
+        for elements, reason in NOT_ORDERS:
+            (path := tmp_path / "request.json").write_bytes(content := raw(request(**elements)))
+            with pytest.raises(Refused, match=reason):
+                await orders.ordered(here.clinic, path, "Dr. Ada", None, None)
+            prescription = msgspec.structs.replace(WRITTEN, bundle=content)
+            with pytest.raises(Refused, match=reason):
+                await client.issue(here.clinic, here.doctor, prescription, here.limits(), keep=kept.append)
+        assert kept == []
+        path.write_bytes(raw(bundle(request(1), request(2, status="draft"))))
+        with pytest.raises(Refused, match="status is draft, so 'rx2' is not an order"):
+            await orders.ordered(here.clinic, path, "Dr. Ada", None, None)
+
+
+async def test_a_pharmacy_refuses_a_non_order_that_an_earlier_release_issued(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async with town() as here:
+        prescription = msgspec.structs.replace(WRITTEN, bundle=raw(request(doNotPerform=True)))
+        with monkeypatch.context() as earlier_release:
+            earlier_release.setattr(fhir, "require_dispensable", lambda _: None)
+            issued = await client.issue(here.clinic, here.doctor, prescription, here.limits())
+        with pytest.raises(Refused, match="doNotPerform"):
+            await client.claim(here.linden, issued.slip)
+        with pytest.raises(Refused, match="doNotPerform"):
+            await client.fill(here.linden, issued.slip, given(1))
+        assert (await client.look(here.clinic, issued.slip.view)).state == issued.state

@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 from consilium.applications.prescription import fhir
 from consilium.applications.prescription.document import Dispense, Prescription
 from consilium.applications.prescription.limits import limits_of, rules_of
+from consilium.applications.prescription.people import directions_of
 from consilium.client.fhir.xml import xml_of
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -409,3 +410,38 @@ def test_whatever_stands_in_a_member_is_read_or_refused(data: st.DataObject) -> 
             assert codec.decode(codec.encode(one.dispense), Dispense, 1 << 20) == one.dispense
     with suppress(Refused):
         fhir.read_task(raw(whole))
+
+
+MODIFIER = [{"url": f"{RX}/only-if", "valueBoolean": True}]
+NOT_ORDERS: list[tuple[dict[str, Any], str]] = [
+    ({"doNotPerform": True}, "doNotPerform is true"),
+    ({"doNotPerform": "true"}, "doNotPerform is true"),
+    *(
+        ({"status": status}, f"status is {status}")
+        for status in ("draft", "on-hold", "cancelled", "stopped", "completed", "entered-in-error")
+    ),
+    *(({"intent": intent}, f"intent is {intent}") for intent in ("proposal", "plan", "option")),
+    ({"intent": "wish"}, "intent: 'wish' is none of"),
+    ({"implicitRules": f"{RX}/rules"}, "implicitRules"),
+    ({"modifierExtension": MODIFIER}, "modifierExtension"),
+    ({"dosageInstruction": [{"modifierExtension": MODIFIER}]}, "dosageInstruction.modifierExtension"),
+]
+
+
+@pytest.mark.parametrize(("elements", "reason"), NOT_ORDERS)
+def test_a_request_that_is_not_an_order_is_refused(elements: dict[str, Any], reason: str) -> None:
+    assert f"MedicationRequest.{reason}" in refused(request(**elements))
+    assert f"MedicationRequest.{reason}" in refused(xml_of(request(**elements)).encode())
+
+
+@pytest.mark.parametrize(
+    "intent", ["order", "original-order", "reflex-order", "filler-order", "instance-order"]
+)
+def test_every_kind_of_order_is_accepted(intent: str) -> None:
+    assert fhir.read_prescription(raw(request(intent=intent, doNotPerform=False))).amount == 20
+
+
+def test_directions_state_that_a_step_without_text_is_not_shown() -> None:
+    steps = [{"text": "20 mg for 5 days"}, {"doseAndRate": [{"doseQuantity": {"value": 10, "unit": "mg"}}]}]
+    directions = directions_of(fhir.read_prescription(raw(request(dosageInstruction=steps))))
+    assert directions.startswith("20 mg for 5 days (The prescription has further dosage instructions")
