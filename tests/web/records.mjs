@@ -7,7 +7,7 @@ Object.defineProperty(globalThis, "navigator", { value: { languages: ["en-US", "
 const portal = (name) => import(new URL(`../../web/portal/${name}.js`, import.meta.url));
 const { setLanguage } = await portal("parts/language");
 const { factsOf } = await portal("pages/records-facts");
-const { wordsOf, dateOf, unitOf } = await portal("pages/records-words");
+const { wordsOf, dateOf, measured, unitOf } = await portal("pages/records-words");
 const { seriesOf } = await portal("pages/records-series");
 
 const entries = JSON.parse(readFileSync(0, "utf8"));
@@ -20,4 +20,5 @@ for (const language of ["en", "de"]) {
 }
 const series = seriesOf(facts).map(({ name, series: all }) => ({ name,
   series: all.map(({ unit, points }) => ({ unit: unitOf(unit), values: points.map(({ value }) => Math.round(value * 100) / 100) })) }));
-console.log(JSON.stringify({ said, series }));
+const table = seriesOf(facts).flatMap((plot) => plot.series).flatMap(({ points }) => points.map(({ quantity }) => measured(quantity)));
+console.log(JSON.stringify({ said, series, table }));

@@ -94,7 +94,7 @@ def test_records_are_told_in_plain_words(words: Words) -> None:
         "date": "May 2024",
         "kind": "Measurement or finding",
         "title": "Blood pressure",
-        "value": "121 over 80 mmHg",
+        "value": "121.2 over 79.6 mmHg",
         "lines": [["Careful", "it is not final"]],
     }
     assert said[2] == {
@@ -179,3 +179,129 @@ def check(words: Words, entries: list[dict[str, Any]]) -> None:
             assert not SLIPS.search(" | ".join(texts)), (texts, where)
             if one["resource"]["resourceType"] in PLAIN:
                 assert told["title"], where
+
+
+def mg(value: float, **more: Any) -> dict[str, Any]:
+    return {"value": value, "unit": "mg", **more}
+
+
+def step(dose: float = 15, **repeat: Any) -> dict[str, Any]:
+    return {"doseAndRate": [{"doseQuantity": mg(dose)}], "timing": {"repeat": repeat}}
+
+
+DAILY = {"frequency": 1, "period": 1, "periodUnit": "d"}
+FIVE_DAYS = {**DAILY, "boundsDuration": {"value": 5, "code": "d"}}
+AS_NEEDED = {
+    "doseAndRate": [{"doseRange": {"low": mg(250), "high": mg(500)}}],
+    "timing": {"repeat": {"frequency": 1, "period": 4, "periodMax": 6, "periodUnit": "h"}},
+    "route": {"text": "oral"},
+    "asNeededCodeableConcept": {"text": "pain"},
+    "maxDosePerPeriod": {"numerator": mg(2000), "denominator": {"value": 24, "unit": "h"}},
+}
+DOSAGES = [
+    ([step(frequency=1, period=7, periodUnit="d")], "15 mg every 7 days", "15 mg alle 7 Tage"),
+    ([step(frequency=1, period=2, periodUnit="wk")], "15 mg every 2 weeks", "15 mg alle 2 Wochen"),
+    ([step(period=6, periodUnit="mo")], "15 mg every 6 months", "15 mg alle 6 Monate"),
+    ([step(period=1, periodUnit="a")], "15 mg every year", "15 mg, jedes Jahr"),
+    ([step(0.0625, **DAILY)], "0.0625 mg, once a day", "0,0625 mg, einmal am Tag"),
+    ([step(**DAILY, frequencyMax=3)], "15 mg, 1 to 3 times a day", "15 mg, 1- bis 3-mal am Tag"),
+    ([step(**DAILY, periodMax=2)], "15 mg every 1 to 2 days", "15 mg alle 1 bis 2 Tage"),
+    ([step(**DAILY, dayOfWeek=["mon"])], "15 mg, on Mondays", "15 mg, montags"),
+    ([step(**DAILY, count=1)], "15 mg, once a day, once in total", "15 mg, einmal am Tag, insgesamt einmal"),
+    (
+        [step(when=["MORN", "HS"])],
+        "15 mg, in the morning and at bedtime",
+        "15 mg, morgens und vor dem Schlafengehen",
+    ),
+    (
+        [step(when=["ACM"], offset=30)],
+        "15 mg, 30 minutes before breakfast",
+        "15 mg, 30 Minuten vor dem Frühstück",
+    ),
+    ([step(timeOfDay=["20:00:00"])], "15 mg, at 8:00 PM", "15 mg, um 20:00 Uhr"),
+    (
+        [step(frequency=2, period=3, periodUnit="d")],
+        "15 mg, 2 times every 3 days",
+        "15 mg, 2-mal alle 3 Tage",
+    ),
+    (
+        [step(10, **FIVE_DAYS) | {"sequence": 2}, step(20, **FIVE_DAYS) | {"sequence": 1}],
+        "20 mg, once a day, for 5 days; then 10 mg, once a day, for 5 days",
+        "20 mg, einmal am Tag, für 5 Tage; danach 10 mg, einmal am Tag, für 5 Tage",
+    ),
+    (
+        [AS_NEEDED],
+        "250 \N{EN DASH} 500 mg every 4 to 6 hours, oral, only if needed for pain, at most 2,000 mg / 24 h",
+        "250 \N{EN DASH} 500 mg alle 4 bis 6 Stunden, oral, nur bei Bedarf (pain), höchstens 2.000 mg / 24 h",
+    ),
+    ([step(**DAILY) | {"text": "1-0-0"}], "1-0-0", "1-0-0"),
+]
+UNSUPPORTED_DOSAGES = [
+    step(frequency=2),
+    step(frequency=1, period=7),
+    step(frequency=1, period=0, periodUnit="d"),
+    step(frequency=1, period=1, periodUnit="fortnight"),
+    step(frequency=1, period=1, periodUnit="wk", dayOfWeek=["mon", "thu"]),
+    step(**DAILY, dayOfWeek=["someday"]),
+    step(**DAILY, when=["MORN", "EVE"]),
+    step(**DAILY, when=["PHS"]),
+    step(**DAILY, when=["MORN"], offset=30),
+    step(**DAILY, boundsRange={"low": {"value": 3}}),
+    step(**DAILY) | {"modifierExtension": [{"url": "https://example.org/skip"}], "text": "daily"},
+    step() | {"timing": {"event": ["2026-01-05"]}},
+    step() | {"timing": {"code": {"coding": [{"code": "QOD"}]}}},
+    step() | {"timing": "weekly"},
+]
+
+
+def dosage_texts(words: Words, dosages: list[Any]) -> list[tuple[str, ...]]:
+    """Return each dosage in English and in German."""
+    requests = [{"resourceType": "MedicationRequest", "dosageInstruction": steps} for steps in dosages]
+    output = words([{"resource": request} for request in requests])["said"]
+    pairs = zip(output["en"], output["de"], strict=True)
+    return [tuple(" ".join(record["lines"][0][1].split()) for record in pair) for pair in pairs]
+
+
+def test_a_dosage_is_shown_as_it_was_ordered(words: Words) -> None:
+    assert dosage_texts(words, [row[0] for row in DOSAGES]) == [row[1:] for row in DOSAGES]
+
+
+def test_a_dosage_that_cannot_be_shown_completely_is_not_summarised(words: Words) -> None:
+    [(in_english, in_german)] = set(dosage_texts(words, [[dosage] for dosage in UNSUPPORTED_DOSAGES]))
+    assert in_english.startswith("This dosage cannot be summarised")
+    assert in_german.startswith("Diese Dosierung lässt sich hier nicht zusammenfassen")
+
+
+def test_results_keep_their_digits_comparators_and_meaning(words: Words) -> None:
+    pressure = [
+        {"code": coded("8480-6"), "valueQuantity": {"value": 250, "comparator": ">", "unit": "mm[Hg]"}},
+        {"code": coded("8462-4"), "valueQuantity": {"value": 90, "unit": "mm[Hg]"}},
+    ]
+    titre = {"numerator": {"value": 1, "comparator": "<"}, "denominator": {"value": 64}}
+    cases = [
+        ({"valueBoolean": True}, "yes", "ja"),
+        ({"valueBoolean": False}, "no", "nein"),
+        ({"valueQuantity": mg(0.044)}, "0.044 mg", "0,044 mg"),
+        ({"valueQuantity": mg(123.456)}, "123.456 mg", "123,456 mg"),
+        (
+            {"valueQuantity": mg(1e-9, comparator="<")},
+            "less than 0.000000001 mg",
+            "weniger als 0,000000001 mg",
+        ),
+        ({"valueRange": {"high": mg(1.125)}}, "at most 1.125 mg", "höchstens 1,125 mg"),
+        ({"valueRatio": titre}, "less than 1 / 64", "weniger als 1 / 64"),
+        ({"component": pressure}, "more than 250 over 90 mmHg", "mehr als 250 zu 90 mmHg"),
+    ]
+    output = words([{"resource": {"resourceType": "Observation", **row[0]}} for row in cases])["said"]
+    shown = [(en["value"], de["value"]) for en, de in zip(output["en"], output["de"], strict=True)]
+    assert shown == [row[1:] for row in cases]
+
+
+def test_an_order_not_to_take_a_medication_keeps_its_warning(words: Words) -> None:
+    [record] = english(words, {"resourceType": "MedicationRequest", "doNotPerform": True})
+    assert record["lines"] == [["Careful", "do not take this"]]
+
+
+def test_the_table_of_a_series_shows_the_recorded_values(words: Words) -> None:
+    results = [weight("2024-01-01", 0.044, "kg"), weight("2025-01-01", 45.5, "g")]
+    assert words([{"resource": result} for result in results])["table"] == ["0,044 kg", "45,5 g"]

@@ -14,7 +14,7 @@ const GLUCOSE = new Set(["2339-0", "15074-8"]);
 const SAMPLES_MAX = 100_000;
 
 /**
- * @typedef {{ms: number, value: number, isLate: boolean}} Point
+ * @typedef {{ms: number, value: number, comparator?: string, isLate: boolean}} Point
  * @typedef {import("consilium-web/portal/pages/records-facts.js").Concept} Concept
  * @typedef {{concept: Concept, points: Point[]}} Series
  * @typedef {{key: string, isPressure: boolean, unit: string, series: Series[], gaps: [number, number][], target: number[] | null}} Measured
@@ -42,7 +42,7 @@ export function dayOf(payload) {
       found.set(key, together);
       let series = together.series.find((each) => each.concept.key === named.key);
       if (!series) together.series.push((series = { concept: /** @type {Concept} */ (named), points: [] }));
-      series.points.push(...points.map(([ms, value]) => ({ ms, value, isLate })));
+      series.points.push(...points.map(([ms, value, comparator]) => ({ ms, value, ...(comparator && { comparator }), isLate })));
     }
   }
   const missing = observations.filter((one) => one.code?.text === "Readings that never came").map((one) => periodOf(one));
@@ -57,7 +57,7 @@ export function dayOf(payload) {
 
 const periodOf = ({ effectivePeriod }) => [Date.parse(effectivePeriod.start), Date.parse(effectivePeriod.end)];
 
-/** @returns {{code: any, unit: string, points: number[][]}[]} */
+/** @returns {{code: any, unit: string, points: any[][]}[]} */
 function valuesOf(one) {
   const start = Date.parse(one.effectiveDateTime ?? one.effectivePeriod?.start ?? one.issued);
   if (one.valueSampledData) {
@@ -66,7 +66,7 @@ function valuesOf(one) {
     return [{ code: one.code, unit: unitOf(origin), points: samples.filter(([, value]) => Number.isFinite(value)) }];
   }
   return [one, ...(one.component ?? [])].filter((part) => typeof part.valueQuantity?.value === "number")
-    .map(({ code, valueQuantity }) => ({ code, unit: unitOf(valueQuantity), points: [[start, valueQuantity.value]] }));
+    .map(({ code, valueQuantity }) => ({ code, unit: unitOf(valueQuantity), points: [[start, valueQuantity.value, valueQuantity.comparator]] }));
 }
 
 const unitOf = ({ code, unit }) => code ?? unit ?? "";

@@ -10,6 +10,10 @@ import "./plot.js";
 
 const GAPS_TOLD = 5;
 
+const reading = ({ value, comparator = "" }) => `${comparator}${number(value)}`;
+/** Orders "<40" before "40", and "40" before ">40". */
+const rank = ({ comparator = "" }) => ["<", "<=", "", ">=", ">"].indexOf(comparator);
+
 class Measured extends ReadingPage {
   /** By record: its day, or null. @type {Map<string, import("./day.js").Day | null>} */
   #days = new Map();
@@ -45,7 +49,7 @@ class Measured extends ReadingPage {
     const title = one.isPressure ? t("records.plot.pressure") : nameOf(one.series[0].concept);
     const clock = (ms) => clockOf(day.offsets, ms);
     const late = one.series[0].points.filter(({ isLate }) => isLate).length;
-    const rows = one.series[0].points.map(({ ms }, at) => [clock(ms), one.series.map(({ points }) => points[at]).map((point) => (point ? number(point.value) : "")).join(" / ")]);
+    const rows = one.series[0].points.map(({ ms }, at) => [clock(ms), one.series.map(({ points }) => points[at]).map((point) => (point ? reading(point) : "")).join(" / ")]);
     return html`<section class="plot">
       <h2>${title}${unit ? html` <small class="soft">${unit}</small>` : nothing}</h2>
       ${one.series.map((series, at) => html`<p>${one.series.length > 1 ? `${nameOf(series.concept)}${at ? t("measured.dashed") : ""}: ` : ""}${this.#span(series.points, unit)}</p>`)}
@@ -63,8 +67,8 @@ class Measured extends ReadingPage {
   }
 
   #span(points, unit) {
-    const values = points.map(({ value }) => value);
-    return t("measured.span", { count: values.length, low: Math.min(...values), high: Math.max(...values), unit });
+    const sorted = points.toSorted((a, b) => a.value - b.value || rank(a) - rank(b));
+    return t("measured.span", { count: points.length, low: reading(sorted[0]), high: reading(sorted.at(-1)), unit });
   }
 }
 customElements.define("cs-measured", Measured);

@@ -97,14 +97,14 @@ export const namesOf = (slip, { number, place }) =>
 /**
  * What the doctor's document says for people: how it is taken, who wrote it, and for whom. Nothing where their program says it elsewhere, or
  * in XML.
- * @param {any} text @returns {{how: string, who: string, whom: string}}
+ * @param {any} text @returns {{how: string, dosage?: any[], who: string, whom: string}}
  */
 export function saidOf({ prescription: { bundle, request } }) {
   try {
     const resources = JSON.parse(new TextDecoder().decode(bundle)).entry.map((one) => one.resource);
     const asked = resources.find((one) => one.resourceType === "MedicationRequest" && one.id === request);
     const how = (asked.dosageInstruction ?? []).map((one) => one.text ?? "").filter(Boolean).join(" ");
-    return { how, who: String(asked.requester?.display ?? ""), whom: String(asked.subject?.display ?? "") };
+    return { how, dosage: asked.dosageInstruction, who: String(asked.requester?.display ?? ""), whom: String(asked.subject?.display ?? "") };
   } catch {
     return { how: "", who: "", whom: "" };
   }

@@ -1,6 +1,7 @@
 // One prescription: the code that a pharmacy is shown, what the doctor says, what was given, and what the patient can do with it.
 
 import { html, nothing } from "lit";
+import { dosageText } from "consilium-web/portal/pages/records-dosage.js";
 import { t } from "consilium-web/portal/parts/language.js";
 import { when } from "consilium-web/portal/parts/marks.js";
 import { calledText, nameOf } from "consilium-web/portal/parts/names.js";
@@ -57,7 +58,8 @@ class Medicine extends Part {
 
   /** @param {import("./finding.js").Found} found */
   #about({ text, entries }) {
-    const { how, who } = saidOf(text);
+    const { dosage = [], who } = saidOf(text);
+    const how = dosageText(dosage);
     return html`<dl>
         ${how ? html`<dt>${t("medicines.how")}</dt><dd>${how}</dd>` : nothing}
         <dt>${t("medicines.by")}</dt><dd>${who ? html`${who}, ${name(this.session, text.clinic)}` : name(this.session, text.doctor)}, ${when(text.signedMs, { time: false })}</dd></dl>

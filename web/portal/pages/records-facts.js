@@ -8,8 +8,8 @@ const ITEMS_MAX = 50;
 /**
  * @typedef {{value: number, unit: string, code: string, below?: string}} Quantity `code` is UCUM's; `below` such as "<"
  * @typedef {{key: string, system: string, name: string}} Concept
- * @typedef {{dose: Quantity | null, frequency: number, every: number, unit: string, ifNeeded: boolean}} Dose so often in so many of a unit
- * @typedef {string | Quantity | Concept | Dose | {date: string} | {from: string, until: string}} Value
+ * @typedef {string | Quantity | Concept | {dosage: any[]} | {low: Quantity | null, high: Quantity | null} | {numerator: Quantity, denominator: Quantity}
+ *   | {date: string} | {from: string, until: string}} Value
  * @typedef {{kind: string, title: Concept | null, date: string, details: [string, Value[]][], numbers: {concept: Concept, quantity: Quantity}[],
  *   within: string, about: string, members: string[], names: string[]}} Facts
  *   `date` as it was written, of any precision; `within` refers to the encounter, `about` to what gives the title, `members`
@@ -35,7 +35,7 @@ export function concept(value) {
 const tidied = (name) => name.replace(/ \((disorder|finding|procedure|situation|regime\/therapy|observable entity|event|substance|product|morphologic abnormality|qualifier value|physical object)\)$/i, "");
 
 /** @returns {Quantity | null} */
-function quantity(value) {
+export function quantity(value) {
   const { value: raw, unit, code, comparator } = object(value);
   const number = typeof raw === "string" && raw.trim() ? Number(raw) : raw;
   if (typeof number !== "number" || !Number.isFinite(number)) return null;
@@ -57,15 +57,15 @@ function valueOf(resource, name) {
   if (found("Age")) return quantity(found("Age"));
   if (found("Range")) {
     const [low, high] = [quantity(found("Range").low), quantity(found("Range").high)];
-    return low && high ? `${low.value} – ${high.value} ${high.unit}` : low ? { ...low, below: ">=" } : high && { ...high, below: "<=" };
+    return low || high ? { low, high } : null;
   }
   if (found("Ratio")) {
     const [over, under] = [quantity(found("Ratio").numerator), quantity(found("Ratio").denominator)];
-    return over && under ? `${over.value} ${over.unit} / ${under.value} ${under.unit}`.replace(/ +/g, " ") : null;
+    return over && under ? { numerator: over, denominator: under } : null;
   }
   if (typeof found("Boolean") === "boolean") return { key: String(found("Boolean")), system: "boolean", name: String(found("Boolean")) };
   if (Number.isFinite(found("Integer"))) return String(found("Integer"));
-  return text(found("String")) || null;
+  return text(found("String")) || text(found("Time")) || null;
 }
 
 const startOf = (value) => (value && typeof value === "object" ? value.date ?? value.from ?? "" : "");
@@ -75,13 +75,8 @@ const displays = (values) => list(values).map((one) => tidied(text(object(one).d
 const state = (value) => names([value]).filter(({ key }) => key !== "active");
 const notes = (resource) => list(resource.note).map((one) => text(object(one).text)).filter(Boolean);
 
-// Of what people write about a medicine, the sentence; else what can be made of its numbers.
-const dosages = (values) => list(values).map(object).map((one) => {
-  if (text(one.text) || text(one.patientInstruction)) return text(one.text) || text(one.patientInstruction);
-  const dose = quantity(object(list(one.doseAndRate)[0]).doseQuantity);
-  const { frequency, period: every, periodUnit } = object(object(one.timing).repeat);
-  return { dose, frequency: Number(frequency) || 0, every: Number(every) || 1, unit: text(periodUnit), ifNeeded: one.asNeededBoolean === true };
-}).filter((one) => typeof one === "string" || one.dose || one.frequency);
+const dosages = (values) => (values ? [{ dosage: [values].flat() }] : []);
+const administered = ({ dose, rateQuantity, rateRatio, ...rest }) => ({ ...rest, doseAndRate: [{ doseQuantity: dose, rateQuantity, rateRatio }] });
 
 const status = (resource, ...usual) => {
   const found = text(resource.status);
@@ -122,13 +117,13 @@ const TYPES = {
       ["state", state(one.clinicalStatus)], ["doubt", names([one.verificationStatus]).filter(({ key }) => key !== "confirmed")]],
   }),
   MedicationRequest: (one) => ({ ...medicine(one), date: text(one.authoredOn),
-    details: [["refrain", one.doNotPerform === true ? [{ key: "true", system: "boolean", name: "true" }] : []],
+    details: [["refrain", one.doNotPerform === true ? [{ key: "do-not-perform", system: "status", name: "do-not-perform" }] : []],
       ["dose", dosages(one.dosageInstruction)], ["reason", [...names(one.reasonCode), ...displays(one.reasonReference)]],
       ["by", displays([one.requester])], ["status", status(one, "active")]] }),
   MedicationStatement: (one) => ({ ...medicine(one), date: startOf(valueOf(one, "effective")) || text(one.dateAsserted),
     details: [["dose", dosages(one.dosage)], ["reason", names(one.reasonCode)], ["status", status(one, "active", "recorded")]] }),
   MedicationAdministration: (one) => ({ ...medicine(one), date: startOf(valueOf(one, "effective")),
-    details: [["dose", dosages([{ text: object(one.dosage).text, doseAndRate: [{ doseQuantity: object(one.dosage).dose }] }])], ["status", status(one, "completed")]] }),
+    details: [["dose", dosages(one.dosage && administered(object(one.dosage)))], ["status", status(one, "completed")]] }),
   MedicationDispense: (one) => ({ ...medicine(one), date: text(one.whenHandedOver) || text(one.whenPrepared),
     details: [["amount", [quantity(one.quantity)]], ["dose", dosages(one.dosageInstruction)], ["status", status(one, "completed")]] }),
   Immunization: (one) => ({

@@ -5,7 +5,7 @@ import uPlot from "uplot";
 import { language, number, t } from "../parts/language.js";
 import { Part } from "../parts/part.js";
 import { seriesOf } from "./records-series.js";
-import { dateOf, nameOf, unitOf } from "./records-words.js";
+import { dateOf, measured, nameOf, unitOf } from "./records-words.js";
 
 const HEIGHT = 260;
 
@@ -57,7 +57,7 @@ class Plot extends Part {
       <details><summary>${t("records.plot.table")}</summary><div class="wide" tabindex="0" role="region" aria-label=${titleOf(one)}><table>
         <thead><tr><th scope="col">${t("records.plot.when")}</th><th scope="col">${titleOf(one)}</th></tr></thead>
         <tbody>${rows.map(({ series, point }) => html`<tr><td>${dateOf(point.date)}</td>
-          <td>${one.series.length > 1 ? `${nameOf(series.concept)}: ` : ""}${number(point.value, { maximumFractionDigits: 1 })} ${unitOf(series.unit)}</td></tr>`)}</tbody>
+          <td>${one.series.length > 1 ? `${nameOf(series.concept)}: ` : ""}${measured(point.quantity)}</td></tr>`)}</tbody>
       </table></div></details>
     </section>`;
   }

@@ -32,7 +32,8 @@ function convert(value, from, to, code) {
 }
 
 /**
- * @typedef {{key: string, concept: import("./records-facts.js").Concept, unit: string, code: string, points: {ms: number, date: string, value: number}[]}} Series
+ * @typedef {{key: string, concept: import("./records-facts.js").Concept, unit: string, code: string, points: {ms: number, date: string, value: number,
+ *   quantity: import("./records-facts.js").Quantity}[]}} Series
  *   `unit` is that of the newest value; values that cannot be told in it are series of their own
  * @param {import("./records-facts.js").Facts[]} all @returns {{name: string, series: Series[]}[]} drawn together, the usual first
  */
@@ -49,7 +50,7 @@ export function seriesOf(all) {
       found.set(key, those);
       let series = those.find((one) => convert(quantity.value, quantity.code, one.code, concept.key) !== null);
       if (!series) those.push((series = { key, concept, unit: quantity.unit, code: quantity.code, points: [] }));
-      series.points.push({ ms: Date.parse(date), date, value: convert(quantity.value, quantity.code, series.code, concept.key) });
+      series.points.push({ ms: Date.parse(date), date, quantity, value: convert(quantity.value, quantity.code, series.code, concept.key) });
     }
   }
   const drawn = [...found.values()].flat().filter((one) => one.points.length >= POINTS_MIN);

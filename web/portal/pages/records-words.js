@@ -1,33 +1,17 @@
 // What a resource says (records-facts.js) in the reader's language. Names of illnesses, medicines and the like stay as the
 // hospital wrote them; for what is measured often there are plain names ("records.loinc.<code>").
 
-import { day, has, language, listed, number, t } from "../parts/language.js";
+import { has, listed, t } from "../parts/language.js";
+import { dosageText } from "./records-dosage.js";
+import { dateOf, measured, rangeText, ratioText, unitOf } from "./records-values.js";
+
+export { dateOf, measured, unitOf };
 
 /** @typedef {import("./records-facts.js").Facts} Facts */
 
 const UPPER = "8480-6";
 const LOWER = "8462-4";
 const LOINC = "http://loinc.org";
-/** Of UCUM, which is for machines: as people write it. */
-const UNITS = { "mm[Hg]": "mmHg", Cel: "°C", "[degF]": "°F", "kg/m2": "kg/m²", "/min": "/ min", "[lb_av]": "lb", "[in_i]": "in", "[oz_av]": "oz",
-  "mL/min/{1.73_m2}": "mL/min", "[IU]/L": "IU/L", gram: "g", pH: "" };
-
-/** @param {string} unit */
-export const unitOf = (unit) => UNITS[unit] ?? unit.replace(/\{[^}]*\}/g, "").replace("uL", "µL").replace(/^10\*(\d+)/, (_, power) => `× 10${superscript(power)}`);
-const superscript = (digits) => [...digits].map((one) => "⁰¹²³⁴⁵⁶⁷⁸⁹"[Number(one)]).join("");
-
-// As it was written; what a machine wrote with many decimals, as people would.
-function rounded(value) {
-  if (Math.abs(value * 100 - Math.round(value * 100)) < 1e-6) return number(value, { maximumFractionDigits: 2 });
-  const size = Math.abs(value);
-  return number(value, size < 1 ? { maximumSignificantDigits: 3 } : { maximumFractionDigits: size < 10 ? 2 : size < 100 ? 1 : 0 });
-}
-
-/** @param {import("./records-facts.js").Quantity} quantity */
-export function measured({ value, unit, code, below = "" }) {
-  return [below && (has(`records.below.${below}`) ? t(`records.below.${below}`) : below), rounded(value), unitOf(unit in UNITS ? unit : code in UNITS ? code : unit)]
-    .filter(Boolean).join(" ");
-}
 
 /** What something is called. @param {import("./records-facts.js").Concept} concept */
 export function nameOf({ key, system, name }) {
@@ -35,14 +19,6 @@ export function nameOf({ key, system, name }) {
   if (!name) return has(`records.code.${key}`) ? t(`records.code.${key}`) : t("records.coded", { code: key });
   // LOINC's long names say how a laboratory measures.
   return system === LOINC ? name.replace(/ \[[^\]]*\]/g, "").replace(/ in Serum or Plasma| by Automated count/g, "") : name;
-}
-
-/** A date as precise as it was written: "2019", "May 2019", "12 May 2019". @param {string} written */
-export function dateOf(written) {
-  const [year, month, date] = written.slice(0, 10).split("-").map(Number);
-  if (date) return day(new Date(year, month - 1, date, 12));
-  const how = month ? /** @type {const} */ ({ year: "numeric", month: "long" }) : /** @type {const} */ ({ year: "numeric" });
-  return new Intl.DateTimeFormat(language(), how).format(new Date(year, (month || 1) - 1, 1, 12));
 }
 
 const CODED = new Set(["state", "doubt", "status", "judged", "danger", "missing", "refrain"]);
@@ -53,14 +29,11 @@ function said(detail, value) {
   if ("value" in value) return measured(value);
   if ("date" in value) return value.date ? dateOf(value.date) : "";
   if ("from" in value) return [value.from, value.until].filter(Boolean).map(dateOf).join(" – ");
-  if ("frequency" in value) return dose(value);
+  if ("low" in value) return rangeText(value.low, value.high);
+  if ("numerator" in value) return ratioText(value.numerator, value.denominator);
+  if ("dosage" in value) return dosageText(value.dosage);
   const key = `records.code.${value.key}`;
   return (CODED.has(detail) || value.system === "boolean") && has(key) ? t(key) : nameOf(value);
-}
-
-function dose({ dose: amount, frequency, every, unit, ifNeeded }) {
-  const often = frequency && has(`records.every.${unit}`) ? t(`records.every.${unit}`, { count: frequency, every }) : "";
-  return [amount && measured(amount), often, ifNeeded && t("records.needed")].filter(Boolean).join(", ");
 }
 
 /** What sort of thing it is. @param {string} kind */
@@ -93,8 +66,8 @@ export function wordsOf(facts, find = () => undefined) {
 function pressed(details) {
   const part = (code) => details.find(([name, [concept, value]]) => name === "part" && concept.key === code && value?.value !== undefined);
   const [upper, lower] = [part(UPPER), part(LOWER)];
-  if (!upper || !lower) return details;
-  const whole = ([, [, { value }]]) => number(value, { maximumFractionDigits: 0 });
+  if (!upper || !lower || upper[1][1].code !== lower[1][1].code) return details;
+  const whole = ([, [, quantity]]) => measured({ ...quantity, unit: "", code: "" });
   const both = t("records.pressure", { upper: whole(upper), lower: whole(lower), unit: unitOf(upper[1][1].unit) });
   return [["value", [both]], ...details.filter((one) => one !== upper && one !== lower)];
 }

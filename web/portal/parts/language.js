@@ -8,6 +8,8 @@ import en from "../texts/en.js";
 
 const TEXTS = { en: { ...en }, de: { ...de } };
 const KEPT = "consilium.language";
+/** Intl rounds to three decimals by default. A double holds 15 decimal digits exactly. */
+const ALL_DIGITS = { maximumSignificantDigits: 15 };
 
 /** Which languages there are, each by its own name. */
 export const LANGUAGES = { en: "English", de: "Deutsch" };
@@ -92,7 +94,7 @@ function writer(kind, how) {
 }
 
 /** @param {number} value @param {Intl.NumberFormatOptions} [how] @returns {string} */
-export const number = (value, how) => writer(Intl.NumberFormat, how).format(value);
+export const number = (value, how = Number.isInteger(value) ? undefined : ALL_DIGITS) => writer(Intl.NumberFormat, how).format(value);
 
 /** "24 December 2026" @param {Date | number} when @returns {string} */
 export const day = (when) => writer(Intl.DateTimeFormat, { dateStyle: "long" }).format(when);

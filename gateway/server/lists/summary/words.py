@@ -81,18 +81,39 @@ def _concept_words(value: Any) -> str:
 
 def _values(resource: Resource) -> list[str]:
     """What was found, of a result; an allergy's or a problem's state where it is not simply active."""
-    said = []
+    said: list[str] = []
     for holder in (resource, *parts(resource.get("component"))):
-        quantity = holder.get("valueQuantity")
-        if isinstance(quantity, Mapping) and isinstance(quantity.get("value"), int | float | Decimal):
-            number = f"{text(quantity.get('comparator'))}{quantity['value']}"
-            unit = text(quantity.get("unit")) or text(quantity.get("code"))
-            said.append(f"{number} {unit}".strip())
-        found = _concept_words(holder.get("valueCodeableConcept")) or text(holder.get("valueString"))
-        if found:
-            said.append(found)
+        said += filter(None, [_value(holder)])
     states = code(resource.get("clinicalStatus")) | code(resource.get("verificationStatus"))
     return [", ".join(part) for part in (said, sorted(states - {"active", "confirmed", ""})) if part]
+
+
+def _value(holder: Mapping[str, Any]) -> str:
+    """Format the value[x] of an observation or of one of its components."""
+    if isinstance(answer := holder.get("valueBoolean"), bool):
+        return "yes" if answer else "no"
+    if isinstance(count := holder.get("valueInteger"), int):
+        return str(count)
+    for ratio in parts(holder.get("valueRatio")):
+        terms = [_quantity(ratio.get("numerator")), _quantity(ratio.get("denominator"))]
+        return " / ".join(terms) if all(terms) else ""
+    for limits in parts(holder.get("valueRange")):
+        low, high = _quantity(limits.get("low")), _quantity(limits.get("high"))
+        if low and high:
+            return f"{low} to {high}"
+        return f"at least {low}" if low else high and f"at most {high}"
+    return (
+        _quantity(holder.get("valueQuantity"))
+        or _concept_words(holder.get("valueCodeableConcept"))
+        or text(holder.get("valueString"))
+    )
+
+
+def _quantity(value: Any) -> str:
+    if not isinstance(value, Mapping) or not isinstance(value.get("value"), int | float | Decimal):
+        return ""
+    unit = text(value.get("unit")) or text(value.get("code"))
+    return f"{text(value.get('comparator'))}{value['value']} {unit}".strip()
 
 
 def _display(reference: Any) -> str:

@@ -177,3 +177,26 @@ def test_what_the_token_may_not_read_is_left_out():
 
 def test_the_same_chart_gives_the_same_bytes():
     assert a_summary(an_allergy()) == a_summary(an_allergy())
+
+
+@pytest.mark.parametrize(
+    ("value", "expected"),
+    [
+        ({"valueBoolean": True}, "yes"),
+        ({"valueBoolean": False}, "no"),
+        ({"valueInteger": 0}, "0"),
+        ({"valueQuantity": {"value": 0.044, "comparator": "<", "unit": "ng/mL"}}, "<0.044 ng/mL"),
+        ({"valueRange": {"low": {"value": 2}, "high": {"value": 5}}}, "2 to 5"),
+        ({"valueRange": {"high": {"value": 5}}}, "at most 5"),
+        ({"valueRatio": {"numerator": {"value": 1}, "denominator": {"value": 64}}}, "1 / 64"),
+    ],
+)
+def test_a_result_shows_its_value(value: dict[str, Any], expected: str):
+    result = {
+        "resourceType": "Observation",
+        "status": "final",
+        "category": [{"coding": [{"code": "laboratory"}]}],
+        "code": {"text": "Test"},
+        "subject": ABOUT_ADA,
+    }
+    assert f"Test: {expected}" in words(section(a_summary(result | value), RESULTS))
