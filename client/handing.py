@@ -17,7 +17,7 @@ from consilium.ledger.errors import Refused
 
 LATE_S: Final = 5.0
 """For who is left, once enough are served."""
-SILENT: Final = frozenset({"rpc.timeout", "rpc.unreachable"})
+SILENT: Final = frozenset({"rpc.behind", "rpc.timeout", "rpc.unreachable"})
 BEHIND_ATTEMPTS: Final = 20
 BEHIND_PAUSE_S: Final = 0.5
 

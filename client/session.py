@@ -64,8 +64,9 @@ class Session:
     `sender` is whom the wallet's key speaks for, where that is not the identity that was founded with it: a key that
     was added later, a clinician's key of a shift, a key that took the place of a patient's old ones.
 
-    With `certified`, whatever is submitted is waited for until a header certifies it. State is read as certified, so
-    whoever asks next finds what was done.
+    The session's reads wait a bounded time for its last write, on whichever node answers, and raise Refused
+    `rpc.behind` if no node catches up. With `certified`, `submit` itself waits until a header certifies the write, so
+    that other clients of the same node see it too.
     """
 
     def __init__(
@@ -85,6 +86,7 @@ class Session:
         self._clock_ms = clock_ms
         self._sender = sender or wallet.identity
         self._certified = certified
+        self._last_write_ms = 0
 
     @property
     def identity(self) -> bytes:
@@ -101,8 +103,9 @@ class Session:
         return await self.submit([registry.operation(name, body)], certified=certified)
 
     async def tip_ms(self) -> int:
-        """Block time of the node's newest block: what periods are held against."""
-        return int((await self.rpc.status())["tip_time_ms"])
+        """Return the time of the newest block, against which periods are checked. It is never earlier than this
+        session's last write, even if the node lags."""
+        return max(int((await self.rpc.status())["tip_time_ms"]), self._last_write_ms)
 
     async def submit(
         self,
@@ -167,9 +170,11 @@ class Session:
         certified = certified or self._certified
         handing_on = asyncio.create_task(self._hand_on(signed.raw))
         try:
-            return await self.rpc.wait(signed.id, timeout_s=COMMIT_TIMEOUT_S, certified=certified)
+            decided = await self.rpc.wait(signed.id, timeout_s=COMMIT_TIMEOUT_S, certified=certified)
         finally:
             handing_on.cancel()
+        self._last_write_ms = max(self._last_write_ms, decided.time_ms)
+        return decided
 
     async def _looked_up(self, signed: Verified[Transaction]) -> Committed | None:
         """What a node's chain has of a transaction; None where it may still get a place.

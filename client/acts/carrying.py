@@ -73,7 +73,9 @@ async def carry(
     async def ask() -> Committed:
         if by is None or key is None:
             return committed_of(await client.ask(CARRY, params, rpc.CommittedValue))
-        return committed_of(await ask_institution(client, by, key, CARRY, params, rpc.CommittedValue))
+        committed = committed_of(await ask_institution(client, by, key, CARRY, params, rpc.CommittedValue))
+        client.note_write(committed)
+        return committed
 
     for _ in range(ASKED_MAX - 1):
         try:

@@ -7,7 +7,7 @@
 Several URLs may be given: calls go to the first that answers and stay there. Every call of the RPC can be sent again
 without harm (submitting knows transactions by their id, storing envelopes by their digest), so a lost connection is
 retried within the call's time, and where a node is silent, the next one is asked as well (`failover`). The few that
-use something up wait for whom they asked (ONCE). What a client was told is in the chain, it finds there, whichever node
+use something up wait for whom they asked (ONCE). A client's reads include its own writes, whichever node
 answers (`own_writes`). Privileged calls are different: the token, and what it opens, belong to one institution, so they
 go to the first URL only and the token is sent nowhere else.
 """
@@ -118,6 +118,8 @@ STATES_PER_MESSAGE: Final = 50
 MESSAGES_AT_ONCE: Final = 4
 EVENTS_PER_CALL: Final = 1_000
 """That a node gives at a time."""
+UNUSED_KEY: Final = bytes(1)
+"""A state key with no value. Reading it is the cheapest way to learn a node's certified height."""
 
 _T = TypeVar("_T")
 
@@ -126,7 +128,7 @@ class RpcClient:
     """An async context manager. `token` is for the first URL; `tls` checks certificates of https URLs.
 
     Every method raises Refused: the node's own codes (RemoteRefusal, with `retry_after_ms`), `rpc.unreachable`,
-    `rpc.timeout`, `rpc.remote_error`.
+    `rpc.timeout`, `rpc.remote_error`. A read raises `rpc.behind` if no node catches up with this client's last write.
     """
 
     def __init__(
@@ -161,6 +163,24 @@ class RpcClient:
         """From now on each of the two finds what the other has done, whichever nodes they ask. What this one did
         before is not waited for any more."""
         self._own = other._own
+
+    def note_write(self, committed: Committed) -> None:
+        """Make later reads include a transaction that another node submitted for this client."""
+        self._own.require(committed.height, committed.id)
+
+    async def certified_height(self, at_least: int = 0) -> int:
+        """Return a node's certified height, once it is `at_least`. Later reads include that height, on any node.
+
+        Raises Refused `rpc.behind` if no node gets there in time. Later reads are then unaffected.
+        """
+        number, body = request("state.get", {"key": UNUSED_KEY.hex()})
+
+        def read(raw: bytes, url: str) -> values.StateValue:
+            return result_of(decode_answer(raw, url), number, values.StateValue, url)
+
+        height = (await self._exchange("state.get", body, read, at_least=at_least)).height
+        self._own.require(height)
+        return height
 
     @property
     def has_token(self) -> bool:
@@ -460,26 +480,31 @@ class RpcClient:
         *,
         timeout_s: float | None = None,
         privileged: bool = False,
+        at_least: int = 0,
     ) -> _T:
-        """Send a message to whoever answers it; `read` makes the result of what came from a URL."""
+        """Send a request to the first node that answers and has caught up. `read` decodes a URL's response."""
         limit_s = self._timeout_s if timeout_s is None else timeout_s
         session = self._open()
+        height = max(self._own.height, at_least)
         asked: list[str] = []
+        lagging: list[Refused] = []
 
         async def ask(place: int, heard: Callable[[], None]) -> _T:
             url = self.urls[place]
             asked.append(url)
             try:
-                await self._own.reach(session, url, method)
+                await self._own.reach(session, url, method, height)
                 raw = await post(session, url, body, self._token if privileged else None, heard)
                 answer = read(raw, url)
-                self._own.heard(url, answer)
+                self._own.observe(url, answer, height)
                 return answer
             except ConnectionLost as lost:
                 raise Unanswered(Refused("rpc.unreachable", f"{url}: {lost.reason}")) from None
             except RemoteRefusal as refusal:
                 if refusal.code not in NOT_RUN:
                     raise
+                if refusal.code == BEHIND:
+                    lagging.append(refusal)
                 raise Unanswered(refusal) from None
 
         first, count = (0, 1) if privileged else (self._current, len(self.urls))
@@ -487,7 +512,14 @@ class RpcClient:
         try:
             async with asyncio.timeout(limit_s):
                 place, answer = await Failover(ask, first, count, silence_s).answer()
+        except Refused as refusal:
+            # If one node is down and the other lags, the error must not depend on which was tried last.
+            if lagging and refusal.code == "rpc.unreachable":
+                raise lagging[-1] from None
+            raise
         except TimeoutError:
+            if lagging:
+                raise lagging[-1] from None
             at = ", ".join(dict.fromkeys(asked))
             raise Refused("rpc.timeout", f"{method} at {at} within {limit_s:g} s") from None
         if not privileged:

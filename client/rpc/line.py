@@ -1,6 +1,7 @@
 """An `RpcClient` of one node whose calls share a WebSocket, for programs that make thousands of them.
 
-A call over HTTP costs both sides more than most answers do. Where the socket is lost, calls go over HTTP again.
+A call over HTTP costs both sides more than most answers do. A call goes over HTTP if the socket is lost, or if
+it must first wait for the node to catch up with this client's writes.
 """
 
 from __future__ import annotations
@@ -41,14 +42,20 @@ class LineClient(RpcClient):
         timeout_s: float | None = None,
         privileged: bool = False,
     ) -> _T:
-        if self._line is not None:
+        url, height = self.urls[0], self._own.height
+        if self._line is not None and self._own.has_reached(url, method, height):
             limit_s = self._timeout_s if timeout_s is None else timeout_s
             with suppress(ConnectionLost):
-                return await self._line.call(method, params, kind, limit_s)
+                answer = await self._line.call(method, params, kind, limit_s)
+                self._own.observe(url, answer, height)
+                return answer
         return await super()._call(method, params, kind, timeout_s=timeout_s, privileged=privileged)
 
     async def _batch(self, method: str, params: Sequence[dict[str, Any]], kind: type[_T]) -> list[_T]:
-        if self._line is not None and params:
+        url, height = self.urls[0], self._own.height
+        if self._line is not None and params and self._own.has_reached(url, method, height):
             with suppress(ConnectionLost):
-                return await self._line.batch(method, params, kind, self._timeout_s)
+                answers = await self._line.batch(method, params, kind, self._timeout_s)
+                self._own.observe(url, answers, height)
+                return answers
         return await super()._batch(method, params, kind)

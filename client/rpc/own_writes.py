@@ -1,12 +1,14 @@
-"""Reading what one wrote: what a client was told is in the chain, it finds there, whichever node answers next.
+"""Read-your-writes consistency: a client's reads include its own writes, whichever node answers.
 
-State is answered as the next header certifies it, a block after a transaction was committed, and another node may be
-further behind. So before such a question goes to a node that may not have the newest transaction that this client heard
-of, the node is asked to wait for it. Where nothing was written, or the node is known to have it, that costs nothing.
+State is certified one block after a transaction commits, and after a failover the next node may lag further. The client
+therefore tracks a minimum height, and waits for a node to reach it before it sends that node a read. A read costs no
+extra request if the client has written nothing, or if the node is known to have reached the height.
 """
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 from typing import Any, Final, TypeVar
 
 import aiohttp
@@ -17,66 +19,116 @@ from consilium.ledger.errors import Refused
 
 BEHIND: Final = "rpc.behind"
 CATCH_UP_MS: Final = 2_000
-"""So long a node may take to get there, before the question goes to the next one."""
-READS: Final[dict[str, bool]] = {
-    "accounting.list": True,
-    "block.get": False,
-    "emergency.alarms": True,
-    "events.list": False,
-    "identity.resolve": True,
-    "receipt.extend": True,
-    "receipt.get": True,
-    "records.reasons": True,
-    "state.get": True,
-    "transaction.get": False,
-}
-"""Questions about the chain, and whether they are answered from what the next header certified."""
+"""How long one attempt waits for a lagging node, before the client tries the next node."""
+POLL_INTERVAL_S: Final = 0.05
+COMMITTED_READS: Final = frozenset({"block.get", "events.list", "transaction.get"})
+"""Methods that need the block to be committed. All others need it to be certified, unless they are in NEVER_WAIT."""
+NEVER_WAIT: Final = frozenset(
+    {
+        # These describe the node, or do not depend on the chain.
+        "node.genesis",
+        "node.newest",
+        "node.status",
+        "rpc.discover",
+        "vault.get",
+        "vault.put",
+        # These name the transaction or position that they need, and the node waits for it.
+        "custodian.piece",
+        "custodian.release",
+        "events.subscribe",
+        "events.unsubscribe",
+        "transaction.commit",
+        "transaction.submit",
+        "transaction.wait",
+        # Another institution's node answers this one.
+        "institutions.ask",
+        # Offline reads must work while the network commits nothing.
+        "readings.open",
+        "summary.open",
+    }
+)
 
 _T = TypeVar("_T")
 
 
 class OwnWrites:
-    """What an `RpcClient` was told of, or several that share their writes, and which addresses are known to have it."""
+    """The minimum height of the clients that share this object, and the known height of each node."""
 
     def __init__(self) -> None:
-        self._newest: values.CommittedValue | None = None
-        self._reached: dict[tuple[str, bool], int] = {}
-        """By address, and whether it is certified there: the height."""
+        self.height = 0
+        """Reads must include every block up to this height."""
+        self._transaction: bytes | None = None
+        """A transaction of that block, if one is known. A node can wait for it, which is faster than polling."""
+        self._tips: dict[str, int] = {}
+        """By URL, a height that the node is known to have committed."""
 
-    def heard(self, url: str, answer: object) -> None:
-        """Note what an answer says of a transaction."""
-        if isinstance(answer, values.CommitResult):
-            for settled in answer.results:
-                self.heard(url, settled.committed)
-        if not isinstance(answer, values.CommittedValue):
-            return
-        if self._newest is None or answer.height >= self._newest.height:
-            self._newest = answer
-        self._note(url, answer.height, certified=answer.certified)
+    def require(self, height: int, transaction: bytes | None = None) -> None:
+        """Raise the minimum height to that of a committed block."""
+        if height > self.height:
+            self.height, self._transaction = height, transaction
 
-    async def reach(self, session: aiohttp.ClientSession, url: str, method: str) -> None:
-        """Before a question: see that the node has the newest transaction that this client heard of.
+    def has_reached(self, url: str, method: str, height: int) -> bool:
+        """Return whether the node is known to include `height` in its response to `method`."""
+        if height <= 0 or method in NEVER_WAIT:
+            return True
+        return self._tips.get(url, 0) >= (height if method in COMMITTED_READS else height + 1)
 
-        Raises RemoteRefusal `rpc.behind` where it does not get there in time, and as `transport.post`.
+    def observe(self, url: str, response: object, height: int) -> None:
+        """Record what a response shows about transactions and about the node's height.
+
+        Raises:
+            RemoteRefusal: `rpc.behind` if the response is state from before `height`. This happens if the node was
+                restored from a backup, or if a load balancer serves several nodes at one URL.
         """
-        newest, certified = self._newest, READS.get(method)
-        if newest is None or certified is None or self._reached.get((url, certified), -1) >= newest.height:
-            return
-        wanted = {"id": newest.id.hex(), "timeout_ms": CATCH_UP_MS, "certified": certified}
-        try:
-            self.heard(url, await _ask(session, url, "transaction.wait", wanted, values.CommittedValue))
-        except Refused:
-            # A node that began with a snapshot does not know old transactions, and yet what they did.
-            status = await _ask(session, url, "node.status", {}, dict[str, Any])
-            if int(status.get("height", 0)) < newest.height + certified:
-                raise RemoteRefusal(
-                    BEHIND, f"{url} does not have transaction {newest.id.hex()} of height {newest.height} yet"
-                ) from None
-            self._note(url, newest.height, certified=certified)
+        match response:
+            case list():
+                for item in response:
+                    self.observe(url, item, height)
+            case values.CommitResult():
+                self.observe(url, [settled.committed for settled in response.results], height)
+            case values.CommittedValue():
+                self.require(response.height, bytes(response.id))
+                self._advance(url, response.height + response.certified)
+            case values.StateValue() if response.height < height:
+                self._tips.pop(url, None)
+                raise _behind(url, response.height, height)
+            case values.StateValue() if response.height > 0:
+                self._advance(url, response.height + 1)
 
-    def _note(self, url: str, height: int, *, certified: bool) -> None:
-        for place in {(url, False), (url, certified)}:
-            self._reached[place] = max(height, self._reached.get(place, -1))
+    async def reach(self, session: aiohttp.ClientSession, url: str, method: str, height: int) -> None:
+        """Wait until the node includes `height` in its response to `method`.
+
+        Raises:
+            RemoteRefusal: `rpc.behind` after CATCH_UP_MS.
+            ConnectionLost: as `transport.post` does.
+        """
+        if self.has_reached(url, method, height):
+            return
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + CATCH_UP_MS / 1_000
+        if self._transaction is not None and height == self.height:
+            certified = method not in COMMITTED_READS
+            params = {"id": self._transaction.hex(), "timeout_ms": CATCH_UP_MS, "certified": certified}
+            # A node that started from a later snapshot does not know the transaction. Its status decides below.
+            with contextlib.suppress(Refused):
+                self.observe(
+                    url, await _ask(session, url, "transaction.wait", params, values.CommittedValue), 0
+                )
+        while not self.has_reached(url, method, height):
+            tip = int((await _ask(session, url, "node.status", {}, dict[str, Any])).get("height", 0))
+            self._advance(url, tip)
+            if self.has_reached(url, method, height):
+                return
+            if loop.time() >= deadline_s:
+                raise _behind(url, max(0, tip - 1), height)
+            await asyncio.sleep(POLL_INTERVAL_S)
+
+    def _advance(self, url: str, tip: int) -> None:
+        self._tips[url] = max(tip, self._tips.get(url, 0))
+
+
+def _behind(url: str, certified: int, height: int) -> RemoteRefusal:
+    return RemoteRefusal(BEHIND, f"{url} has certified block {certified}, and this read needs block {height}")
 
 
 async def _ask(

@@ -127,6 +127,13 @@ OPERATION = Operation("test.one", b"")
 # --- handing in -----------------------------------------------------------------------------------------------------
 
 
+async def test_block_time_does_not_go_back_behind_the_last_write_after_a_failover() -> None:
+    made, talk = scripted(tip_ms=START_MS + HOUR_MS)
+    await made.submit([OPERATION])
+    talk.tip_ms = START_MS
+    assert await made.tip_ms() == START_MS + HOUR_MS
+
+
 async def test_what_is_signed_is_what_every_node_accepts() -> None:
     made, talk = scripted()
     committed = await made.submit([OPERATION], certified=True)

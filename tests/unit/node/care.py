@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import json
 from collections.abc import AsyncIterator, Sequence
@@ -107,6 +108,18 @@ class DirectRpc:
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
         self._called("state")
         return await self.service.state(key)
+
+    def note_write(self, committed: rpc.Committed) -> None:
+        """The only node has every write."""
+
+    async def certified_height(self, at_least: int = 0) -> int:
+        self._called("certified_height")
+        async with asyncio.timeout(20):
+            while True:
+                next_block = self.service._waiters.next_block
+                if (height := (await self.service.state(b"\0"))[1]) >= at_least:
+                    return height
+                await next_block.wait()
 
     async def states(self, keys: Sequence[bytes]) -> list[bytes | None]:
         self._called("states")

@@ -7,10 +7,12 @@ from typing import Any
 
 import pytest
 
-from consilium.client.rpc import RpcClient, own_writes
-from consilium.client.rpc import client as client_rpc
+from consilium.client.rpc import RpcClient, failover, own_writes
 from consilium.client.rpc.answers import Committed
+from consilium.client.rpc.line import LineClient
 from consilium.ledger.errors import Refused
+from consilium.node.rpc.methods import METHODS
+from tests.unit.client.acting import code_of
 from tests.unit.node.fake_node import FakeNode, served, transaction_id
 
 ID = transaction_id(b"one")
@@ -43,6 +45,14 @@ class Follower(FakeNode):
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
         self.asked += 1
         return (b"new" if self.tip > 7 else b"old"), max(0, self.tip - 1)
+
+
+@pytest.fixture
+def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(own_writes, "CATCH_UP_MS", 1)
+    monkeypatch.setattr(own_writes, "POLL_INTERVAL_S", 0.001)
+    monkeypatch.setattr(failover, "RETRY_MIN_S", 0.001)
+    monkeypatch.setattr(failover, "ATTEMPTS_MAX", 2)
 
 
 async def test_clients_that_share_their_writes_find_each_others() -> None:
@@ -96,7 +106,7 @@ async def test_a_node_that_is_behind_is_waited_for() -> None:
 
 async def test_one_that_does_not_catch_up_gives_no_old_answer(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(own_writes, "CATCH_UP_MS", 1)
-    monkeypatch.setattr(client_rpc, "RETRY_MIN_S", 0.001)
+    monkeypatch.setattr(failover, "RETRY_MIN_S", 0.001)
     first, second = Follower(), Follower()
     first.tip = 8
     async with (
@@ -110,7 +120,7 @@ async def test_one_that_does_not_catch_up_gives_no_old_answer(monkeypatch: pytes
         await running.server.stop()
         with pytest.raises(Refused) as refused:
             await rpc.state(b"k")
-        assert refused.value.code in ("rpc.behind", "rpc.unreachable")
+        assert refused.value.code == "rpc.behind"
         assert second.asked == 0
 
 
@@ -128,3 +138,86 @@ async def test_a_node_that_began_with_a_later_snapshot_is_believed(monkeypatch: 
         await rpc.wait(ID)
         rpc._current = 1
         assert await rpc.state(b"k") == (b"new", 19)
+
+
+async def test_every_read_refuses_a_node_that_lacks_the_last_write(impatient) -> None:
+    """The calls have no parameters, so a call that reaches the node fails with another code."""
+    assert METHODS.keys() >= own_writes.NEVER_WAIT | own_writes.COMMITTED_READS
+    ahead, node = Follower(), Follower()
+    ahead.tip = 8
+    async with (
+        served(ahead) as first,
+        served(node) as second,
+        RpcClient(first.url) as writer,
+        RpcClient(second.url) as rpc,
+    ):
+        rpc.note_write(await writer.wait(ID))
+
+        async def refused() -> set[str]:
+            return {name for name in METHODS if await code_of(rpc.call(name)) == "rpc.behind"}
+
+        node.move(6)
+        uncommitted = await refused()
+        node.move(7)
+        uncertified = await refused()
+        node.move(8)
+        assert await refused() == set()
+    assert uncommitted == METHODS.keys() - own_writes.NEVER_WAIT
+    assert uncommitted - uncertified == {"block.get", "events.list", "transaction.get"}
+    assert uncertified >= {
+        "state.get",
+        "documents.list",
+        "letters.fetch",
+        "accounting.list",
+        "readings.lines",
+    }
+    assert not uncommitted & {
+        "node.status",
+        "readings.open",
+        "summary.open",
+        "vault.get",
+        "transaction.submit",
+    }
+
+
+async def test_a_node_that_falls_back_gives_no_old_state(impatient) -> None:
+    """A node falls back if it is restored from a backup, or if a load balancer picks another node."""
+    node = Follower()
+    node.tip = 8
+    async with served(node) as running, RpcClient(running.url) as rpc:
+        await rpc.wait(ID, certified=True)
+        node.move(5)
+        assert await code_of(rpc.states([b"k", b"l"])) == "rpc.behind"
+        assert await code_of(rpc.events()) == "rpc.behind"
+        node.move(8)
+        assert await rpc.state(b"k") == (b"new", 7)
+
+
+async def test_calls_over_a_websocket_wait_for_the_last_write_too(impatient) -> None:
+    node = Follower()
+    node.tip = 7
+    async with served(node) as running, LineClient(running.url) as rpc:
+        await rpc.wait(ID)
+        assert await code_of(rpc.state(b"k")) == "rpc.behind"
+        assert await code_of(rpc.states([b"k"])) == "rpc.behind"
+        node.move(8)
+        assert await rpc.states([b"k"]) == [b"new"]
+
+
+async def test_a_certified_height_is_kept_after_a_failover(impatient) -> None:
+    first, second = Follower(), Follower()
+    first.tip, second.tip = 8, 7
+    async with served(first) as running, served(second) as other, RpcClient([running.url, other.url]) as rpc:
+        assert await rpc.certified_height() == 7
+        await running.server.stop()
+        assert await code_of(rpc.state(b"k")) == "rpc.behind"
+        second.move(8)
+        assert await rpc.state(b"k") == (b"new", 7)
+
+
+async def test_a_height_that_never_arrives_does_not_block_later_reads(impatient) -> None:
+    node = Follower()
+    node.tip = 7
+    async with served(node) as running, RpcClient(running.url) as rpc:
+        assert await code_of(rpc.certified_height(at_least=7)) == "rpc.behind"
+        assert await rpc.state(b"k") == (b"old", 6)
