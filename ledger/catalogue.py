@@ -335,7 +335,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Two nodes run with one key. They vote against each other, which the network takes for a lie, and other "
             "nodes are connected now to the one, now to the other.",
             "Stop one of them for good. A second node of the institution has a folder of its own: `consilium node "
-            "init`.",
+            'init`. If the other node is not yours, follow "Lost or stolen key" in docs/runbook.md.',
         ),
         "node.failing": _entry(
             "The node runs, and something about it does not work, or will not soon. The message has its own words.",
@@ -725,10 +725,10 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         "store.corrupt": _entry(
             "A checksum of the store does not match, or one of its files is missing or cut off. The message names the "
             "folder.",
-            "Stop the node, check the disk, run `consilium node resync DIR`, and start: the damaged chain is set "
-            "aside, and the node fetches everything from its peers and votes only when that is safe. If the message "
-            "names the folder of the shares, move all that the data folder holds to another place and run `consilium "
-            "node restore DIR FILE`. "
+            "Stop the node and check the disk. If the message names the chain, run `consilium node resync DIR` and "
+            "start the node, which fetches the chain from its peers. If it names the shares or the vault, replace only "
+            'that store, as "Damaged store" in docs/runbook.md describes. Keep the rest of the data folder: it holds '
+            "records and keys that no backup has. "
             "Never run a repair tool on a store: it may lose blocks in silence, and a validator on top of it may "
             "contradict itself.",
         ),
@@ -747,8 +747,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The system could not read from the disk or write to it: the disk, its cable or the way to a disk on the "
             "network fails. What lies on it may well be sound.",
             "Look into the system's log (`dmesg`), put disk or connection right, and start the node again: it goes on "
-            "where it was. If the disk is beyond repair, put in another one and run `consilium node restore DIR "
-            "FILE`.",
+            "where it was. If you replace the disk, move the stopped node's whole data folder to the new one. Run "
+            "`consilium node restore DIR FILE` only if that folder cannot be read, because newer records may be lost.",
         ),
         "store.locked": _entry(
             "Another process has the store open, usually the node itself.",
@@ -761,7 +761,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "mistake.",
             "Mount the disk, or correct `[node] data_dir`, and start the node again. If the disk is lost for good, "
             "`consilium node restore DIR FILE` brings its data back from a backup; `consilium node join --help` says "
-            "what to do where there is none.",
+            'what to do if there is none. If only one store is missing, keep the others and follow "Damaged store" '
+            "in docs/runbook.md.",
         ),
         "store.newer_format": _entry(
             "The store was written by a newer program.",

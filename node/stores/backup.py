@@ -150,7 +150,11 @@ def _require_vacant(data_dir: Path) -> None:
     if data_dir.exists():
         found = sorted({*names_in(data_dir)} - {PORTS_FILE, RESTORING_FOLDER, *NAMES_OF_DISKS})
         if found:
-            raise Refused("store.exists", f"{data_dir} holds {', '.join(found)}; move it away first")
+            raise Refused(
+                "store.exists",
+                f"{data_dir} holds {', '.join(found)}, which may be newer than the backup; to replace one store and "
+                'keep the rest, follow "Damaged store" in docs/runbook.md',
+            )
 
 
 def _check_head(head: Head, genesis: Genesis, key: SigningKey) -> None:

@@ -6,13 +6,22 @@ import asyncio
 import os
 import re
 import sys
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 
+import aiohttp
+import msgspec
 import pytest
 
+from consilium.client.sealing.envelope import envelope_digest
 from consilium.node.cli.keys import NEW_VARIABLE
+from consilium.node.config_sections import SECTIONS as CONFIG_SECTIONS
 from consilium.node.local.processes import LOG_FILE
 from consilium.node.testing import LocalCluster
+from consilium.storage.leveldb import LevelKV
+from consilium.storage.shares import ShareVault
+from consilium.storage.vault import Vault
 from tests.architecture.rules import PROJECT
 from tests.cluster.server_room import CLOCK_FILE, FREE_FILE
 
@@ -26,6 +35,8 @@ WAIT_S = 120.0
 TYPED = {NEW_VARIABLE: "a sentence of several words"}
 """What is asked for at a terminal."""
 NAMES = ("west", "east", "north", "south")
+REPLACED = ("node.key", "institution.wallet", "passphrase", "rpc.token")
+SECRETS = SECTIONS["Secrets in a stolen folder"]
 
 
 def blocks(section: str, kind: str) -> list[list[str]]:
@@ -56,7 +67,11 @@ class Operator:
                 away = [index for index in range(4) if self._cluster.pid(index) is None]
                 await asyncio.gather(*(self._cluster.restart(index, WAIT_S) for index in away))
             case ["systemctl", "stop", "consilium"]:
+                if self._cluster.pid(0) is not None:
+                    await self._cluster.stop_node(0)
+            case ["systemctl", "restart", "consilium"]:
                 await self._cluster.stop_node(0)
+                await self._cluster.restart(0, WAIT_S)
             case ["timedatectl", "set-ntp", "true"]:
                 (self.node / CLOCK_FILE).unlink()
             case _:
@@ -101,6 +116,70 @@ def test_a_section_is_one_screen(section: str) -> None:
     assert len(SECTIONS[section].strip().splitlines()) <= LINES_MAX
 
 
+def test_every_secret_setting_is_in_the_table() -> None:
+    """The table names each setting that points to a secret, or the file that the setting names by default."""
+    listed_as_files = {"node.key_file", "rpc.token_file", "custodian.passphrase_file"}
+    secret = {
+        f"{section}.{field.name}"
+        for section, kind in CONFIG_SECTIONS.items()
+        for field in msgspec.structs.fields(kind)
+        if "mode 0600" in repr(field.type) or field.name == "tls_key"
+    }
+    assert listed_as_files < secret
+    assert [name for name in secret - listed_as_files if f"`{name}`" not in SECRETS] == []
+
+
+async def backup_status(cluster: LocalCluster, token: str) -> int:
+    """Return the HTTP status with which the first node answers a backup request."""
+    url, headers = f"{cluster.nodes[0].url()}/backup", {"Authorization": f"Bearer {token.strip()}"}
+    async with aiohttp.ClientSession() as client, client.get(url, headers=headers) as response:
+        await response.read()
+        return response.status
+
+
+@contextmanager
+def stores_of(cluster: LocalCluster) -> Iterator[tuple[Vault, ShareVault]]:
+    """Open the vault and the shares of the first node, which must be stopped."""
+    data = cluster.nodes[0].config().data_dir
+    with closing(LevelKV(data / "vault")) as vault, closing(LevelKV(data / "shares")) as shares:
+        yield Vault(vault, envelope_digest), ShareVault(shares)
+
+
+async def test_replacing_a_damaged_store_keeps_the_other_stores(tmp_path: Path) -> None:
+    def store(data: bytes, epoch: int) -> None:
+        with stores_of(cluster) as (vault, shares):
+            vault.put_many([(envelope_digest(data), data)])
+            shares.put_share(b"c" * 16, epoch, data)
+
+    async with LocalCluster(4, names=NAMES) as cluster:
+        operator = Operator(cluster, tmp_path)
+        data = operator.node / "data"
+        await cluster.stop_node(0)
+        store(b"before the backup", 1)
+        await operator.type("consilium node backup node --to node.backup")
+        store(b"after the backup", 2)
+        (data / "gateway").mkdir(exist_ok=True)
+        (data / "gateway" / "marker").touch()
+
+        # Each case gives the block of commands, and the envelopes and the epochs of shares that must remain.
+        for damaged, block, envelopes, epochs in (
+            ("chain", 0, 2, [1, 2]),
+            ("shares", 1, 2, [1]),
+            ("vault", 1, 1, [1]),
+        ):
+            (data / damaged / "CURRENT").unlink()
+            if damaged != "vault":  # The node would salvage this vault when it opens it.
+                assert "store.corrupt" in await operator.type("consilium doctor node")
+            last = await cluster.commit(1)
+            for command in blocks("Damaged store", "sh")[block]:
+                await operator.type(command.replace("shares", damaged))
+            await cluster.wait_height(last.height, [0])
+            await cluster.stop_node(0)
+            with stores_of(cluster) as (vault, shares):
+                assert (vault.totals().envelopes, shares.places(b"c" * 16)) == (envelopes, epochs), damaged
+            assert (data / "gateway" / "marker").exists()
+
+
 async def test_the_runbook_as_it_is_written(tmp_path: Path) -> None:
     status = "consilium node status node"
     async with LocalCluster(4, names=NAMES, program=lambda node: (sys.executable, str(PROCESS))) as cluster:
@@ -132,16 +211,30 @@ async def test_the_runbook_as_it_is_written(tmp_path: Path) -> None:
             while "clock.wrong" in await operator.type("consilium doctor node"):
                 pass
 
+        stolen = {name: (operator.node / name).read_text("latin-1") for name in REPLACED}
+        assert await backup_status(cluster, stolen["rpc.token"]) == 200
         await operator.types("Lost or stolen key")
         await operator.until_said(status, well)
+        assert [
+            name for name in REPLACED if (operator.node / name).read_text("latin-1") == stolen[name]
+        ] == []
+        assert await backup_status(cluster, stolen["rpc.token"]) == 401
+        private = [
+            path.name
+            for path in operator.node.iterdir()
+            if path.is_file() and not path.stat().st_mode & 0o044
+        ]
+        assert [name for name in private if name != LOG_FILE and f"`{name}`" not in SECRETS] == []
 
         await operator.type("consilium node backup node --to node.backup")
         last = await cluster.commit(1)
+        await cluster.stop_node(0)
+        await operator.type("rm -r node/data")
         await operator.types("Restore")
         await operator.until_said(status, well)
         await cluster.wait_height(last.height, [0])
         await cluster.stop_node(0)
-        await operator.type("rm -r node/data node/data.lost")
+        await operator.type("rm -r node/data")
         await operator.types("Restore", 1)
         await operator.type("systemctl start consilium")
         await cluster.wait_height(last.height, [0])
