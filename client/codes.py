@@ -15,7 +15,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from consilium.contracts.kernel.operation import Refusal
+from consilium.ledger.errors import Refusal
 
 SECRET_BYTES: Final = 16
 CODE_CHARS: Final = 28

@@ -21,12 +21,13 @@ from typing import Any, Final
 from consilium.client.gathering import Gathering
 from consilium.client.handing import SILENT, hand_over
 from consilium.client.judging import CertifiedState
-from consilium.client.rpc import RpcClient
-from consilium.client.rpc import letters as rpc
-from consilium.client.rpc.letters import LETTER_BYTES_MAX as LETTER_BYTES_MAX
-from consilium.client.rpc.letters import THING_LETTER_BYTES_MAX as THING_LETTER_BYTES_MAX
-from consilium.client.rpc.letters import Correspondent
-from consilium.client.rpc.letters import letter_digest as letter_digest
+from consilium.client.rpc import RpcClient, letters as rpc
+from consilium.client.rpc.letters import (
+    LETTER_BYTES_MAX as LETTER_BYTES_MAX,
+    THING_LETTER_BYTES_MAX as THING_LETTER_BYTES_MAX,
+    Correspondent,
+    letter_digest as letter_digest,
+)
 from consilium.client.session import Session
 from consilium.contracts.kernel.letters import LetterKind
 from consilium.ledger.crypto import SigningKey

@@ -16,8 +16,7 @@ import time
 import zlib
 from typing import Any, Final, TypeVar
 
-from consilium.client.rpc import RpcClient
-from consilium.client.rpc import rooms as rpc
+from consilium.client.rpc import RpcClient, rooms as rpc
 from consilium.client.rpc.institutions import ask_institution
 from consilium.client.rpc.rooms import TIME_BYTES, RelaysValue, SaidValue, Speaker
 from consilium.contracts.people import identity

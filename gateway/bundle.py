@@ -24,8 +24,7 @@ from typing import Any, Final
 from consilium.client.fhir.definitions import resource_types
 from consilium.client.fhir.strict_json import original_resources, read_json
 from consilium.gateway.conditions import Condition, condition_of
-from consilium.gateway.person import PatientKey as PatientKey
-from consilium.gateway.person import document_key, released_key, says_who
+from consilium.gateway.person import PatientKey as PatientKey, document_key, released_key, says_who
 from consilium.gateway.problems import Problem, refuse, shown
 from consilium.gateway.references import Node, reference_problems
 from consilium.gateway.structure import FoundReference, check_element, check_resource

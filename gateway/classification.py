@@ -37,8 +37,6 @@ from consilium.contracts.kernel.classes import (
 )
 from consilium.gateway.classification_links import (
     Sourced as Sourced,
-)
-from consilium.gateway.classification_links import (
     is_document,
     links_of,
     plain_reference,

@@ -61,8 +61,8 @@ from consilium.gateway.consent_terms import (
     RESOURCE_TYPES,
     SCOPE,
     TRANSFERABLE,
+    ConsentRefused as ConsentRefused,
 )
-from consilium.gateway.consent_terms import ConsentRefused as ConsentRefused
 from consilium.gateway.periods import Interval, interval
 from consilium.gateway.structure import check_resource
 from consilium.ledger.codec import UINT_MAX

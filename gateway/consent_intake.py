@@ -12,8 +12,6 @@ from typing import Final, NamedTuple
 
 from consilium.client.acts import (
     consent as consenting,
-)
-from consilium.client.acts import (
     records,
 )
 from consilium.client.acts.records import Payload

@@ -10,9 +10,9 @@ must halt rather than continue. Everything else that is raised is a bug.
 from __future__ import annotations
 
 import re
-from typing import Final
+from typing import Final, NamedTuple
 
-from consilium.ledger.catalogue import CATALOGUE, CatalogueEntry
+from consilium.ledger.catalogue import CATALOGUE, CatalogueEntry, declare
 
 DETAIL_CHARS_MAX: Final = 2_000
 _FOREIGN: Final = CatalogueEntry(
@@ -90,3 +90,25 @@ def sole_error(error: BaseException) -> BaseException:
     while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
         error = error.exceptions[0]
     return error
+
+
+class Refusal(NamedTuple):
+    """Why an application says no: a code that never changes its meaning, the cause, and what its reader can do.
+
+    `raise NOT_READY(detail)`; the detail is for people and is not agreed on.
+    """
+
+    code: str
+    cause: str
+    remedy: str
+
+    def __call__(self, detail: str = "") -> Refused:
+        """The refusal, to be raised."""
+        return Refused(self.code, detail)
+
+
+def declared(*refusals: Refusal) -> tuple[Refusal, ...]:
+    """Those that an application's clients raise beside its contract. The catalogue has their texts from then on."""
+    for refusal in refusals:
+        declare(*refusal)
+    return refusals

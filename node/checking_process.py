@@ -5,14 +5,8 @@ from __future__ import annotations
 
 from consilium.node.mempool.signature_process import (
     CLAIMS_MAX as CLAIMS_MAX,
-)
-from consilium.node.mempool.signature_process import (
     COUNT_BYTES as COUNT_BYTES,
-)
-from consilium.node.mempool.signature_process import (
     answer_all as answer_all,
-)
-from consilium.node.mempool.signature_process import (
     main as main,
 )
 

@@ -660,3 +660,18 @@ def host_and_port(address: str) -> tuple[str, int]:
     if match is None or int(match[3]) > 65_535:
         raise ValueError("Expected an address, `host:port` or `[IPv6]:port`")
     return match[1] or match[2], int(match[3])
+
+
+RPC_RELOADABLE_KEYS: Final = (
+    "tls_certificate",
+    "tls_key",
+    "hosts",
+    "cors_origins",
+    "connections_max",
+    "in_flight_max",
+    "connection_in_flight_max",
+    "batch_requests_max",
+    "subscriptions_max",
+    "slow_subscriber_timeout_ms",
+)
+"""The keys of its section that a running server takes."""

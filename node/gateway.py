@@ -40,11 +40,10 @@ from consilium.node.portal.address import addresses
 from consilium.node.reloading import ENDPOINT, Reloads
 from consilium.node.rpc.certificate import Certificate
 from consilium.node.rpc.entrance import Entrance
-from consilium.node.running import until_eof
-from consilium.node.signals import Deadline, heard
+from consilium.node.signals import Deadline, heard, until_eof
 from consilium.node.staff.names_file import note_login
 from consilium.node.threads import PartedThreads, share_interpreter
-from consilium.storage.leveldb import folder_lock
+from consilium.storage.locks import folder_lock
 
 LOCK_FOLDER: Final = "endpoint"
 """There, locked as long as an endpoint runs."""

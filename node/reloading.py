@@ -15,10 +15,9 @@ import structlog
 
 from consilium.ledger.errors import Refused
 from consilium.node.config import Config, load_config
-from consilium.node.config_sections import SECTIONS
-from consilium.node.founding.network import CONFIG_FILE
+from consilium.node.config_sections import RPC_RELOADABLE_KEYS, SECTIONS
+from consilium.node.local.folders import CONFIG_FILE
 from consilium.node.logs import configure_logging
-from consilium.node.rpc import server
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +34,7 @@ ENDPOINT: Final = Reader(
 )
 NODE: Final = Reader(
     [name for name in SECTIONS if name not in ("follow", "gateway", "intake", "login")],
-    (*LOGGING, "p2p.peers", "p2p.peers_file", *(f"rpc.{key}" for key in server.TAKEN)),
+    (*LOGGING, "p2p.peers", "p2p.peers_file", *(f"rpc.{key}" for key in RPC_RELOADABLE_KEYS)),
 )
 
 _log = structlog.get_logger("consilium.node")

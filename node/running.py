@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import signal
 import sys
 from collections.abc import Callable
@@ -16,12 +15,11 @@ from consilium.node.config import Config
 from consilium.node.local.holders import require_free_ports
 from consilium.node.logs import configure_logging, log_uncaught, reopen_log
 from consilium.node.reloading import Reloads
-from consilium.node.signals import Deadline, heard
+from consilium.node.signals import Deadline, heard, until_eof
 from consilium.node.threads import PartedThreads, share_interpreter
 from consilium.node.wire import run_node
 from consilium.p2p.mesh import Mesh
 
-EOF_READ_BYTES: Final = 64
 HALTED_STATUS: Final = 4
 
 _log = structlog.get_logger("consilium.node")
@@ -73,11 +71,3 @@ def run_in_foreground(config: Config, *, stop_on_eof: bool = False, mesh: type[M
         deadline.begin(HALTED_STATUS)
         raise
     deadline.begin()
-
-
-def until_eof(loop: asyncio.AbstractEventLoop, ended: Callable[[], object]) -> None:
-    """Read what comes over standard input, and say when that ends."""
-    with contextlib.suppress(BlockingIOError):
-        if not os.read(sys.stdin.fileno(), EOF_READ_BYTES):
-            loop.remove_reader(sys.stdin.fileno())
-            ended()

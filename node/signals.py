@@ -9,6 +9,7 @@ Sources: signal.set_wakeup_fd; signal(7); alarm(2).
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import math
 import os
@@ -25,6 +26,7 @@ import structlog
 
 from consilium.node.logs import flush_log
 
+EOF_READ_BYTES: Final = 64
 END_WITHIN_S: Final = 8.0
 """From SIGTERM to the end of the process, at the latest: Docker waits for ten seconds."""
 ALARM_AFTER_S: Final = 1.0
@@ -97,3 +99,11 @@ def _stuck() -> dict[str, str]:
         for ident, frame in sys._current_frames().items()
         if ident in names
     }
+
+
+def until_eof(loop: asyncio.AbstractEventLoop, ended: Callable[[], object]) -> None:
+    """Read what comes over standard input, and say when that ends."""
+    with contextlib.suppress(BlockingIOError):
+        if not os.read(sys.stdin.fileno(), EOF_READ_BYTES):
+            loop.remove_reader(sys.stdin.fileno())
+            ended()

@@ -24,7 +24,7 @@ import contextlib
 import os
 import socket
 import sys
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack, asynccontextmanager
 from contextvars import ContextVar
@@ -32,7 +32,6 @@ from functools import partial
 from typing import Any, Final, ParamSpec, Protocol, TypeVar
 
 from consilium.ledger.errors import Refused
-from consilium.ledger.transaction import Transaction, Verified, verify_transaction
 
 DURABLE_THREADS: Final = 8
 """One for each node would do: there are several nodes to a process in tests only."""
@@ -181,14 +180,3 @@ async def entered(
         if not entering.cancelled():
             entering.exception()
         await thread(stack.close)
-
-
-def verify_all(raws: Sequence[bytes], chain_id: bytes) -> list[Verified[Transaction] | Refused]:
-    """Raw transactions, each verified, or why it is refused. Blocks."""
-    answers: list[Verified[Transaction] | Refused] = []
-    for raw in raws:
-        try:
-            answers.append(verify_transaction(raw, chain_id))
-        except Refused as refusal:
-            answers.append(refusal)
-    return answers

@@ -30,8 +30,7 @@ from consilium.node.agreement.broadcast import Broadcasts
 from consilium.node.agreement.driver import Driver
 from consilium.node.agreement.evidence_reporter import EvidenceQueue, EvidenceReporter
 from consilium.node.agreement.executor import Commit
-from consilium.node.agreement.freshness import ASKABLE, Freshness
-from consilium.node.agreement.freshness import KINDS as FRESHNESS_KINDS
+from consilium.node.agreement.freshness import ASKABLE, KINDS as FRESHNESS_KINDS, Freshness
 from consilium.node.agreement.inbox import Inbox
 from consilium.node.agreement.joining import Joining
 from consilium.node.agreement.member_names import voted_ever, voted_now
@@ -44,33 +43,28 @@ from consilium.node.agreement.membership import (
 )
 from consilium.node.agreement.parting import Parting
 from consilium.node.agreement.quorum_watch import QuorumWatch
-from consilium.node.agreement.restart import KINDS as RESTART_KINDS
-from consilium.node.agreement.restart import Restart
+from consilium.node.agreement.restart import KINDS as RESTART_KINDS, Restart
 from consilium.node.agreement.rule_watch import RuleWatch
 from consilium.node.agreement.standing import Standing
 from consilium.node.agreement.twin_watch import TwinWatch
 from consilium.node.carrying.desk import CarryingDesk
 from consilium.node.config import Config, load_config, with_ports, write_ports
 from consilium.node.custody.custody import KINDS as ENVELOPE_KINDS
-from consilium.node.founding.network import CONFIG_FILE
 from consilium.node.institution import Institution
-from consilium.node.institution_calls.passing import KINDS as CALL_KINDS
-from consilium.node.institution_calls.passing import PASSES_ON as CALLS
-from consilium.node.institution_calls.passing import InstitutionCalls
+from consilium.node.institution_calls.passing import KINDS as CALL_KINDS, PASSES_ON as CALLS, InstitutionCalls
 from consilium.node.inviting.on_the_way import OnTheWay
 from consilium.node.inviting.progress import Ledger
 from consilium.node.inviting.reception import Reception
 from consilium.node.keys import node_key
 from consilium.node.keys.ending import EndingWatch
-from consilium.node.letters.passing import KINDS as LETTER_KINDS
-from consilium.node.letters.passing import PASSES_ON as LETTERS
+from consilium.node.letters.passing import KINDS as LETTER_KINDS, PASSES_ON as LETTERS
+from consilium.node.local.folders import CONFIG_FILE
 from consilium.node.logs import know, log_state
 from consilium.node.mempool.signatures import Checker
 from consilium.node.metrics import Metrics
 from consilium.node.peer_messages import LIMITS, Kind, Tip
 from consilium.node.peers import BulkLane
-from consilium.node.portal.address import shown_at
-from consilium.node.portal.pages import Pages
+from consilium.node.portal.pages import Pages, shown_at
 from consilium.node.reloading import Reloads
 from consilium.node.rooms.desk import RoomDesk
 from consilium.node.rooms.relays import RelayServers
@@ -95,8 +89,7 @@ from consilium.node.stores.searching import search
 from consilium.node.submitter import Submitter
 from consilium.node.supervision import Supervisor, is_contradiction
 from consilium.node.sync.read_throttle import ReadThrottle
-from consilium.node.sync.snapshots import KINDS as SNAPSHOT_KINDS
-from consilium.node.sync.snapshots import Snapshots
+from consilium.node.sync.snapshots import KINDS as SNAPSHOT_KINDS, Snapshots
 from consilium.node.sync.synchroniser import Synchroniser
 from consilium.node.threads import AGREEMENT, own_threads
 from consilium.p2p.mesh import Address, Mesh, MeshPolicy

@@ -31,6 +31,7 @@ from consilium.client.terminal.output import table  # noqa: E402
 from consilium.node.config_edit import change_config  # noqa: E402
 from consilium.node.founding import network  # noqa: E402
 from consilium.node.local import processes  # noqa: E402
+from consilium.node.local.folders import CONFIG_FILE  # noqa: E402
 from consilium.node.logs import configure_logging  # noqa: E402
 from consilium.node.testing import LocalCluster  # noqa: E402
 from consilium.storage import files  # noqa: E402
@@ -96,7 +97,7 @@ def configure(cluster: LocalCluster, store: Store) -> None:
     first = cluster.nodes[0]
     files.create_secret(first.path / "s3.secret", "secret")
     change_config(
-        first.path / network.CONFIG_FILE,
+        first.path / CONFIG_FILE,
         {"s3.bucket": "envelopes", "s3.endpoint": store.url, "s3.access_key_id": "key"},
     )
 

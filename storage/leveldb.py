@@ -12,11 +12,10 @@ consensus and the promise file are for.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import threading
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -25,6 +24,7 @@ from consilium.storage import engine, faults, log_tail
 from consilium.storage.files import names_in, unmounted
 from consilium.storage.gate import Gate, GateClosed
 from consilium.storage.kv import Write, prefix_end
+from consilium.storage.locks import lock_folder
 
 WRITE_BUFFER_BYTES: Final = 64 * 1024 * 1024
 """Large: with the default of 4 MB, writers stall for a second while tables are written."""
@@ -42,38 +42,6 @@ DAMAGED_FILE: Final = "damaged"
 PURGE_PASSES: Final = 2
 PURGE_MARK: Final = b"\xff" * 8
 """After a prefix: behind every key under it that one purges."""
-
-
-def _lock(folder: Path) -> int:
-    """Lock the folder itself, until the returned descriptor is closed.
-
-    LevelDB's own lock is not enough: it is of the kind that a process loses when it closes *any* descriptor of the
-    file, which LevelDB does when the same process tries to open a store twice.
-    """
-    with faults.told(folder):
-        descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            os.close(descriptor)
-            raise Refused("store.locked", f"{folder} is in use") from None
-        except OSError:
-            os.close(descriptor)
-            raise
-    return descriptor
-
-
-@contextmanager
-def folder_lock(folder: Path) -> Iterator[None]:
-    """Hold the store in `folder`, damaged or missing, against everybody who would open it. Raises `store.locked`."""
-    if not folder.exists():
-        yield
-        return
-    descriptor = _lock(folder)
-    try:
-        yield
-    finally:
-        os.close(descriptor)
 
 
 def _give_back(folder: Path) -> None:
@@ -281,7 +249,7 @@ class LevelKV(_LevelReader):
         `storage.faults`.
         """
         _prepare(folder, create=create)
-        self._folder_lock = _lock(folder)
+        self._folder_lock = lock_folder(folder)
         try:
             source = _open(
                 folder, create=create, write_buffer_bytes=write_buffer_bytes, cache_bytes=cache_bytes

@@ -15,8 +15,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mappin
 from typing import Any, Final
 
 from consilium.ledger.errors import Refused
-from consilium.storage.object_client import BucketAddress as BucketAddress
-from consilium.storage.object_client import ObjectClient, Request
+from consilium.storage.object_client import BucketAddress as BucketAddress, ObjectClient, Request
 
 PART_BYTES: Final = 8 * 1024 * 1024
 """Of a multipart upload; S3 wants 5 MiB at least, and takes 10,000 parts at most."""

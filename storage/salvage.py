@@ -20,7 +20,8 @@ from consilium.ledger.errors import Refused, StoreFailed
 from consilium.storage import engine, faults, schema
 from consilium.storage.envelopes import Totals
 from consilium.storage.kv import KeyValue, Write
-from consilium.storage.leveldb import DAMAGED_FILE, LevelKV, folder_lock, text_of
+from consilium.storage.leveldb import DAMAGED_FILE, LevelKV, text_of
+from consilium.storage.locks import folder_lock
 from consilium.storage.vault_rows import row_in, totals_write
 
 SALVAGED_FILE: Final = "salvaged"

@@ -18,12 +18,14 @@ import msgspec
 
 from consilium.applications.accounts import contract, home, voucher
 from consilium.applications.accounts.contract import Awaited, Part, Rule
-from consilium.applications.accounts.looking import balance as balance
-from consilium.applications.accounts.looking import currencies as currencies
-from consilium.applications.accounts.looking import currency as currency
-from consilium.applications.accounts.looking import holds as holds
-from consilium.applications.accounts.looking import pledged as pledged
-from consilium.applications.accounts.looking import programmes as programmes
+from consilium.applications.accounts.looking import (
+    balance as balance,
+    currencies as currencies,
+    currency as currency,
+    holds as holds,
+    pledged as pledged,
+    programmes as programmes,
+)
 from consilium.applications.accounts.statement import statement as statement
 from consilium.applications.accounts.voucher import Voucher
 from consilium.client import money

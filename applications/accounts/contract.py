@@ -26,8 +26,7 @@ import msgspec
 
 from consilium.contracts.kernel import fields
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.kernel.earning import grant
-from consilium.contracts.kernel.earning import programme_of as programme_of
+from consilium.contracts.kernel.earning import grant, programme_of as programme_of
 from consilium.contracts.kernel.expiring import ExpiringList
 from consilium.contracts.kernel.facts import FactKind, meant_for
 from consilium.contracts.kernel.operation import (

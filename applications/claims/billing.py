@@ -43,8 +43,7 @@ from consilium.applications.claims.contract import (
 from consilium.applications.claims.fhir_explanation import original
 from consilium.applications.claims.forms import Bill, Insurance, Line, Names, same
 from consilium.applications.claims.marks import mark_of, marked
-from consilium.applications.claims.plan import Used as Spent
-from consilium.applications.claims.plan import last_day_to_bill, used
+from consilium.applications.claims.plan import Used as Spent, last_day_to_bill, used
 from consilium.applications.claims.published import Plans
 from consilium.applications.claims.refusals import (
     AUTHORISATION_OVER,

@@ -41,8 +41,7 @@ from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.facts import FACTS, Fact, FactKind, meant_for
 from consilium.contracts.kernel.letters import LetterKind
 from consilium.contracts.kernel.operation import ID_BYTES
-from consilium.contracts.kernel.payments import PAID
-from consilium.contracts.kernel.payments import payment as payment_subject
+from consilium.contracts.kernel.payments import PAID, payment as payment_subject
 from consilium.contracts.people import identity
 from consilium.contracts.registry import CONTRACTS, Registry, operation
 from consilium.ledger import codec

@@ -16,8 +16,7 @@ from consilium.applications.claims.batches import Outcome
 from consilium.applications.claims.billing import used_on
 from consilium.applications.claims.book import KnownClaim, KnownCover
 from consilium.applications.claims.contract import CLAIMS, Use
-from consilium.applications.claims.covering import as_payer_names, meant
-from consilium.applications.claims.covering import called as called_in
+from consilium.applications.claims.covering import as_payer_names, called as called_in, meant
 from consilium.applications.claims.desk import BookOption, ClaimArgument, Office, opened
 from consilium.applications.claims.fhir_bills import bill_of
 from consilium.applications.claims.fhir_people import patient_of

@@ -18,8 +18,7 @@ from uuid import uuid4
 import msgspec
 from msgspec.structs import replace
 
-from consilium.applications.claims import fhir
-from consilium.applications.claims import fhir_written as write
+from consilium.applications.claims import fhir, fhir_written as write
 from consilium.applications.claims.fhir_out import write_cover, write_reply
 from consilium.applications.claims.fhir_resource import ABOUT_CLAIMS, Source
 from consilium.applications.claims.fhir_written import HL7, Json, coded, lean

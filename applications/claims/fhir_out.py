@@ -15,8 +15,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from consilium.applications.claims import fhir_written as write
-from consilium.applications.claims import reasons
+from consilium.applications.claims import fhir_written as write, reasons
 from consilium.applications.claims.fhir_explanation import came_as, original, write_explanation
 from consilium.applications.claims.fhir_written import HL7, Json, coded, lean
 from consilium.applications.claims.forms import Bill, Cover, Decided, Paid, Remittance, Reply

@@ -27,11 +27,13 @@ from typing import Final, Literal
 from consilium.applications.claims import reasons
 from consilium.applications.claims.forms import Bill, Cover, Decided, Line, Names, Reply, Sum, same
 from consilium.applications.claims.reasons import Reason
-from consilium.applications.claims.terms import Period as Period
-from consilium.applications.claims.terms import Plan as Plan
-from consilium.applications.claims.terms import Service as Service
-from consilium.applications.claims.terms import read as read
-from consilium.applications.claims.terms import version_for as version_for
+from consilium.applications.claims.terms import (
+    Period as Period,
+    Plan as Plan,
+    Service as Service,
+    read as read,
+    version_for as version_for,
+)
 from consilium.ledger import codec
 
 UNITS_MAX: Final = 10**12

@@ -10,8 +10,7 @@ import asyncio
 import json
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Mapping, Sequence
-from datetime import UTC, date, datetime
-from datetime import time as clock
+from datetime import UTC, date, datetime, time as clock
 from secrets import token_hex
 from typing import Any, ClassVar, Final
 

@@ -24,8 +24,8 @@ from consilium.applications.claims.refusals import (
     NO_REASON,
     NOTHING_ASKED,
     OTHER_CURRENCY,
+    SUMS_DIFFER as SUMS_DIFFER,
 )
-from consilium.applications.claims.refusals import SUMS_DIFFER as SUMS_DIFFER
 from consilium.client.money import digits_of, written
 from consilium.ledger.errors import Refused
 

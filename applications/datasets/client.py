@@ -25,11 +25,15 @@ from consilium.applications.datasets.contract import Ordered, Word
 from consilium.applications.datasets.delivery import Row
 from consilium.applications.datasets.duo import Answer, Asked, Condition
 from consilium.applications.datasets.forms import Described
-from consilium.applications.datasets.looking import Known, leaflet, read_leaflet
-from consilium.applications.datasets.looking import offer as look
-from consilium.applications.datasets.looking import offers as offers
-from consilium.applications.datasets.looking import order as look_order
-from consilium.applications.datasets.looking import orders as orders
+from consilium.applications.datasets.looking import (
+    Known,
+    leaflet,
+    offer as look,
+    offers as offers,
+    order as look_order,
+    orders as orders,
+    read_leaflet,
+)
 from consilium.applications.datasets.refusals import BAD_OFFER, WITHDRAWN
 from consilium.client import money
 from consilium.client.acts import documents, research

@@ -20,8 +20,7 @@ from consilium.applications.devices.desk import (
     DeviceArgument,
     opened,
 )
-from consilium.applications.devices.past import HELP as past_times
-from consilium.applications.devices.past import Past, past
+from consilium.applications.devices.past import HELP as past_times, Past, past
 from consilium.applications.devices.refusals import NOT_A_PATIENT
 from consilium.client.acts.records import general_compartment
 from consilium.client.acts.writing import lacks_reason

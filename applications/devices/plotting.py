@@ -18,8 +18,7 @@ from consilium.applications.devices.days import Kept, Mark
 from consilium.applications.devices.desk import BookOption, opened, zone_here
 from consilium.applications.devices.formats import read
 from consilium.applications.devices.moments import HOUR_MS, at, day_of
-from consilium.applications.devices.past import HELP as past_times
-from consilium.applications.devices.past import Past, past
+from consilium.applications.devices.past import HELP as past_times, Past, past
 from consilium.applications.devices.plot_words import Plot, Target, described
 from consilium.applications.devices.readings import Reading
 from consilium.client.session import Session

@@ -25,19 +25,22 @@ from typing import Literal
 
 import msgspec
 
-from consilium.applications.prescription import amounts, checks, contract, document, fhir, told
-from consilium.applications.prescription import slip as slips
+from consilium.applications.prescription import amounts, checks, contract, document, fhir, slip as slips, told
 from consilium.applications.prescription.document import Dispense, Limits, Note, Prescription, Text
-from consilium.applications.prescription.finding import Found as Found
-from consilium.applications.prescription.finding import known as ledger
-from consilium.applications.prescription.finding import look as look
-from consilium.applications.prescription.finding import read_note
-from consilium.applications.prescription.finding import show as show
+from consilium.applications.prescription.finding import (
+    Found as Found,
+    known as ledger,
+    look as look,
+    read_note,
+    show as show,
+)
 from consilium.applications.prescription.permits import Permit as Permit
 from consilium.applications.prescription.refusals import NO_AMOUNT
 from consilium.applications.prescription.sending import (
     UNFINISHED_VERSION,
+    Interrupted as Interrupted,
     Keep,
+    Unfinished as Unfinished,
     act,
     decided,
     leave,
@@ -46,13 +49,10 @@ from consilium.applications.prescription.sending import (
     signed_for,
     submitted,
 )
-from consilium.applications.prescription.sending import Interrupted as Interrupted
-from consilium.applications.prescription.sending import Unfinished as Unfinished
 from consilium.applications.prescription.slip import Slip, View
 from consilium.client.acts import carried
 from consilium.client.letters import letter_digest
-from consilium.client.refusing import reading
-from consilium.client.refusing import refused_by as refused_by
+from consilium.client.refusing import reading, refused_by as refused_by
 from consilium.client.rpc import Committed, RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet

@@ -16,8 +16,7 @@ from typing import Annotated, Any, Final
 import msgspec
 import typer
 
-from consilium.applications.prescription import client, contract, words
-from consilium.applications.prescription import slip as slips
+from consilium.applications.prescription import client, contract, slip as slips, words
 from consilium.applications.prescription.client import Found, Unfinished
 from consilium.applications.prescription.finding import known, read_note
 from consilium.applications.prescription.keeping import SlipFolder

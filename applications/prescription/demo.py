@@ -8,8 +8,7 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Final
 
-from consilium.applications.prescription import client, contract, orders, typed, words
-from consilium.applications.prescription import slip as slips
+from consilium.applications.prescription import client, contract, orders, slip as slips, typed, words
 from consilium.applications.prescription.client import Found
 from consilium.applications.prescription.counter import in_turn
 from consilium.applications.prescription.typed import Amount, Order

@@ -10,8 +10,7 @@ from typing import Annotated, Final
 
 import msgspec
 
-from consilium.applications.prescription import client, contract, orders, typed
-from consilium.applications.prescription import slip as slips
+from consilium.applications.prescription import client, contract, orders, slip as slips, typed
 from consilium.applications.prescription.counter import at_desk
 from consilium.applications.prescription.document import WORD_CHARS_MAX, Text
 from consilium.applications.prescription.refusals import NOT_SIGNED

@@ -11,13 +11,11 @@ import json
 from collections import Counter
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from datetime import UTC, date, datetime
-from datetime import time as clock
+from datetime import UTC, date, datetime, time as clock
 from decimal import Decimal
 from typing import Any, ClassVar, Final
 
-from consilium.applications.prescription import client, contract, fhir, limits
-from consilium.applications.prescription import slip as slips
+from consilium.applications.prescription import client, contract, fhir, limits, slip as slips
 from consilium.applications.prescription.document import Dispense, Prescription
 from consilium.applications.prescription.fhir_values import OTHERS, document_of
 from consilium.applications.prescription.replay_parties import DOCTOR, PHARMACY, Parties

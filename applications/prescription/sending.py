@@ -12,8 +12,7 @@ from typing import Annotated, Final, TypeVar
 
 import msgspec
 
-from consilium.applications.prescription import contract
-from consilium.applications.prescription import slip as slips
+from consilium.applications.prescription import contract, slip as slips
 from consilium.applications.prescription.finding import Found, free, look
 from consilium.applications.prescription.slip import View
 from consilium.client import letters

@@ -16,10 +16,12 @@ from nacl.utils import random
 from consilium.applications.prescription import contract
 from consilium.applications.prescription.refusals import BAD_CODE, LOOK_ONLY
 from consilium.client import codes
-from consilium.client.codes import CODE_CHARS as CODE_CHARS
-from consilium.client.codes import CODE_TEXT_CHARS_MAX as CODE_TEXT_CHARS_MAX
-from consilium.client.codes import GROUP_CHARS as GROUP_CHARS
-from consilium.client.codes import SECRET_BYTES as SECRET_BYTES
+from consilium.client.codes import (
+    CODE_CHARS as CODE_CHARS,
+    CODE_TEXT_CHARS_MAX as CODE_TEXT_CHARS_MAX,
+    GROUP_CHARS as GROUP_CHARS,
+    SECRET_BYTES as SECRET_BYTES,
+)
 from consilium.ledger.crypto import SigningKey, Tag
 
 OPENED_MAX: Final = 8

@@ -13,8 +13,7 @@ from typing import Annotated, Final
 
 import msgspec
 
-from consilium.applications.prescription import client, people, permits, prescribing, typed
-from consilium.applications.prescription import slip as slips
+from consilium.applications.prescription import client, people, permits, prescribing, slip as slips, typed
 from consilium.applications.prescription.client import Found
 from consilium.applications.prescription.counter import Counter, at_desk
 from consilium.applications.prescription.giving import Given

@@ -21,17 +21,19 @@ from consilium.applications.questions import contract, design, engine, results
 from consilium.applications.questions.contract import EXACT, NOISY, Way
 from consilium.applications.questions.counting import Alike, Cell, Counted
 from consilium.applications.questions.design import Design
-from consilium.applications.questions.looking import Table, read_questions
-from consilium.applications.questions.looking import inquiries as inquiries
-from consilium.applications.questions.looking import table as table_of
-from consilium.applications.questions.looking import tables as tables
+from consilium.applications.questions.looking import (
+    Table,
+    inquiries as inquiries,
+    read_questions,
+    table as table_of,
+    tables as tables,
+)
 from consilium.applications.questions.refusals import BAD_QUESTIONS, NOT_ANONYMOUS, SHELF, SINGLES_OUT
 from consilium.applications.questions.rows import Row, columns
 from consilium.applications.questions.shelf import Answer, Shelf
 from consilium.client import saved
 from consilium.client.acts import documents
-from consilium.client.acts.research import RESEARCH as RESEARCH
-from consilium.client.acts.research import kept_out
+from consilium.client.acts.research import RESEARCH as RESEARCH, kept_out
 from consilium.client.judging import CertifiedState
 from consilium.client.rehearsal import rehearse
 from consilium.client.rpc import Committed

@@ -26,9 +26,7 @@ from consilium.applications.register import (
 )
 from consilium.applications.register.contract import Paper
 from consilium.applications.register.entering import Place
-from consilium.applications.register.looking import find as find
-from consilium.applications.register.looking import look as look
-from consilium.applications.register.looking import read as read
+from consilium.applications.register.looking import find as find, look as look, read as read
 from consilium.applications.register.publishing import TOGETHER_BYTES_MAX, Desk, submit
 from consilium.applications.register.refusals import BAD_FILE
 from consilium.applications.register.registration import Registration

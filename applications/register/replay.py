@@ -11,8 +11,7 @@ import asyncio
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
-from datetime import time as clock
+from datetime import UTC, datetime, time as clock
 from typing import Any, ClassVar, Final
 
 from consilium.applications.register import client, forms, tables

@@ -19,13 +19,16 @@ import msgspec
 from consilium import applications
 from consilium.applications.rewards import contract
 from consilium.applications.rewards.codes import Member
-from consilium.applications.rewards.looking import Found, Seen
-from consilium.applications.rewards.looking import earned as earned
-from consilium.applications.rewards.looking import members as members
-from consilium.applications.rewards.looking import membership as membership
-from consilium.applications.rewards.looking import programme as programme
-from consilium.applications.rewards.looking import programmes as programmes
-from consilium.applications.rewards.looking import seen as seen
+from consilium.applications.rewards.looking import (
+    Found,
+    Seen,
+    earned as earned,
+    members as members,
+    membership as membership,
+    programme as programme,
+    programmes as programmes,
+    seen as seen,
+)
 from consilium.applications.rewards.refusals import NO_BUDGET, WRONG_NUMBER
 from consilium.client.acts import carried, patients
 from consilium.client.acts.carried import Carried

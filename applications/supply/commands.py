@@ -17,6 +17,7 @@ from consilium.applications.supply import (
     documents,
     dscsa,
     keys,
+    notes as noted,
     recalling,
     scanning,
     selling,
@@ -24,7 +25,6 @@ from consilium.applications.supply import (
     typed,
     words,
 )
-from consilium.applications.supply import notes as noted
 from consilium.applications.supply.codes import scanned
 from consilium.applications.supply.deciding import Reported
 from consilium.applications.supply.desk import BookOption, ByCountOption, LotArgument, goods, opened, record

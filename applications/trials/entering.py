@@ -12,8 +12,7 @@ from typing import Final
 
 from nacl.utils import random
 
-from consilium.applications.trials import looking, participants, trail
-from consilium.applications.trials import slip as slips
+from consilium.applications.trials import looking, participants, slip as slips, trail
 from consilium.applications.trials.book import Book
 from consilium.applications.trials.recording import DATA_LETTER
 from consilium.applications.trials.refusals import BAD_TEXT, BROKEN_TRAIL, ENTERED_ALREADY, NOT_OF_AGE, OF_AGE

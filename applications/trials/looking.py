@@ -4,8 +4,14 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from consilium.applications.trials import contract as contract  # the catalogue has its refusals from then on
-from consilium.applications.trials import drawing, papers, participants, recording, trial
+from consilium.applications.trials import (
+    contract as contract,  # the catalogue has its refusals from then on
+    drawing,
+    papers,
+    participants,
+    recording,
+    trial,
+)
 from consilium.applications.trials.participants import Participant
 from consilium.applications.trials.recording import Reaction, TrialBatch
 from consilium.applications.trials.slip import Slip

@@ -24,16 +24,18 @@ from consilium import applications
 from consilium.applications.visit import contract, letter, slip
 from consilium.applications.visit.desk import desk_of as desk_of
 from consilium.applications.visit.letter import Letter as Letter
-from consilium.applications.visit.looking import DAYS_MAX
-from consilium.applications.visit.looking import Found as Found
-from consilium.applications.visit.looking import Hours as Hours
-from consilium.applications.visit.looking import ended as ended
-from consilium.applications.visit.looking import form_of as form_of
-from consilium.applications.visit.looking import hours as hours
-from consilium.applications.visit.looking import look as look
-from consilium.applications.visit.looking import obstacles as obstacles
-from consilium.applications.visit.looking import show as show
-from consilium.applications.visit.looking import visits as visits
+from consilium.applications.visit.looking import (
+    DAYS_MAX,
+    Found as Found,
+    Hours as Hours,
+    ended as ended,
+    form_of as form_of,
+    hours as hours,
+    look as look,
+    obstacles as obstacles,
+    show as show,
+    visits as visits,
+)
 from consilium.applications.visit.refusals import BAD_LETTER, NOT_PAID
 from consilium.applications.visit.slip import Slip as Slip
 from consilium.client import letters, money

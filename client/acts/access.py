@@ -20,17 +20,9 @@ from consilium.client.acts.history import in_parts, records_of
 from consilium.client.gathering import Gathering
 from consilium.client.releases import (
     FETCH_BYTES_MAX as FETCH_BYTES_MAX,
-)
-from consilium.client.releases import (
     FETCH_TIMEOUT_S as FETCH_TIMEOUT_S,
-)
-from consilium.client.releases import (
     PAGES_MAX as PAGES_MAX,
-)
-from consilium.client.releases import (
     WITHHELD_BYTES as WITHHELD_BYTES,
-)
-from consilium.client.releases import (
     Answer,
     released,
 )
@@ -38,8 +30,6 @@ from consilium.client.rpc import RpcClient
 from consilium.client.sealing import (
     boxes,
     group,
-)
-from consilium.client.sealing import (
     records as sealing,
 )
 from consilium.client.sealing.envelope import (

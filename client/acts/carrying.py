@@ -20,8 +20,7 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from consilium.client.acts.carried import Carried
-from consilium.client.rpc import Committed, RpcClient
-from consilium.client.rpc import values as rpc
+from consilium.client.rpc import Committed, RpcClient, values as rpc
 from consilium.client.rpc.answers import committed_of
 from consilium.client.rpc.institutions import ask_institution
 from consilium.client.rpc.values import Hex32

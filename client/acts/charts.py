@@ -9,8 +9,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final
 
-from consilium.client.acts import access as reading
-from consilium.client.acts import linking
+from consilium.client.acts import access as reading, linking
 from consilium.client.acts.access import (
     Asked,
     Fetched,

@@ -12,17 +12,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from consilium.client.acts import linked_denials, writing
-from consilium.client.acts import records as recording
+from consilium.client.acts import linked_denials, records as recording, writing
 from consilium.client.acts.access import Opened
 from consilium.client.acts.linked_denials import KeptUp
 from consilium.client.acts.records import Payload
 from consilium.client.judging import CertifiedState
 from consilium.client.linking import accounts, document
-from consilium.client.linking.accounts import as_patient as as_patient
-from consilium.client.linking.accounts import links_of as links_of
-from consilium.client.linking.document import Link, Sealed
-from consilium.client.linking.document import Linked as Linked
+from consilium.client.linking.accounts import as_patient as as_patient, links_of as links_of
+from consilium.client.linking.document import Link, Linked as Linked, Sealed
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet

@@ -19,13 +19,9 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from consilium.client.acts import access as reading
-from consilium.client.acts import erasure as erasing
-from consilium.client.acts import records as recording
-from consilium.client.acts import writing
+from consilium.client.acts import access as reading, erasure as erasing, records as recording, writing
 from consilium.client.acts.access import Opened
-from consilium.client.acts.readers import ReadBy as ReadBy
-from consilium.client.acts.readers import readers_of
+from consilium.client.acts.readers import ReadBy as ReadBy, readers_of
 from consilium.client.acts.records import Payload
 from consilium.client.judging import CertifiedState
 from consilium.client.linking.accounts import as_patient

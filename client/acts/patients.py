@@ -18,8 +18,7 @@ from nacl.utils import random
 
 from consilium.client.gathering import Gathering
 from consilium.client.official_numbers import OfficialNumber
-from consilium.client.rpc import RpcClient
-from consilium.client.rpc import patients as rpc
+from consilium.client.rpc import RpcClient, patients as rpc
 from consilium.client.sealing import boxes, tag_keys, tagging
 from consilium.client.sealing.release import Partial
 from consilium.client.sealing.tag_keys import Deal, TagKey

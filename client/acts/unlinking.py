@@ -10,8 +10,7 @@ import contextlib
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
-from consilium.client.acts import charts, linked_denials, moving
-from consilium.client.acts import erasure as erasing
+from consilium.client.acts import charts, erasure as erasing, linked_denials, moving
 from consilium.client.acts.history import AccessLine, RecordLine, accesses_of, in_parts, records_of
 from consilium.client.linking.accounts import as_patient, halves_of
 from consilium.client.linking.document import Linked

@@ -15,8 +15,7 @@ import msgspec
 
 from consilium.client.fhir.strict_json import read_json
 from consilium.client.fhir.xml import json_of
-from consilium.contracts.kernel.operation import Refusal
-from consilium.ledger.errors import Refused
+from consilium.ledger.errors import Refusal, Refused
 from consilium.storage.encodings import as_utf8
 
 DOCUMENT_BYTES_MAX: Final = 16 * 1024 * 1024

@@ -15,7 +15,7 @@ from decimal import Decimal
 from typing import Any, Final
 
 from consilium.client.fhir.primitives import REASON
-from consilium.contracts.kernel.operation import Refusal
+from consilium.ledger.errors import Refusal
 
 WORD_CHARS_MAX: Final = 200
 NAMES_MAX: Final = 32

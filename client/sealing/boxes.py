@@ -15,8 +15,7 @@ import hashlib
 import secrets
 from typing import Final, NamedTuple
 
-from nacl import bindings
-from nacl import exceptions as nacl_errors
+from nacl import bindings, exceptions as nacl_errors
 
 from consilium.ledger.errors import Refused
 

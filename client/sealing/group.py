@@ -25,8 +25,7 @@ from contextvars import ContextVar
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from nacl import bindings
-from nacl import exceptions as nacl_errors
+from nacl import bindings, exceptions as nacl_errors
 from nacl.utils import random
 
 from consilium.ledger import compiled

@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple
 
-from consilium.client.sealing import envelope as layout
 from consilium.client.sealing import (
+    envelope as layout,
     group,
     records,
     stream,

@@ -14,8 +14,8 @@ from typing import Final, NamedTuple
 
 from nacl.utils import random
 
-from consilium.client.sealing import envelope as layout
 from consilium.client.sealing import (
+    envelope as layout,
     group,
     release,
     sharing,

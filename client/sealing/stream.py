@@ -19,8 +19,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from nacl import bindings
-from nacl import exceptions as nacl_errors
+from nacl import bindings, exceptions as nacl_errors
 
 from consilium.ledger.errors import Refused
 

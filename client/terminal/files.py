@@ -16,8 +16,7 @@ from consilium.client.once import refuse_repeated
 from consilium.ledger.errors import Refused
 from consilium.storage import files
 from consilium.storage.edited import json_fault, read_edited
-from consilium.storage.files import SECRET_MODE as SECRET_MODE
-from consilium.storage.files import read_bounded as read_bounded
+from consilium.storage.files import SECRET_MODE as SECRET_MODE, read_bounded as read_bounded
 
 PRIVATE_FOLDER_MODE: Final = 0o700
 DOCUMENT_BYTES_MAX: Final = 8_192

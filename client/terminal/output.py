@@ -26,8 +26,7 @@ from rich.table import Table
 
 from consilium.client.terminal import naming
 from consilium.client.terminal.moments import dated
-from consilium.client.terminal.pages import example as example
-from consilium.client.terminal.pages import folded
+from consilium.client.terminal.pages import example as example, folded
 from consilium.client.terminal.tables import Fitted
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import InvariantBroken, Refused, StoreFailed, sole_error

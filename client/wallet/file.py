@@ -23,8 +23,7 @@ from pathlib import Path
 from typing import Annotated, Any, Final, NamedTuple
 
 import msgspec
-from nacl import exceptions as nacl_errors
-from nacl import pwhash
+from nacl import exceptions as nacl_errors, pwhash
 from nacl.utils import random
 
 from consilium.client.sealing import (
@@ -78,6 +77,8 @@ class Cost(NamedTuple):
 
 
 STANDARD: Final = Cost(passes=3, memory_bytes=64 * 1024 * 1024)
+LOCAL_COST: Final = Cost(passes=1, memory_bytes=64 * 1024)
+"""For a passphrase that is 32 random bytes: there is nothing to guess, so a guess need not be dear."""
 
 
 class _File(codec.Wire, frozen=True):

@@ -13,15 +13,14 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 from consilium.contracts.kernel import keys
 from consilium.contracts.kernel.letters import LetterKind
 from consilium.contracts.kernel.rooms import RoomKind
 from consilium.contracts.kernel.weights import ORDINARY
 from consilium.ledger import codec
-from consilium.ledger.catalogue import declare
-from consilium.ledger.errors import InvariantBroken, Refused
+from consilium.ledger.errors import InvariantBroken, Refusal as Refusal, Refused, declared as declared
 from consilium.ledger.execution import EVENT_BYTES_MAX, EVENT_SUBJECTS_MAX, OperationContext
 from consilium.ledger.state import Overlay, StateReader
 from consilium.ledger.weight import Weight
@@ -50,28 +49,6 @@ class Quota(IntEnum):
     """As CARE; to a patient, refused at the quota."""
     NEVER_REFUSED = 3
     """For what takes rights away, governs, or saves a life: these write little, and cannot be said again and again."""
-
-
-class Refusal(NamedTuple):
-    """Why an application says no: a code that never changes its meaning, the cause, and what its reader can do.
-
-    `raise NOT_READY(detail)`; the detail is for people and is not agreed on.
-    """
-
-    code: str
-    cause: str
-    remedy: str
-
-    def __call__(self, detail: str = "") -> Refused:
-        """The refusal, to be raised."""
-        return Refused(self.code, detail)
-
-
-def declared(*refusals: Refusal) -> tuple[Refusal, ...]:
-    """Those that an application's clients raise beside its contract. The catalogue has their texts from then on."""
-    for refusal in refusals:
-        declare(*refusal)
-    return refusals
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,7 +26,7 @@ from consilium.gateway.following.polling import Polling
 from consilium.gateway.following.rounds import Parts, Rounds
 from consilium.gateway.following.source import Source
 from consilium.gateway.following.status import Status
-from consilium.storage.leveldb import folder_lock
+from consilium.storage.locks import folder_lock
 
 NAME_DIGITS: Final = 16
 ONCE_TRIES_MAX: Final = 5

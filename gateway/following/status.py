@@ -9,7 +9,7 @@ from typing import Any, Final
 from consilium.gateway.following.handing import Told
 from consilium.gateway.following.known import FOLDER, KNOWN_FILE, Known
 from consilium.ledger.errors import Refused
-from consilium.storage.leveldb import folder_lock
+from consilium.storage.locks import folder_lock
 
 _KEPT: Final = "status"
 

@@ -18,6 +18,7 @@ from consilium.client.terminal.names import Known, cleaned
 from consilium.ledger.errors import Refused
 from consilium.node.config import Config
 from consilium.node.founding import network
+from consilium.node.local.folders import CARD_FILE
 from consilium.node.staff.names_file import book_of
 
 STATUS_TIMEOUT_S: Final = 3.0
@@ -32,7 +33,7 @@ def of_folder(config: Config) -> tuple[list[Known], bool]:
     }
     known = []
     with suppress(Refused):  # a folder can do without its card
-        own = network.read_card(config.folder / network.CARD_FILE)
+        own = network.read_card(config.folder / CARD_FILE)
         known.append(Known(own.institution, own.name, "its own node"))
     voucher = f"{cleaned(config.node.name)}, which was given its card"
     peers = {bytes(one.key): one.name for one in config.p2p.peers}

@@ -8,8 +8,7 @@ from typing import Annotated, Any, Final, Literal
 
 import typer
 
-from consilium.client.acts import consent as consenting
-from consilium.client.acts import records
+from consilium.client.acts import consent as consenting, records
 from consilium.client.acts.history import ConsentLine, consents_of
 from consilium.client.session import Session
 from consilium.client.terminal import completion, naming, options

@@ -10,8 +10,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import typer
 
-from consilium.client.acts import consent as consenting
-from consilium.client.acts import records
+from consilium.client.acts import consent as consenting, records
 from consilium.client.acts.history import consents_of, events_of
 from consilium.client.rpc import EventAt
 from consilium.client.sealing.envelope import reference_tag

@@ -21,9 +21,10 @@ from consilium.node.config_sections import host_and_port
 from consilium.node.founding import network
 from consilium.node.founding.network import Place
 from consilium.node.local.addresses import ALL_INTERFACES, HOST_RPC_PORT, THIS_MACHINE
+from consilium.node.local.folders import CARD_FILE, CONFIG_FILE
 from consilium.node.local.ports import first_free
 from consilium.node.stores.disk import CHAIN_FOLDER
-from consilium.storage.leveldb import folder_lock
+from consilium.storage.locks import folder_lock
 
 if TYPE_CHECKING:
     from consilium.node.inviting.invitation import Invitation
@@ -40,7 +41,7 @@ def join_by_invitation(
 
     invitation = read_invitation(file)
     if address is None:
-        known = folder / network.CARD_FILE
+        known = folder / CARD_FILE
         if not known.exists():
             raise Refused(
                 "founding.bad_address", "give --address HOST:PORT: where other nodes reach this one"
@@ -60,15 +61,15 @@ def _join(
     port = host_and_port(address)[1]
     place = Place(address, (ALL_INTERFACES, port), (THIS_MACHINE, rpc_port(folder)), role=invitation.node)
     given = None
-    if passphrase_file is not None and not (folder / network.CARD_FILE).exists():
+    if passphrase_file is not None and not (folder / CARD_FILE).exists():
         secret = passphrase(passphrase_file, "the institution's wallet", confirm=True)
         given = secret, str(passphrase_file.resolve())
     config = newcomer.prepare(folder, invitation, place, given)
     wallet = wallet_of(config)
-    before = network.read_card(folder / network.CARD_FILE).address
+    before = network.read_card(folder / CARD_FILE).address
     card = newcomer.renew_card(config, wallet, address)
     if address != before:
-        change_config(folder / network.CONFIG_FILE, {"p2p.port": str(port)})
+        change_config(folder / CONFIG_FILE, {"p2p.port": str(port)})
     value: dict[str, Any] = {
         "folder": str(folder),
         "network": invitation.network,
@@ -110,7 +111,7 @@ def is_running(config: Config) -> bool:
 def rpc_port(folder: Path) -> int:
     """The usual port, or the next one that nobody listens at and no node has that was made beside this one."""
     beside: set[int] = set()
-    for path in sorted(folder.absolute().parent.glob(f"*/{network.CONFIG_FILE}")):
+    for path in sorted(folder.absolute().parent.glob(f"*/{CONFIG_FILE}")):
         with suppress(Refused):  # another's folder, or a broken one
             beside.add(load_config(path, {}).rpc.port)
     return first_free(THIS_MACHINE, HOST_RPC_PORT, beside)

@@ -39,8 +39,7 @@ from consilium.client.terminal.signing import (
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.did import did_of_encryption_key
 from consilium.client.wallet.pseudonyms import Pseudonym, discover, institutions_of, pseudonym
-from consilium.client.wallet.recovery_words import Restored, words_of
-from consilium.client.wallet.recovery_words import restore as recover
+from consilium.client.wallet.recovery_words import Restored, restore as recover, words_of
 from consilium.contracts.kernel.classes import NAMES
 from consilium.ledger.crypto import KEY_BYTES
 from consilium.ledger.errors import Refused

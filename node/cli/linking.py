@@ -12,8 +12,7 @@ from typing import Annotated, Any, Final
 import typer
 from rich.console import Group
 
-from consilium.client.acts import access as reading
-from consilium.client.acts import charts, linking, unlinking
+from consilium.client.acts import access as reading, charts, linking, unlinking
 from consilium.client.acts.linking import Held, Linked
 from consilium.client.acts.unlinking import Meanwhile
 from consilium.client.linking import document

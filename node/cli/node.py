@@ -21,6 +21,7 @@ from consilium.client.terminal.commands import group
 from consilium.client.terminal.inputs import passphrase, when
 from consilium.client.terminal.names import cleaned
 from consilium.client.terminal.output import Answer, example, reporting, say, table
+from consilium.client.wallet.file import LOCAL_COST
 from consilium.ledger.errors import Refused
 from consilium.node.cli import node_keys, storage
 from consilium.node.cli.joining import NODE_FOLDER, join_by_invitation, rpc_port
@@ -32,6 +33,7 @@ from consilium.node.founding import network
 from consilium.node.founding.network import Place
 from consilium.node.hardening import INSTITUTION_VARIABLE
 from consilium.node.local.addresses import ALL_INTERFACES, HOST_RPC_PORT, THIS_MACHINE
+from consilium.node.local.folders import CARD_FILE, CONFIG_FILE
 from consilium.storage import files
 
 GENERATED_BYTES: Final = 32
@@ -102,7 +104,7 @@ def init(
             role="observer" if observer else "validator",
         )
         if generate:
-            secret, kept, cost = secrets.token_hex(GENERATED_BYTES), GENERATED_FILE, network.LOCAL_COST
+            secret, kept, cost = secrets.token_hex(GENERATED_BYTES), GENERATED_FILE, LOCAL_COST
         else:
             secret = passphrase(passphrase_file, "the institution's wallet", confirm=True)
             kept = str(passphrase_file.resolve()) if passphrase_file is not None else ""
@@ -114,7 +116,7 @@ def init(
 
         def show(console: Console) -> None:
             console.print(text, markup=False, end="")
-            report.note(f"kept as {folder / network.CARD_FILE}; give it to whoever founds the network")
+            report.note(f"kept as {folder / CARD_FILE}; give it to whoever founds the network")
             if not kept:
                 report.note(f"the node reads the wallet's passphrase from {INSTITUTION_VARIABLE}")
 
@@ -290,13 +292,11 @@ def set_keys(
         given = dict(change.partition("=")[::2] for change in changes if "=" in change)
         if len(given) != len(changes):
             raise Refused("cli.bad_value", "expected KEY=VALUE, each key once")
-        change_config(folder / network.CONFIG_FILE, given)
+        change_config(folder / CONFIG_FILE, given)
         for key in given:
             if (variable := variable_of(*key.split("."))) in os.environ:
                 report.note(f"{variable} in the environment overrides it")
-        report.answer(
-            Answer({"folder": str(folder), "changed": given}, f"{folder / network.CONFIG_FILE}: changed")
-        )
+        report.answer(Answer({"folder": str(folder), "changed": given}, f"{folder / CONFIG_FILE}: changed"))
 
 
 @app.command("status", epilog=example("consilium node status demo/node-0"))

@@ -16,9 +16,10 @@ from consilium.client.wallet import Wallet
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.transaction import identity_of
 from consilium.node.cli.nodes import node_config, target, wallet_of
-from consilium.node.founding.network import CARD_FILE, card_to_json, make_card, read_card
+from consilium.node.founding.network import card_to_json, make_card, read_card
 from consilium.node.keys.node_key import coming_key
 from consilium.node.keys.replacing import replace_node_key
+from consilium.node.local.folders import CARD_FILE
 from consilium.storage.files import load_node_key, write_atomically
 
 

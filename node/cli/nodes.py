@@ -24,8 +24,7 @@ from consilium.node.config import Config
 from consilium.node.founding import network
 from consilium.node.hardening import INSTITUTION_VARIABLE
 from consilium.node.local.addresses import own_tls, rpc_url
-from consilium.node.local.folders import node_config as node_config
-from consilium.node.local.folders import wallet_path
+from consilium.node.local.folders import node_config as node_config, wallet_path
 from consilium.storage import files
 from consilium.storage.clock import named_clock
 

@@ -22,8 +22,7 @@ from consilium.node.custody.eraser import Eraser
 from consilium.node.custody.erasure_guard import ErasureGuard, GuardedShares, GuardedVault
 from consilium.node.custody.ledger_reader import LedgerReader
 from consilium.node.custody.release_reporter import ReleaseReporter
-from consilium.node.custody.replication import KINDS as KINDS
-from consilium.node.custody.replication import Confirms, Replicator
+from consilium.node.custody.replication import KINDS as KINDS, Confirms, Replicator
 from consilium.node.metrics import Metrics
 from consilium.node.peers import Peers
 from consilium.node.submitter import Submitter

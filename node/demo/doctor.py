@@ -24,9 +24,9 @@ from consilium.node.config import read_ports
 from consilium.node.config_edit import change_config
 from consilium.node.demo import chart
 from consilium.node.demo.place import ENDPOINT_PID_FILE
-from consilium.node.founding.network import CONFIG_FILE
 from consilium.node.local import processes
 from consilium.node.local.cluster import NodeFolder
+from consilium.node.local.folders import CONFIG_FILE
 from consilium.node.local.ports import SHARES_RESERVED, chosen_and_held, is_free
 from consilium.node.local.processes import ProcessMark
 from consilium.node.staff.names_file import note_login

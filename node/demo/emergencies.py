@@ -8,12 +8,8 @@ from dataclasses import dataclass
 
 from consilium.client.acts import (
     consent as consenting,
-)
-from consilium.client.acts import (
     credentials,
     emergency,
-)
-from consilium.client.acts import (
     records as recording,
 )
 from consilium.client.session import Session

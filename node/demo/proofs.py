@@ -23,11 +23,7 @@ from typing import Any
 
 from consilium.client.acts import (
     access as reading,
-)
-from consilium.client.acts import (
     consent as consenting,
-)
-from consilium.client.acts import (
     records as recording,
 )
 from consilium.client.session import Session

@@ -15,19 +15,17 @@ from pathlib import Path
 from typing import Final
 
 from consilium.client import wallet as wallets
-from consilium.client.acts import access as reading
-from consilium.client.acts import consent as consenting
-from consilium.client.acts import records as recording
+from consilium.client.acts import access as reading, consent as consenting, records as recording
 from consilium.client.acts.history import AccessLine, accesses_of
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.terminal.telling import Teller
 from consilium.client.wallet import Wallet
+from consilium.client.wallet.file import LOCAL_COST
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.node.demo import chart, doctor
 from consilium.node.demo.answers import answer
 from consilium.node.demo.tally import DemoFailed
-from consilium.node.founding.network import LOCAL_COST
 from consilium.node.local.cluster import NodeFolder, cluster_genesis, open_cluster
 from consilium.storage import files
 

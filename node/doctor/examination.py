@@ -5,8 +5,7 @@ from __future__ import annotations
 from consilium.ledger.errors import Refused
 from consilium.node.doctor import certificates, hospital, network, own_files, surroundings
 from consilium.node.doctor.examined import Examined
-from consilium.node.doctor.finding import CHECKS as CHECKS
-from consilium.node.doctor.finding import Finding, Look
+from consilium.node.doctor.finding import CHECKS as CHECKS, Finding, Look
 from consilium.node.doctor.remedies import found
 from consilium.storage import faults
 

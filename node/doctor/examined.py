@@ -20,13 +20,13 @@ from consilium.node.config import Config
 from consilium.node.config_sections import Peer
 from consilium.node.doctor.calling import Answer
 from consilium.node.doctor.machine import Machine
-from consilium.node.founding.network import CARD_FILE, read_card
+from consilium.node.founding.network import read_card
 from consilium.node.local.addresses import own_tls, rpc_url
-from consilium.node.local.folders import node_config
+from consilium.node.local.folders import CARD_FILE, node_config
 from consilium.node.local.holders import node_processes
 from consilium.node.stores.disk import CHAIN_FOLDER, FOLDERS, read_genesis
 from consilium.storage.files import load_node_key
-from consilium.storage.leveldb import folder_lock
+from consilium.storage.locks import folder_lock
 
 STATUS_TIMEOUT_S: Final = 3.0
 

@@ -17,9 +17,10 @@ from consilium.node.doctor.finding import Finding, check
 from consilium.node.doctor.machine import words
 from consilium.node.doctor.own_files import configuration, genesis, secrets
 from consilium.node.doctor.surroundings import ed25519
-from consilium.node.founding.network import CARD_FILE, CONFIG_FILE, read_card
+from consilium.node.founding.network import read_card
 from consilium.node.inviting.newcomer import KEPT_FILE
 from consilium.node.local.addresses import ALL_INTERFACES, GENESIS_FILE
+from consilium.node.local.folders import CARD_FILE, CONFIG_FILE
 from consilium.p2p.dialer import OTHER_NODE, SHUT_OUT
 from consilium.p2p.door import is_address, is_loopback
 from consilium.p2p.handshake import Verdict

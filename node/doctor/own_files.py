@@ -15,8 +15,8 @@ from consilium.node.doctor.examined import Examined
 from consilium.node.doctor.finding import Finding, check
 from consilium.node.doctor.machine import groups_of, name_of, words
 from consilium.node.doctor.remedies import found
-from consilium.node.founding.network import CONFIG_FILE, WALLET_FILE
 from consilium.node.local.cluster import PASSPHRASE_FILE
+from consilium.node.local.folders import CONFIG_FILE, WALLET_FILE
 from consilium.node.startup import open_parts
 from consilium.node.stores.disk import CHAIN_FOLDER, CONTRADICTED_FILE, open_stores
 from consilium.storage.faults import damage

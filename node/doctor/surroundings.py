@@ -14,7 +14,8 @@ from consilium.node.doctor.examined import Examined
 from consilium.node.doctor.finding import Finding, check
 from consilium.node.doctor.machine import words
 from consilium.node.doctor.own_files import configuration, genesis, owners, secrets
-from consilium.node.founding.network import CARD_FILE, read_card
+from consilium.node.founding.network import read_card
+from consilium.node.local.folders import CARD_FILE
 from consilium.node.local.holders import node_processes, port_faults
 from consilium.node.local.ports import LOOPBACK, first_free
 from consilium.node.stores.disk import CHAIN_FOLDER, OUTLIVED

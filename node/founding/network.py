@@ -53,18 +53,14 @@ from consilium.node.founding.terms import (
     NO_TERMS,
     Terms,
 )
+from consilium.node.local.folders import CARD_FILE, CONFIG_FILE, WALLET_FILE
 from consilium.storage import files
 from consilium.storage.edited import json_fault, read_edited
 
 CARD_FORMAT: Final = "consilium-card/1"
 CARD_BYTES_MAX: Final = 16 * 1024
 NAME_CHARS_MAX: Final = 64
-CONFIG_FILE: Final = "consilium.toml"
-CARD_FILE: Final = "card.json"
-WALLET_FILE: Final = "institution.wallet"
 INSTITUTION_ROLE: Final = "institution"
-LOCAL_COST: Final = wallets.Cost(passes=1, memory_bytes=64 * 1024)
-"""For a passphrase that is 32 random bytes: there is nothing to guess, so a guess need not be dear."""
 
 _CARD_TAG: Final = Tag("consilium/founding-card/1")
 

@@ -18,13 +18,13 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from consilium.client import wallet as wallets
-from consilium.client.acts import records as recording
-from consilium.client.acts import representation, writing
+from consilium.client.acts import records as recording, representation, writing
 from consilium.client.acts.records import Imported, Payload
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session, new_id
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.classes import ClassMap
+from consilium.client.wallet.file import LOCAL_COST
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.contracts.people import identity
 from consilium.contracts.records import records
@@ -36,7 +36,6 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OK
 from consilium.ledger.genesis import Genesis
 from consilium.ledger.transaction import Transaction, Verified, verify_transaction
-from consilium.node.founding.network import LOCAL_COST
 from consilium.node.intake.classing import Classing
 from consilium.node.intake.journal import IntakeJournal
 from consilium.node.intake.recognising import Recognising

@@ -18,6 +18,7 @@ from consilium.node.founding import network
 from consilium.node.inviting.invitation import FORMAT, Invitation, NodeRole, genesis_value, sealed
 from consilium.node.inviting.visitors_book import Visitor, VisitorsBook
 from consilium.node.local.addresses import THIS_MACHINE, own_tls, rpc_url
+from consilium.node.local.folders import CARD_FILE
 from consilium.storage import files
 
 STATUS_S: Final = 5.0
@@ -72,7 +73,7 @@ def issue(
 
 def _address(config: Config) -> str:
     """Where the node's card says that it is. On one machine, nodes move to other ports when theirs are taken."""
-    path = config.folder / network.CARD_FILE
+    path = config.folder / CARD_FILE
     if not path.exists():
         raise Refused("founding.bad_address", f"there is no {path}: give --address")
     address = network.read_card(path).address

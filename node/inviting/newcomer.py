@@ -22,6 +22,7 @@ from consilium.client import wallet as wallets
 from consilium.client.acts.governance import admission
 from consilium.client.rpc.values import Hex64, decode_json, encode_json
 from consilium.client.wallet import Wallet
+from consilium.client.wallet.file import LOCAL_COST
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import genesis_to_json
 from consilium.node.config import Config, load_config
@@ -32,6 +33,7 @@ from consilium.node.inviting.progress import Progress
 from consilium.node.inviting.reception import Answer
 from consilium.node.inviting.visitors_book import Arrival
 from consilium.node.local.addresses import GENESIS_FILE
+from consilium.node.local.folders import CARD_FILE, CONFIG_FILE
 from consilium.node.stores.disk import FOLDERS, RESTORED_FOLDER, init_stores, install_restored, require_stores
 from consilium.p2p.dialer import OTHER_NODE, SHUT_OUT
 from consilium.p2p.policy import Address
@@ -71,7 +73,7 @@ def prepare(
     _refuse_founder(folder)
     _make_keys(folder, invitation, place, passphrase, after)
     files.write_atomically(folder / KEPT_FILE, to_json(invitation), files.SECRET_MODE)
-    config = load_config(folder / network.CONFIG_FILE, environment)
+    config = load_config(folder / CONFIG_FILE, environment)
     genesis = invitation.document()
     if config.genesis_path.exists():
         require_stores(config)
@@ -88,7 +90,7 @@ def prepare(
 @contextmanager
 def as_before_if_refused(folder: Path) -> Iterator[None]:
     """Who names the wrong folder or the wrong invitation has changed nothing: a node may run there."""
-    files_of_it = [folder / name for name in (network.CARD_FILE, network.CONFIG_FILE, KEPT_FILE)]
+    files_of_it = [folder / name for name in (CARD_FILE, CONFIG_FILE, KEPT_FILE)]
     if not files_of_it[0].exists():
         yield  # what is made stays, for the next time
         return
@@ -106,7 +108,7 @@ def as_before_if_refused(folder: Path) -> Iterator[None]:
 
 def renew_card(config: Config, wallet: Wallet, address: str) -> FoundingCard:
     """The folder's card, signed anew where the node is to be reached at another address than it says."""
-    path = config.folder / network.CARD_FILE
+    path = config.folder / CARD_FILE
     card = network.read_card(path)
     if card.address != address:
         card = network.make_card(card.name, address, files.load_node_key(config.key_path), wallet)
@@ -143,7 +145,7 @@ async def hand_in(invitation: Invitation, arrival: Arrival) -> Progress:
 
 
 def _refuse_founder(folder: Path) -> None:
-    genesis, card = folder / GENESIS_FILE, folder / network.CARD_FILE
+    genesis, card = folder / GENESIS_FILE, folder / CARD_FILE
     if genesis.exists() and card.exists():
         own = network.read_card(card)
         if own.node_key in network.read_genesis(genesis).validator_set:
@@ -156,11 +158,11 @@ def _make_keys(
     making, made = folder / MAKING, folder / MADE
     shutil.rmtree(making, ignore_errors=True)
     if not made.exists():
-        if (folder / network.CARD_FILE).exists():
+        if (folder / CARD_FILE).exists():
             return
         network.make_empty(folder)
         secret, kept = passphrase or (secrets.token_hex(PASSPHRASE_BYTES), PASSPHRASE_FILE)
-        cost = wallets.STANDARD if passphrase else network.LOCAL_COST
+        cost = wallets.STANDARD if passphrase else LOCAL_COST
         network.make_folder(making, invitation.name, place, secret, passphrase_file=kept, cost=cost)
         if passphrase is None:
             files.create_secret(making / PASSPHRASE_FILE, secret)
@@ -168,7 +170,7 @@ def _make_keys(
         making.rename(made)
         files.sync_folder(folder)
         after("keys whole")
-    names = sorted(files.names_in(made), key=lambda name: name == network.CARD_FILE)
+    names = sorted(files.names_in(made), key=lambda name: name == CARD_FILE)
     for name in names:
         (made / name).rename(folder / name)
         after(f"{name} in its place")

@@ -17,6 +17,7 @@ from consilium.node.founding import network
 from consilium.node.inviting.invitation import Invitation, read_invitation
 from consilium.node.inviting.newcomer import KEPT_FILE, arrival_of, hand_in
 from consilium.node.inviting.progress import words
+from consilium.node.local.folders import CARD_FILE
 from consilium.storage.files import Mark, mark
 
 ASK_EVERY_S: Final = 10.0
@@ -83,4 +84,4 @@ class OnTheWay:
 
 
 def _read(folder: Path) -> tuple[Invitation, Any]:
-    return read_invitation(folder / KEPT_FILE, now_ms=0), network.read_card(folder / network.CARD_FILE)
+    return read_invitation(folder / KEPT_FILE, now_ms=0), network.read_card(folder / CARD_FILE)

@@ -28,6 +28,7 @@ from consilium.client.sealing import tag_keys
 from consilium.client.sealing.sharing import CUSTODIANS_MAX
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
+from consilium.client.wallet.file import LOCAL_COST
 from consilium.ledger.errors import DETAIL_CHARS_MAX, Refused
 from consilium.ledger.genesis import Genesis, genesis_to_json
 from consilium.ledger.validators import VALIDATORS_MAX
@@ -36,22 +37,19 @@ from consilium.node.config_edit import change_config
 from consilium.node.config_sections import Peer, host_and_port
 from consilium.node.founding import (
     network as founding,
-)
-from consilium.node.founding import (
     terms,
 )
-from consilium.node.founding.network import (
-    CONFIG_FILE,
-    FoundingCard,
-    Place,
-)
+from consilium.node.founding.network import FoundingCard, Place
 from consilium.node.local import processes
-from consilium.node.local.addresses import ALL_INTERFACES as ALL_INTERFACES
-from consilium.node.local.addresses import GENESIS_FILE as GENESIS_FILE
-from consilium.node.local.addresses import HOST_RPC_PORT as HOST_RPC_PORT
-from consilium.node.local.addresses import own_tls
-from consilium.node.local.addresses import rpc_url as rpc_url
+from consilium.node.local.addresses import (
+    ALL_INTERFACES as ALL_INTERFACES,
+    GENESIS_FILE as GENESIS_FILE,
+    HOST_RPC_PORT as HOST_RPC_PORT,
+    own_tls,
+    rpc_url as rpc_url,
+)
 from consilium.node.local.clock import CLOCK_FILE, clock_environment, on_loopback, reach
+from consilium.node.local.folders import CARD_FILE, CONFIG_FILE, WALLET_FILE
 from consilium.node.local.ports import (
     LOOPBACK,
     Reservation,
@@ -97,11 +95,11 @@ class NodeFolder:
 
     def card(self) -> FoundingCard:
         """What its institution made public."""
-        return founding.read_card(self.path / founding.CARD_FILE)
+        return founding.read_card(self.path / CARD_FILE)
 
     def institution(self) -> Wallet:
         """The wallet of its institution, which a local cluster keeps with its passphrase."""
-        return wallets.load(self.path / founding.WALLET_FILE, files.read_secret(self.path / PASSPHRASE_FILE))
+        return wallets.load(self.path / WALLET_FILE, files.read_secret(self.path / PASSPHRASE_FILE))
 
     def url(self) -> str:
         """Its RPC's address. Raises Refused `rpc.unreachable` where it does not run."""
@@ -339,7 +337,7 @@ def _build(
                 place,
                 passphrase,
                 passphrase_file=PASSPHRASE_FILE,
-                cost=founding.LOCAL_COST,
+                cost=LOCAL_COST,
             )
         )
         files.create_secret(path / PASSPHRASE_FILE, passphrase)

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 from consilium.ledger.errors import Refused
 from consilium.node.config import Config, load_config
-from consilium.node.founding.network import CARD_FILE, CONFIG_FILE, WALLET_FILE
+
+CONFIG_FILE: Final = "consilium.toml"
+CARD_FILE: Final = "card.json"
+WALLET_FILE: Final = "institution.wallet"
 
 
 def node_config(folder: Path) -> Config:

@@ -18,7 +18,7 @@ from typing import Final
 
 from consilium.ledger.errors import Refused
 from consilium.node.config import Config, load_config, read_ports
-from consilium.node.founding.network import CONFIG_FILE
+from consilium.node.local.folders import CONFIG_FILE
 from consilium.node.local.ports import is_free, is_here
 
 PROC: Final = Path("/proc")

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from consilium.client.wallet.file import LOCAL_COST
 from consilium.node.config import read_peers, write_peers
 from consilium.node.founding import network
 from consilium.node.founding.network import Place
@@ -51,7 +52,7 @@ def add_observers(
             place,
             passphrase,
             passphrase_file=PASSPHRASE_FILE,
-            cost=network.LOCAL_COST,
+            cost=LOCAL_COST,
         )
         files.create_secret(node.path / PASSPHRASE_FILE, passphrase)
         made.append(node)

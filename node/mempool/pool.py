@@ -28,8 +28,8 @@ from consilium.ledger.weight import (
     Weigh,
     batch_weight,
     require_light,
+    transaction_weight as weight_of,
 )
-from consilium.ledger.weight import transaction_weight as weight_of
 from consilium.node.mempool.packing import Budget, filled_block
 
 BATCH_ENVELOPE_BYTES: Final = 512

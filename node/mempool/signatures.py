@@ -26,13 +26,20 @@ import structlog
 from consilium.ledger.batch import Batch, VerifiedBatch, batch_of
 from consilium.ledger.crypto import CLAIM_BYTES, Digest, verify_claims
 from consilium.ledger.errors import Refused
-from consilium.ledger.transaction import Opened, Transaction, Verified, open_transaction, verify_found
+from consilium.ledger.transaction import (
+    Opened,
+    Transaction,
+    Verified,
+    open_transaction,
+    verify_found,
+    verify_transaction,
+)
 from consilium.node.hardening import SECRETS
 from consilium.node.mempool.signature_process import (
     CLAIMS_MAX,
     COUNT_BYTES,
 )
-from consilium.node.threads import checked, entered, verify_all
+from consilium.node.threads import checked, entered
 
 PROGRAM: Final = (sys.executable, "-P", "-m", "consilium.node.mempool.signature_process")
 INLINE_TRANSACTIONS_MAX: Final = 2
@@ -352,3 +359,14 @@ async def _until(event: asyncio.Event, timeout_s: float) -> None:
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):
             await event.wait()
+
+
+def verify_all(raws: Sequence[bytes], chain_id: bytes) -> list[Verified[Transaction] | Refused]:
+    """Raw transactions, each verified, or why it is refused. Blocks."""
+    answers: list[Verified[Transaction] | Refused] = []
+    for raw in raws:
+        try:
+            answers.append(verify_transaction(raw, chain_id))
+        except Refused as refusal:
+            answers.append(refusal)
+    return answers

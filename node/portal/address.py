@@ -6,8 +6,6 @@ from __future__ import annotations
 
 import ipaddress
 import ssl
-from collections.abc import Callable
-from functools import cache
 from typing import Final
 
 import aiohttp
@@ -15,7 +13,6 @@ import aiohttp
 from consilium.ledger.errors import Refused
 from consilium.node.config import Config, read_ports
 from consilium.node.local.addresses import own_tls, rpc_url
-from consilium.node.portal.pages import is_built
 from consilium.p2p.door import LOOPBACK
 
 TIMEOUT_S: Final = 5.0
@@ -45,16 +42,6 @@ def addresses(config: Config) -> tuple[str, ...]:
         [f"http://{LOOPBACK}:{port}/"] if not config.rpc.tls_certificate and is_here(config.rpc.host) else []
     )
     return tuple(here + named)
-
-
-def shown_at(config: Config) -> Callable[[], str]:
-    """What a running node says of it: the first of these, empty where browsers find no pages."""
-
-    @cache
-    def found() -> str:
-        return next(iter(addresses(config)), "") if is_built() else ""
-
-    return found
 
 
 def is_here(host: str) -> bool:

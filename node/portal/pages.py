@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections.abc import Callable
+from functools import cache
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
@@ -24,6 +25,8 @@ from aiohttp.abc import AbstractStreamWriter
 
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis, genesis_to_json
+from consilium.node.config import Config
+from consilium.node.portal.address import addresses
 from consilium.node.rpc.streams import Route
 
 BUILT: Final = Path(__file__).parent / "built"
@@ -147,3 +150,13 @@ def require_same(saved: Path, folder: Path = BUILT) -> str:
     if found != page:
         raise Refused("portal.other_page", str(saved))
     return hashlib.sha256(page).hexdigest()
+
+
+def shown_at(config: Config) -> Callable[[], str]:
+    """Return a function that gives the portal's main address, or an empty string if the portal is not built."""
+
+    @cache
+    def found() -> str:
+        return next(iter(addresses(config)), "") if is_built() else ""
+
+    return found

@@ -31,7 +31,7 @@ from consilium.node.receiving.sorting import Sorting
 from consilium.node.receiving.withdrawing import Withdrawing
 from consilium.node.threads import own_threads
 from consilium.p2p.log_throttle import LogThrottle
-from consilium.storage.leveldb import folder_lock
+from consilium.storage.locks import folder_lock
 
 AT_ONCE_MAX: Final = 8
 """Patients whose records are on their way at a time."""

@@ -25,7 +25,7 @@ from aiohttp import WSCloseCode, hdrs, web
 from consilium.client.rpc.streaming import PARTIAL_HEADER, SIGNATURE_HEADER
 from consilium.client.rpc.values import encode_json
 from consilium.ledger.errors import InvariantBroken, Refused
-from consilium.node.config_sections import RpcSection
+from consilium.node.config_sections import RPC_RELOADABLE_KEYS, RpcSection
 from consilium.node.metrics import CONTENT_TYPE, Metrics
 from consilium.node.rpc.api import NodeApi
 from consilium.node.rpc.certificate import Certificate
@@ -61,19 +61,6 @@ LOOPBACK_NAMES: Final = frozenset({"localhost", "ip6-localhost"})
 PROBES: Final = frozenset({"/livez", "/healthz"})
 """What monitors ask: answered whoever asks, by whatever name, and however many are connected."""
 
-TAKEN: Final = (
-    "tls_certificate",
-    "tls_key",
-    "hosts",
-    "cors_origins",
-    "connections_max",
-    "in_flight_max",
-    "connection_in_flight_max",
-    "batch_requests_max",
-    "subscriptions_max",
-    "slow_subscriber_timeout_ms",
-)
-"""The keys of its section that a running server takes."""
 
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 _log = structlog.get_logger("rpc")
@@ -150,8 +137,8 @@ class RpcServer:
         return self.port
 
     async def take(self, section: RpcSection) -> None:
-        """Go on as this section says, as far as TAKEN goes. Open connections stay. A certificate that does not load is
-        left alone, as in `Certificate`; plain HTTP stays plain then."""
+        """Apply the keys in `RPC_RELOADABLE_KEYS` without closing open connections. If the new certificate does not
+        load, the server keeps the current one (see `Certificate`), or stays on plain HTTP."""
         chain, key = section.tls_certificate, section.tls_key
         if not chain:
             self._show(None)
@@ -163,7 +150,7 @@ class RpcServer:
             except Refused as refusal:
                 _log.warning("rpc.certificate_not_taken", files=(chain, key), problem=refusal.detail)
                 chain, key = "", ""
-        taken = {name: getattr(section, name) for name in TAKEN}
+        taken = {name: getattr(section, name) for name in RPC_RELOADABLE_KEYS}
         self._section = msgspec.structs.replace(
             self._section, **{**taken, "tls_certificate": chain, "tls_key": key}
         )

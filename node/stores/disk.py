@@ -42,7 +42,8 @@ from consilium.storage.files import (
     write_atomically,
 )
 from consilium.storage.kv import KeyValue
-from consilium.storage.leveldb import DAMAGED_FILE, LevelKV, folder_lock
+from consilium.storage.leveldb import DAMAGED_FILE, LevelKV
+from consilium.storage.locks import folder_lock
 from consilium.storage.migration import Progress, migrate
 from consilium.storage.object_store import Bucket, BucketAddress
 from consilium.storage.promise import Promises, PromiseStore

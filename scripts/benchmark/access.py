@@ -27,21 +27,15 @@ import aiohttp
 
 from consilium.client.acts import (
     access as reading,
-)
-from consilium.client.acts import (
     consent,
-)
-from consilium.client.acts import (
     records as recording,
 )
 from consilium.client.acts.records import Payload
 from consilium.client.sealing import (
     group,
+    records as sealing,
     release,
     sharing,
-)
-from consilium.client.sealing import (
-    records as sealing,
 )
 from consilium.client.sealing.boxes import new_box_key
 from consilium.client.sealing.envelope import (

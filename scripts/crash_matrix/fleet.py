@@ -11,8 +11,7 @@ from typing import Final
 import msgspec
 
 from consilium.ledger.errors import Refused
-from consilium.node.local import cluster as clusters
-from consilium.node.local import processes
+from consilium.node.local import cluster as clusters, processes
 from consilium.node.local.processes import ProcessMark
 from consilium.node.testing import LocalCluster
 from scripts.crash_matrix.runner import fork_node

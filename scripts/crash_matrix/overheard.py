@@ -13,7 +13,7 @@ import typer
 
 from consilium.client.terminal.output import reporting
 from consilium.node.config import load_config
-from consilium.node.founding.network import CONFIG_FILE
+from consilium.node.local.folders import CONFIG_FILE
 from consilium.node.peer_messages import Kind
 from consilium.node.running import run_in_foreground
 from consilium.p2p.frame import Lane

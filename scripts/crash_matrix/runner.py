@@ -20,7 +20,7 @@ from typing import Final
 
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.node.config import Config, load_config
-from consilium.node.founding.network import CONFIG_FILE
+from consilium.node.local.folders import CONFIG_FILE
 from consilium.node.local.processes import LOG_FILE
 from consilium.node.logs import configure_logging
 from consilium.node.stores.disk import (

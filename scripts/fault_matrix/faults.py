@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from consilium.node.founding.network import CONFIG_FILE
+from consilium.node.local.folders import CONFIG_FILE
 from consilium.node.local.processes import Child
 from consilium.node.stores.disk import CHAIN_FOLDER, VAULT_FOLDER
 from consilium.storage.files import create_secret

@@ -15,8 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from consilium.ledger.errors import Refused
-from consilium.node.local import cluster as clusters
-from consilium.node.local import processes
+from consilium.node.local import cluster as clusters, processes
 from consilium.node.local.clock import clock_environment
 from consilium.node.local.processes import Child
 from consilium.node.testing import LocalCluster

@@ -6,8 +6,7 @@ import sys
 from types import ModuleType
 
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
 
 def test_another_module_that_is_loaded_changes_no_example(

@@ -21,11 +21,7 @@ from consilium import applications
 from consilium.client.acts import (
     access,
     consent,
-)
-from consilium.client.acts import (
     erasure as erasing,
-)
-from consilium.client.acts import (
     records as recording,
 )
 from consilium.client.acts.erasure_certificate import (

@@ -17,8 +17,6 @@ import pytest
 
 from consilium.client.acts import (
     erasure,
-)
-from consilium.client.acts import (
     records as recording,
 )
 from consilium.client.acts.records import Payload

@@ -16,9 +16,9 @@ from consilium.client.acts import records
 from consilium.client.acts.records import Payload
 from consilium.client.sealing.envelope import HeaderFields
 from consilium.client.wallet import Wallet
+from consilium.client.wallet.file import LOCAL_COST
 from consilium.gateway.synthetic import generate_bundle
 from consilium.node.cli.main import app
-from consilium.node.founding.network import LOCAL_COST
 from consilium.node.testing import LocalCluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]

@@ -16,6 +16,7 @@ from consilium.client.acts import governance
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
+from consilium.client.wallet.file import LOCAL_COST
 from consilium.consensus.evidence import Evidence, make_evidence
 from consilium.consensus.messages import sign_commit
 from consilium.contracts.network import ballot
@@ -33,6 +34,7 @@ from consilium.node.founding import network
 from consilium.node.founding.network import Place
 from consilium.node.local import cluster as clusters
 from consilium.node.local.cluster import NodeFolder
+from consilium.node.local.folders import WALLET_FILE
 from consilium.node.local.ports import (
     LOOPBACK,
     Reservation,
@@ -89,12 +91,12 @@ def newcomer_folder(cluster: LocalCluster) -> tuple[NodeFolder, Wallet]:
         place,
         passphrase,
         passphrase_file=clusters.PASSPHRASE_FILE,
-        cost=network.LOCAL_COST,
+        cost=LOCAL_COST,
     )
     files.create_secret(path / clusters.PASSPHRASE_FILE, passphrase)
     cards = [node.card() for node in cluster.nodes]
     init_stores(network.join(path, cluster.genesis, cards, {}, newcomer=True))
-    return NodeFolder(4, path), wallets.load(path / network.WALLET_FILE, passphrase)
+    return NodeFolder(4, path), wallets.load(path / WALLET_FILE, passphrase)
 
 
 async def test_a_fifth_validator_with_an_empty_disk() -> None:

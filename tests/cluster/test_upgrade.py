@@ -23,6 +23,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import Operation
 from consilium.node.founding import network
 from consilium.node.local.cluster import NodeFolder
+from consilium.node.local.folders import CONFIG_FILE
 from consilium.node.local.processes import LOG_FILE
 from consilium.node.stores.disk import request_staging
 from consilium.node.testing import LocalCluster
@@ -60,7 +61,7 @@ FIRST_SECTIONS = frozenset(
 
 def forget_later_sections(node: NodeFolder) -> None:
     """Leave a configuration as the first release wrote it: it refuses sections that it does not know."""
-    path = node.path / network.CONFIG_FILE
+    path = node.path / CONFIG_FILE
     sections = re.split(r"(?m)^(?=\[)", path.read_text(encoding="utf-8"))
     kept = [one for one in sections if not one.startswith("[") or one[1:].split("]")[0] in FIRST_SECTIONS]
     path.write_text("".join(kept), encoding="utf-8")

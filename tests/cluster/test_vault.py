@@ -13,8 +13,6 @@ import pytest
 from consilium.client.acts import (
     access,
     consent,
-)
-from consilium.client.acts import (
     records as recording,
 )
 from consilium.client.acts.records import Payload

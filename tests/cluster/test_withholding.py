@@ -15,10 +15,8 @@ import pytest
 
 from consilium.client.acts import (
     access,
-    records,
-)
-from consilium.client.acts import (
     consent as consenting,
+    records,
 )
 from consilium.client.acts.records import Payload
 from consilium.client.sealing.envelope import HeaderFields

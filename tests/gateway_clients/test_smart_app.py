@@ -15,8 +15,7 @@ from tests.cluster.desk import Desk
 from tests.cluster.endpoint import endpoint_of
 from tests.gateway_clients.clinic import CLINIC, HOSPITAL, treated
 from tests.portal.browsers import Browsers
-from tests.portal.conftest import QUIET
-from tests.portal.conftest import browser_program as browser_program
+from tests.portal.conftest import QUIET, browser_program as browser_program
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

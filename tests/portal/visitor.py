@@ -7,8 +7,7 @@ import os
 from pathlib import Path
 from typing import Any, Final
 
-from playwright.async_api import ConsoleMessage, Page
-from playwright.async_api import TimeoutError as PlaywrightTimeout
+from playwright.async_api import ConsoleMessage, Page, TimeoutError as PlaywrightTimeout
 
 from consilium.client.wallet import Cost, Wallet
 from scripts._portal import WEB

@@ -41,6 +41,7 @@ from consilium.applications.claims.tests.town import (
     PLAN,
     TODAY,
     Town,
+    answered as granted,
     asked,
     billed,
     covered,
@@ -51,7 +52,6 @@ from consilium.applications.claims.tests.town import (
     town,
     visit,
 )
-from consilium.applications.claims.tests.town import answered as granted
 from consilium.client.terminal import signing
 from consilium.client.terminal.inputs import PASSPHRASE_VARIABLE
 from consilium.ledger.errors import Refused

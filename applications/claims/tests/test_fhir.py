@@ -11,8 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
+from hypothesis import given, strategies as st
 
 from consilium.applications.claims import fhir, fhir_resource
 from consilium.applications.claims.contract import LINES_MAX

@@ -10,8 +10,7 @@ from msgspec.structs import replace
 from consilium.applications.claims import client, kept
 from consilium.applications.claims.kept import Copy
 from consilium.applications.claims.tests.resources import adjudication, item
-from consilium.applications.claims.tests.test_moving import Move, bill, response
-from consilium.applications.claims.tests.test_moving import move as move
+from consilium.applications.claims.tests.test_moving import Move, bill, move as move, response
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from tests.unit.client.acting import code_of

@@ -9,8 +9,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
+from hypothesis import given, strategies as st
 
 from consilium.applications.claims import fhir, reasons
 from consilium.applications.claims.forms import Bill, Cover, Decided, Insurance, Line, Reply, same

@@ -7,8 +7,7 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.accounts import client as accounts
-from consilium.applications.accounts import voucher
+from consilium.applications.accounts import client as accounts, voucher
 from consilium.applications.datasets import client, contract, delivery, forms, looking
 from consilium.applications.datasets.tests.market import ASKED, OFFERED, PURSE, market
 from consilium.client.acts import consent

@@ -6,8 +6,7 @@ from datetime import UTC, date
 from decimal import Decimal
 from typing import Any
 
-from hypothesis import given
-from hypothesis import strategies as st
+from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
 from consilium.applications.devices import chart, formats

@@ -7,8 +7,7 @@ from decimal import Decimal
 from typing import NamedTuple
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
+from hypothesis import given, strategies as st
 
 from consilium.applications.devices import deciding
 from consilium.applications.devices.deciding import Binding, Clock, Known, Outcome, Place, Run, clock_of

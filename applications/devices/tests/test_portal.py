@@ -18,9 +18,11 @@ from consilium.applications.devices.readings import Value
 from consilium.applications.devices.tests.home import DAY_MS, HOUR_MS, MINUTE_MS, reading
 from consilium.client.acts.records import Payload, import_records
 from consilium.contracts.kernel.classes import GENERAL
-from tests.portal.conftest import browser_program as browser_program
-from tests.portal.conftest import portal_is_built as portal_is_built
-from tests.portal.conftest import visitor as visitor
+from tests.portal.conftest import (
+    browser_program as browser_program,
+    portal_is_built as portal_is_built,
+    visitor as visitor,
+)
 from tests.portal.visitor import Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

@@ -18,9 +18,11 @@ from consilium.applications.devices.kinds import DIASTOLIC, SYSTOLIC
 from consilium.applications.devices.readings import Value
 from consilium.applications.devices.tests.home import DAY_MS, MINUTE_MS, reading
 from tests.unit.contracts.world import some
-from tests.web.conftest import node_program as node_program
-from tests.web.conftest import run_node as run_node
-from tests.web.conftest import web_packages as web_packages
+from tests.web.conftest import (
+    node_program as node_program,
+    run_node as run_node,
+    web_packages as web_packages,
+)
 
 BERLIN = ZoneInfo("Europe/Berlin")
 MIDNIGHT_MS = 1_774_738_800_000  # 2026-03-29, when clocks go forward at two

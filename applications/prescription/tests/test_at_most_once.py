@@ -14,8 +14,7 @@ from collections import Counter
 from typing import Any, NamedTuple
 
 import msgspec
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
 from consilium.applications.prescription import contract
 from consilium.applications.prescription.tests import cases

@@ -9,8 +9,7 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.prescription import client, orders, typed
-from consilium.applications.prescription import slip as slips
+from consilium.applications.prescription import client, orders, slip as slips, typed
 from consilium.applications.prescription.commands import app
 from consilium.applications.prescription.keeping import SlipFolder
 from consilium.applications.prescription.tests.test_client import Town, given

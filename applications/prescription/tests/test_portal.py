@@ -13,9 +13,11 @@ from consilium.applications.prescription import client, contract, permits, slip
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from tests.portal.at_work import endpoint_with, log_in
-from tests.portal.conftest import browser_program as browser_program
-from tests.portal.conftest import portal_is_built as portal_is_built
-from tests.portal.conftest import visitor as visitor
+from tests.portal.conftest import (
+    browser_program as browser_program,
+    portal_is_built as portal_is_built,
+    visitor as visitor,
+)
 from tests.portal.visitor import CHEAP, PASSPHRASE, Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

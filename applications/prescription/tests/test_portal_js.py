@@ -15,9 +15,11 @@ from consilium.applications.prescription.slip import Slip, View
 from consilium.applications.prescription.tests.test_client import given, town
 from consilium.client.wallet import Wallet
 from consilium.ledger.errors import Refused
-from tests.web.conftest import node_program as node_program
-from tests.web.conftest import run_node as run_node
-from tests.web.conftest import web_packages as web_packages
+from tests.web.conftest import (
+    node_program as node_program,
+    run_node as run_node,
+    web_packages as web_packages,
+)
 
 SECRETS = (bytes(16), bytes(range(16)), b"\xff" * 16)
 Do = Callable[..., Any]

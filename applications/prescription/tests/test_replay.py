@@ -13,8 +13,7 @@ import pytest
 from scripts import _cases
 from scripts.known_answers import report
 from scripts.known_answers.replaying import replay
-from tests.conftest import PROJECT
-from tests.conftest import test_data as test_data
+from tests.conftest import PROJECT, test_data as test_data
 from tests.unit.client.one_node import OneNode
 from tests.unit.node.harness import START_MS
 

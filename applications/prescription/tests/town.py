@@ -5,8 +5,7 @@ from __future__ import annotations
 from consilium.applications.prescription import contract
 from consilium.applications.prescription.tests import cases
 from tests.unit.contracts import world as w
-from tests.unit.contracts.world import WEST, Actor, World
-from tests.unit.contracts.world import settle as settle
+from tests.unit.contracts.world import WEST, Actor, World, settle as settle
 
 CLINICS = tuple(w.actor(f"clinic {number}") for number in range(2))
 PHARMACIES = tuple(w.actor(f"pharmacy {number}") for number in range(3))

@@ -6,8 +6,7 @@ from itertools import product
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
 from consilium.applications.questions.audit import Audit, Withheld, atoms_of
 from consilium.applications.questions.design import Design, Filter, design_of

@@ -14,8 +14,7 @@ from consilium.contracts.people import (
 )
 from consilium.ledger import codec
 from consilium.ledger.state import MemoryState
-from tests.unit.contracts import care
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, world as w
 from tests.unit.contracts.care import FRESH
 from tests.unit.contracts.world import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, World
 

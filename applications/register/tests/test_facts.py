@@ -25,9 +25,11 @@ from consilium.applications.register.tests.samples import (
 )
 from consilium.contracts.kernel.calendar import DAY_MS
 from tests.conftest import test_data as test_data
-from tests.web.conftest import node_program as node_program
-from tests.web.conftest import run_node as run_node
-from tests.web.conftest import web_packages as web_packages
+from tests.web.conftest import (
+    node_program as node_program,
+    run_node as run_node,
+    web_packages as web_packages,
+)
 
 DRAWN = 400
 SOONER = {**PAIN, "timeFrame": "4 weeks"}

@@ -9,9 +9,11 @@ import pytest
 
 from consilium.applications.register import client
 from consilium.applications.register.tests.samples import PAIN, made
-from tests.portal.conftest import browser_program as browser_program
-from tests.portal.conftest import portal_is_built as portal_is_built
-from tests.portal.conftest import visitor as visitor
+from tests.portal.conftest import (
+    browser_program as browser_program,
+    portal_is_built as portal_is_built,
+    visitor as visitor,
+)
 from tests.portal.visitor import Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

@@ -7,13 +7,11 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.accounts import client as accounts
-from consilium.applications.accounts import voucher
+from consilium.applications.accounts import client as accounts, voucher
 from consilium.applications.accounts.contract import Part
 from consilium.applications.rewards import client, codes, contract
 from consilium.applications.rewards.tests.fund import fund
-from consilium.applications.vaccination import certificate
-from consilium.applications.vaccination import client as vaccination
+from consilium.applications.vaccination import certificate, client as vaccination
 from consilium.applications.vaccination.tests.clinic import ada
 from consilium.client.official_numbers import official_number
 from consilium.contracts.kernel.calendar import DAY_MS

@@ -6,16 +6,17 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.accounts import client as accounts
-from consilium.applications.accounts import voucher
+from consilium.applications.accounts import client as accounts, voucher
 from consilium.applications.accounts.contract import Part, currency_of
 from consilium.applications.rewards import client, codes, contract
 from consilium.applications.rewards.client import Places
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.earning import programme_of
-from tests.portal.conftest import browser_program as browser_program
-from tests.portal.conftest import portal_is_built as portal_is_built
-from tests.portal.conftest import visitor as visitor
+from tests.portal.conftest import (
+    browser_program as browser_program,
+    portal_is_built as portal_is_built,
+    visitor as visitor,
+)
 from tests.portal.visitor import Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

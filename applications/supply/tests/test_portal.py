@@ -11,9 +11,11 @@ from consilium.applications.supply import client
 from consilium.applications.supply.book import Book
 from consilium.applications.supply.tests.traders import GTIN, PREFIX, Trader, code
 from consilium.contracts.kernel.calendar import DAY_MS
-from tests.portal.conftest import browser_program as browser_program
-from tests.portal.conftest import portal_is_built as portal_is_built
-from tests.portal.conftest import visitor as visitor
+from tests.portal.conftest import (
+    browser_program as browser_program,
+    portal_is_built as portal_is_built,
+    visitor as visitor,
+)
 from tests.portal.visitor import Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

@@ -13,9 +13,11 @@ from consilium.applications.trials.book import Book
 from consilium.client.acts import consent
 from consilium.client.acts.records import Payload, import_records
 from consilium.client.sealing.envelope import HeaderFields
-from tests.portal.conftest import browser_program as browser_program
-from tests.portal.conftest import portal_is_built as portal_is_built
-from tests.portal.conftest import visitor as visitor
+from tests.portal.conftest import (
+    browser_program as browser_program,
+    portal_is_built as portal_is_built,
+    visitor as visitor,
+)
 from tests.portal.visitor import Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

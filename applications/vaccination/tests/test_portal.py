@@ -12,9 +12,11 @@ from consilium.applications.vaccination import certificate, client, pictures
 from consilium.applications.vaccination.tests.clinic import ada
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.node.portal.pages import single_file
-from tests.portal.conftest import browser_program as browser_program
-from tests.portal.conftest import portal_is_built as portal_is_built
-from tests.portal.conftest import visitor as visitor
+from tests.portal.conftest import (
+    browser_program as browser_program,
+    portal_is_built as portal_is_built,
+    visitor as visitor,
+)
 from tests.portal.visitor import Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

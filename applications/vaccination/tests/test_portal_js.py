@@ -14,9 +14,11 @@ from consilium.applications.vaccination import certificate, checking, client, fi
 from consilium.applications.vaccination.certificate import Certificate
 from consilium.applications.vaccination.tests.clinic import ada, clinic
 from consilium.ledger.genesis import Genesis, genesis_to_json
-from tests.web.conftest import node_program as node_program
-from tests.web.conftest import run_node as run_node
-from tests.web.conftest import web_packages as web_packages
+from tests.web.conftest import (
+    node_program as node_program,
+    run_node as run_node,
+    web_packages as web_packages,
+)
 
 Do = Callable[..., Any]
 

@@ -15,8 +15,7 @@ from consilium.contracts.kernel import facts, payments
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.network import documents
 from consilium.ledger import codec
-from tests.unit.contracts import care
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, world as w
 from tests.unit.contracts.golden_care_cases import Body, Case, Prepare, by
 from tests.unit.contracts.world import DAN, DORA, NORTH, SOUTH, START_MS, WEST, Actor, World, some
 

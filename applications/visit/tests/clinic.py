@@ -7,8 +7,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from consilium.applications.accounts import client as accounts
-from consilium.applications.accounts import contract as money
+from consilium.applications.accounts import client as accounts, contract as money
 from consilium.applications.accounts.tests.bank import fund
 from consilium.applications.accounts.voucher import Voucher
 from consilium.applications.visit import client, contract

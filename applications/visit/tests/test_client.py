@@ -6,8 +6,7 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.accounts import client as accounts
-from consilium.applications.accounts import contract as money
+from consilium.applications.accounts import client as accounts, contract as money
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.contract import MINUTE_MS
 from consilium.applications.visit.slip import Slip

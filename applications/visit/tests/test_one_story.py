@@ -11,9 +11,7 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.accounts import client as accounts
-from consilium.applications.accounts import contract as money
-from consilium.applications.accounts import voucher
+from consilium.applications.accounts import client as accounts, contract as money, voucher
 from consilium.applications.accounts.contract import Part
 from consilium.applications.claims import typed as claims
 from consilium.applications.claims.billing import Billing
@@ -22,12 +20,10 @@ from consilium.applications.claims.contract import Evidence
 from consilium.applications.claims.following import catch_up
 from consilium.applications.claims.paying import Paying
 from consilium.applications.claims.tests.town import published
-from consilium.applications.prescription import client as prescriptions
-from consilium.applications.prescription import typed as medicines
+from consilium.applications.prescription import client as prescriptions, typed as medicines
 from consilium.applications.prescription.document import Limits
 from consilium.applications.prescription.tests.test_client import WRITTEN, given
-from consilium.applications.supply import client as supply
-from consilium.applications.supply import selling
+from consilium.applications.supply import client as supply, selling
 from consilium.applications.supply.book import Book as StockBook
 from consilium.applications.supply.tests.traders import PREFIX, Trader, code
 from consilium.applications.supply.typed import named

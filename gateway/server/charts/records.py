@@ -14,8 +14,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import dataclass, field
 from typing import Final
 
-from consilium.client.acts import access as reading
-from consilium.client.acts import charts, own_records
+from consilium.client.acts import access as reading, charts, own_records
 from consilium.client.acts.access import Opened
 from consilium.client.acts.corrections import newest_lines
 from consilium.client.acts.history import RecordLine, records_of

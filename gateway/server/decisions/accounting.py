@@ -15,8 +15,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from consilium.client.acts import credentials, disclosures
-from consilium.client.acts.disclosures import Accounting
-from consilium.client.acts.disclosures import Entry as Numbered
+from consilium.client.acts.disclosures import Accounting, Entry as Numbered
 from consilium.contracts.access.accounting import Line
 from consilium.contracts.access.disclosures import CONSULTATION_WINDOW_MS
 from consilium.contracts.people import identity

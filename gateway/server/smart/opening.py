@@ -31,8 +31,7 @@ from consilium.gateway.server.smart.logins import Logins
 from consilium.gateway.server.smart.oauth import Place
 from consilium.gateway.server.smart.patients import Patients
 from consilium.gateway.server.smart.provider import Attempt, Left, OpenIdProvider, Provider, Who
-from consilium.gateway.server.smart.routes import applications, describing, people
-from consilium.gateway.server.smart.routes import screens as at_screens
+from consilium.gateway.server.smart.routes import applications, describing, people, screens as at_screens
 from consilium.gateway.server.smart.screens import Screens
 from consilium.gateway.server.smart.server import Server
 from consilium.gateway.server.smart.settings import LoginSettings

@@ -31,10 +31,10 @@ from consilium.client.sealing.envelope import (
 )
 from consilium.client.wallet import (
     cards,
+    file as wallet,
     pseudonyms,
     recovery_words,
 )
-from consilium.client.wallet import file as wallet
 from consilium.contracts.people.guests import door_id
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey, Tag

@@ -11,8 +11,7 @@ import random
 
 import msgspec
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
 from consilium.consensus.context import make_block
 from consilium.consensus.evidence import VoteKind, vote_digest

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from hypothesis import given
-from hypothesis import strategies as st
+from hypothesis import given, strategies as st
 
 from consilium.consensus.evidence import verify_evidence
 from consilium.consensus.limits import VOTES_PER_VALIDATOR_MAX

@@ -38,8 +38,7 @@ from consilium.contracts.registry import Registry
 from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, SigningKey
 from consilium.ledger.state import StateReader
-from tests.unit.contracts import care
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, world as w
 from tests.unit.contracts.world import Actor
 
 LONG_LIST_MAX = 300

@@ -24,8 +24,7 @@ from consilium.contracts.people import (
 )
 from consilium.ledger import codec
 from consilium.ledger.genesis import FOUNDER
-from tests.unit.contracts import care, summarising
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, summarising, world as w
 from tests.unit.contracts.world import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, Actor, World
 
 Prepare = Callable[[World], tuple[bytes, codec.Wire]]

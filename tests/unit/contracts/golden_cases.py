@@ -44,8 +44,8 @@ from tests.unit.contracts import (
     golden_disclosure_cases,
     golden_erasure_cases,
     golden_writing_cases,
+    world as w,
 )
-from tests.unit.contracts import world as w
 from tests.unit.contracts.records.test_records import _SHARED, beginning, sharing
 from tests.unit.contracts.world import APP, DORA, NOBODY, NORTH, PAUL, PETRA, SOUTH, World
 

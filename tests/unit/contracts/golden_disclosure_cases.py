@@ -11,8 +11,7 @@ from consilium.contracts.access.disclosures import (
     ConsultAccounting,
 )
 from consilium.ledger import codec
-from tests.unit.contracts import care
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, world as w
 from tests.unit.contracts.world import APP, DAN, DORA, NORTH, PETRA, SOUTH, WEST, Actor, World
 
 Prepare = Callable[[World], tuple[bytes, codec.Wire]]

@@ -10,8 +10,7 @@ from consilium.contracts.people import representation
 from consilium.contracts.writing import corrections, writing
 from consilium.ledger import codec
 from consilium.ledger.validators import Validator, ValidatorSet
-from tests.unit.contracts import care
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, world as w
 from tests.unit.contracts.golden_care_cases import BROKEN, Case, by
 from tests.unit.contracts.world import DORA, NORTH, PAUL, PETRA, SOUTH, WEST, Actor, World
 

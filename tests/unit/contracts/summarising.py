@@ -9,8 +9,7 @@ from consilium.contracts.access import summaries
 from consilium.contracts.kernel import settings
 from consilium.contracts.people import identity
 from consilium.ledger import codec
-from tests.unit.contracts import care
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, world as w
 from tests.unit.contracts.world import DORA, PETRA, SOUTH, WEST, Actor, World, some
 
 SAM = w.actor("sam")

@@ -21,11 +21,9 @@ from consilium.contracts.erasure.forgetting import (
 )
 from consilium.contracts.kernel.classes import HIV
 from consilium.contracts.network import ballot
-from consilium.contracts.records import records
-from consilium.contracts.records import rekeying as rekeyed
+from consilium.contracts.records import records, rekeying as rekeyed
 from consilium.ledger import codec
-from tests.unit.contracts import care, summarising
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, summarising, world as w
 from tests.unit.contracts.care import FRESH, QUARTER_DAY
 from tests.unit.contracts.world import DAN, DAY_MS, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, World, some
 

@@ -24,8 +24,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
 from consilium import applications
 from consilium.contracts.access import (
@@ -87,8 +86,8 @@ from tests.unit.contracts import (
     golden_erasure_cases,
     golden_writing_cases,
     summarising,
+    world as w,
 )
-from tests.unit.contracts import world as w
 from tests.unit.contracts.fuzzing import ACTORS, SPARE, Drawing, Pool
 from tests.unit.contracts.records.test_records import _SHARED
 from tests.unit.contracts.test_golden import file_of

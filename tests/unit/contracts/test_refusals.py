@@ -24,8 +24,7 @@ from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import ReceiptLeaf, execute
 from consilium.ledger.transaction import VALIDITY_MAX_MS, sign_transaction, verify_transaction
-from tests.unit.contracts import care
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, world as w
 from tests.unit.contracts.people.test_representation import managed
 from tests.unit.contracts.records.test_records import beginning
 from tests.unit.contracts.world import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, World

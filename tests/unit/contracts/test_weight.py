@@ -38,8 +38,7 @@ from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import Overlay
 from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX, OPERATIONS_MAX, Operation
 from consilium.ledger.weight import BATCH_WEIGHT_MAX, BLOCK_WEIGHT_MAX, TRANSACTION_WEIGHT_MAX
-from tests.unit.contracts import care, golden_erasure_cases
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, golden_erasure_cases, world as w
 from tests.unit.contracts.test_fuzz import SEEDS, SLOW, crowded, draw, forget, lived, pool_of, signer_of
 from tests.unit.contracts.world import DORA, NORTH, PETRA, SOUTH, Actor, World, some
 

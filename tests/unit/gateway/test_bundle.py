@@ -11,8 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
+from hypothesis import given, strategies as st
 
 from consilium.gateway.bundle import LIMITS, Bundle, parse_bundle, patient_key, read_bundle_file
 from consilium.gateway.problems import BundleRefused

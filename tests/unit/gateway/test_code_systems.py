@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
+from hypothesis import given, strategies as st
 
 from consilium.gateway.classification_table import extended_table, network_table
 from consilium.gateway.code_systems import plain_code, plain_codes, plain_system

@@ -6,8 +6,7 @@ import contextlib
 from typing import Any
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
+from hypothesis import given, strategies as st
 
 from consilium.gateway.bundle import parse_bundle
 from consilium.gateway.conditions import Condition, condition_of

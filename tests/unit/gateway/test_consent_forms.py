@@ -6,8 +6,7 @@ import json
 from pathlib import Path
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
+from hypothesis import given, strategies as st
 
 from consilium.gateway.consent_fhir import ConsentRefused
 from consilium.gateway.consent_forms import consent_from_json

@@ -5,8 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta, timezone
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
+from hypothesis import given, strategies as st
 
 from consilium.client.sealing.envelope import TIME_MS_MAX, TIME_MS_MIN
 from consilium.gateway.periods import Interval, data_period, interval, moment

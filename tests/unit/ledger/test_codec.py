@@ -8,8 +8,7 @@ from typing import Annotated, Any
 import msgpack
 import msgspec
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused

@@ -7,8 +7,7 @@ import sys
 from types import SimpleNamespace
 
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
 from consilium.ledger import compiled, merkle, trie, trie_nodes
 from consilium.ledger.crypto import Tag

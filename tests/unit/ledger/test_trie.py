@@ -7,8 +7,7 @@ import random
 from collections.abc import Callable
 
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
 from consilium.ledger import codec, trie, trie_nodes, trie_proof
 from consilium.ledger.crypto import Tag

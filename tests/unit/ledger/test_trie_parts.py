@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import hashlib
 
-from hypothesis import given
-from hypothesis import strategies as st
+from hypothesis import given, strategies as st
 
 from consilium.ledger import trie, trie_nodes
 from consilium.ledger.trie_parts import bucket_of, build, find, is_prefix, join, packed, starts_with

@@ -14,8 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from consilium import applications
-from consilium.client.wallet import Wallet
-from consilium.client.wallet import file as wallets
+from consilium.client.wallet import Wallet, file as wallets
 from consilium.consensus.context import HeightContext, make_block
 from consilium.consensus.evidence import Evidence, make_evidence
 from consilium.consensus.io import Now

@@ -25,8 +25,7 @@ from consilium.ledger.crypto import SigningKey
 from consilium.node.emergency.api import Signer
 from consilium.node.emergency.summaries import SummaryDesk
 from consilium.storage.clock import NodeClock
-from tests.unit.contracts import care, summarising
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, summarising, world as w
 from tests.unit.contracts.world import DORA, PETRA, SOUTH, Actor, World, some
 
 TEXT = b'{"resourceType":"Bundle"}'

@@ -24,11 +24,10 @@ from consilium.node import following as command
 from consilium.node.config import load_config
 from consilium.node.following import OptedOut
 from consilium.node.intake.journal import JOURNAL_FILE, IntakeJournal
-from consilium.node.receiving import opening as receiving
-from consilium.node.receiving import road
+from consilium.node.receiving import opening as receiving, road
 from consilium.node.receiving.recording import Recording
 from consilium.node.receiving.road import recording_beside
-from consilium.storage.leveldb import folder_lock
+from consilium.storage.locks import folder_lock
 from tests.hospital_server import Hospital, running
 from tests.unit.node.care import Ward, ward
 

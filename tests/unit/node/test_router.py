@@ -7,8 +7,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
 from consilium.consensus.messages import (
     Decided,
@@ -20,8 +19,7 @@ from consilium.consensus.messages import (
     sign_prepare,
     sign_view_change,
 )
-from consilium.ledger import batch as batches_
-from consilium.ledger import codec
+from consilium.ledger import batch as batches_, codec
 from consilium.ledger.batch import BATCH_VERSION, Batch, VerifiedBatch
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import PeerFault, Refused

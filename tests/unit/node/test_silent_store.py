@@ -11,8 +11,8 @@ from consilium.client.acts import records
 from consilium.client.rpc import RpcClient
 from consilium.client.wallet import Wallet
 from consilium.ledger.errors import Refused
-from consilium.node.founding.network import CONFIG_FILE
 from consilium.node.local.cluster import NodeFolder
+from consilium.node.local.folders import CONFIG_FILE
 from consilium.storage import object_client
 from consilium.storage.files import create_secret
 from tests.s3_mock import Dialect, s3_mock

@@ -21,8 +21,7 @@ import aiohttp
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
-from hypothesis import given as for_any
-from hypothesis import strategies as st
+from hypothesis import given as for_any, strategies as st
 
 from consilium.client.wallet import Wallet
 from consilium.contracts.records import records

@@ -5,8 +5,7 @@ from __future__ import annotations
 import hashlib
 import random
 
-from hypothesis import given
-from hypothesis import strategies as st
+from hypothesis import given, strategies as st
 
 from consilium.ledger.state import Change
 from consilium.storage import state as state_module

@@ -8,8 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from hypothesis import HealthCheck, given, settings
-from hypothesis import strategies as st
+from hypothesis import HealthCheck, given, settings, strategies as st
 
 from consilium.ledger.errors import InvariantBroken
 from consilium.storage.kv import KeyValue, MemoryKV, Write, prefix_end

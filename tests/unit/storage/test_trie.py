@@ -13,8 +13,7 @@ from consilium.ledger.errors import InvariantBroken
 from consilium.ledger.state import Change
 from consilium.ledger.trie import prove_hash, root_hash_of
 from consilium.ledger.trie_parts import build
-from consilium.storage import schema
-from consilium.storage import trie as trie_module
+from consilium.storage import schema, trie as trie_module
 from consilium.storage.bucket_ring import RING_BYTES_MAX, BucketRing
 from consilium.storage.kv import MemoryKV
 from consilium.storage.state import NODE_CACHE_BYTES, StateStore

@@ -15,9 +15,11 @@ from consilium.ledger import codec
 from consilium.ledger.genesis import genesis_to_json
 from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX
 from tests.unit.node.carrying.talking import served
-from tests.web.conftest import node_program as node_program
-from tests.web.conftest import run_node as run_node
-from tests.web.conftest import web_packages as web_packages
+from tests.web.conftest import (
+    node_program as node_program,
+    run_node as run_node,
+    web_packages as web_packages,
+)
 
 
 async def test_a_patient_books_once_and_joins_over_a_line_that_fails(

@@ -11,9 +11,11 @@ from consilium.applications.visit.desk import desk_of
 from consilium.applications.visit.letter import Letter
 from consilium.applications.visit.slip import Slip
 from consilium.client.wallet import Wallet, recovery_words
-from tests.web.conftest import node_program as node_program
-from tests.web.conftest import run_node as run_node
-from tests.web.conftest import web_packages as web_packages
+from tests.web.conftest import (
+    node_program as node_program,
+    run_node as run_node,
+    web_packages as web_packages,
+)
 
 SLIP = Slip(bytes(range(16)))
 WROTE = Letter("Ada Büyükşehir", "1969-03-01", "+49 30 1234", "Knie tut weh 🦵", bytes(range(16, 32)))

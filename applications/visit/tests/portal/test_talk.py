@@ -6,8 +6,7 @@ import json
 import re
 
 from consilium.applications.visit.tests.portal.alone import Alone
-from consilium.applications.visit.tests.portal.talkers import Room, enter, sees, side_of
-from consilium.applications.visit.tests.portal.talkers import talkers as talkers
+from consilium.applications.visit.tests.portal.talkers import Room, enter, sees, side_of, talkers as talkers
 from tests.portal.conftest import browser_program as browser_program
 from tests.web.conftest import web_packages as web_packages
 

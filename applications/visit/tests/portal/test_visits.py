@@ -12,23 +12,19 @@ from typing import Any
 import pytest
 from playwright.async_api import Page
 
-from consilium.applications.accounts import client as accounts
-from consilium.applications.accounts import voucher
+from consilium.applications.accounts import client as accounts, voucher
 from consilium.applications.accounts.contract import Part, currency_of
-from consilium.applications.rewards import client as rewards
-from consilium.applications.rewards import codes
+from consilium.applications.rewards import client as rewards, codes
 from consilium.applications.visit import client
 from consilium.applications.visit.tests.portal.alone import Alone
-from consilium.applications.visit.tests.portal.talkers import sees, visitor_at
-from consilium.applications.visit.tests.portal.talkers import talkers as talkers
+from consilium.applications.visit.tests.portal.talkers import sees, talkers as talkers, visitor_at
 from consilium.client import sdk
 from consilium.client.acts import documents
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.earning import programme_of
 from tests.portal.at_work import endpoint_with, log_in
-from tests.portal.conftest import browser_program as browser_program
-from tests.portal.conftest import portal_is_built as portal_is_built
+from tests.portal.conftest import browser_program as browser_program, portal_is_built as portal_is_built
 from tests.portal.visitor import CHEAP, PASSPHRASE, PHONE, Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]

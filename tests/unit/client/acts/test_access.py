@@ -13,11 +13,7 @@ import pytest
 from consilium.client import releases, rpc
 from consilium.client.acts import (
     access,
-)
-from consilium.client.acts import (
     consent as consenting,
-)
-from consilium.client.acts import (
     records as recording,
 )
 from consilium.client.acts.access import Asked
@@ -27,10 +23,8 @@ from consilium.client.acts.records import (
 )
 from consilium.client.sealing import (
     boxes,
+    envelope as layout,
     group,
-)
-from consilium.client.sealing import envelope as layout
-from consilium.client.sealing import (
     records as sealing,
 )
 from consilium.client.sealing.envelope import (

@@ -9,10 +9,8 @@ import pytest
 
 from consilium.client.acts import (
     access,
-    records,
-)
-from consilium.client.acts import (
     consent as consenting,
+    records,
 )
 from consilium.contracts.access import consent
 from consilium.ledger.errors import Refused

@@ -11,8 +11,7 @@ from consilium.client.rpc import Cursor, EventAt
 from consilium.contracts.access import emergency as contract
 from consilium.contracts.kernel import settings
 from consilium.ledger.execution import Event
-from tests.unit.contracts import care, summarising
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, summarising, world as w
 from tests.unit.contracts.world import DORA, PETRA, SOUTH, WEST, World
 
 

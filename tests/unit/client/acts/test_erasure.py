@@ -13,12 +13,10 @@ from consilium.client.acts import (
     charts,
     consent,
     epochs,
+    erasure as erasing,
+    erasure_certificate as certificates,
     records,
 )
-from consilium.client.acts import (
-    erasure as erasing,
-)
-from consilium.client.acts import erasure_certificate as certificates
 from consilium.client.acts.erasure_certificate import (
     MAGIC,
     Recipient,

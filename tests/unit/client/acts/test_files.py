@@ -26,8 +26,7 @@ from consilium.node.rpc import released_files, streams
 from consilium.node.rpc.released_files import ReleasedFiles
 from consilium.node.rpc.server import RpcServer
 from consilium.node.rpc.streams import VaultStreams
-from consilium.storage import vault as vaults
-from consilium.storage import vault_rows, vault_streams
+from consilium.storage import vault as vaults, vault_rows, vault_streams
 from consilium.storage.vault import Vault
 from tests.certificates import self_signed
 from tests.unit.client.acting import code_of, network

@@ -7,8 +7,7 @@ from typing import Any
 
 import pytest
 
-from consilium.client.acts import consent as consenting
-from consilium.client.acts import history, representation
+from consilium.client.acts import consent as consenting, history, representation
 from consilium.client.rpc import BEFORE_ALL, Cursor
 from consilium.client.rpc.answers import EventAt
 from consilium.client.wallet import Wallet

@@ -10,8 +10,7 @@ import pytest
 from consilium.client.acts import staff
 from consilium.client.staff_names import Question, SignedNames, StaffName, names_digest
 from consilium.client.wallet import Wallet
-from tests.unit.client.acting import network
-from tests.unit.client.acting import staff as employed
+from tests.unit.client.acting import network, staff as employed
 
 
 async def test_only_the_employers_signature_gives_a_name(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,8 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from consilium.client.rpc import answers
-from consilium.client.rpc import values as values
+from consilium.client.rpc import answers, values as values
 
 
 def submission(**fields: object) -> answers.Submission:

@@ -10,8 +10,15 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from consilium.client.rpc import BEFORE_ALL, Cursor, RemoteRefusal, RpcClient, failover, transport
-from consilium.client.rpc import client as client_rpc
+from consilium.client.rpc import (
+    BEFORE_ALL,
+    Cursor,
+    RemoteRefusal,
+    RpcClient,
+    client as client_rpc,
+    failover,
+    transport,
+)
 from consilium.client.rpc.transport import rpc_url
 from consilium.ledger.errors import Refused
 from tests.unit.node.fake_node import GENESIS, TOKEN, FakeNode, event_at, served, transaction_id, until

@@ -9,8 +9,7 @@ from contextlib import aclosing, asynccontextmanager
 
 import pytest
 
-from consilium.client.rpc import RpcClient, failover, subscription
-from consilium.client.rpc import client as client_rpc
+from consilium.client.rpc import RpcClient, client as client_rpc, failover, subscription
 from consilium.ledger.errors import Refused
 from tests.unit import names
 from tests.unit.client.rpc.test_client import ID, dead_url

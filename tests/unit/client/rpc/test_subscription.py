@@ -7,8 +7,7 @@ from contextlib import aclosing
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
 from consilium.client.rpc import NOW, Cursor, RpcClient, subscription
 from consilium.ledger.errors import Refused

@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
-from consilium.client.sealing import envelope as layout
 from consilium.client.sealing import (
+    envelope as layout,
     group,
     records,
 )

@@ -7,8 +7,7 @@ from itertools import combinations
 
 import msgspec
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
 from consilium.client.sealing import (
     envelope,

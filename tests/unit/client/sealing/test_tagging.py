@@ -6,8 +6,7 @@ from itertools import combinations
 
 import msgspec
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
 from consilium.client.sealing import group, sharing, tagging
 from consilium.client.sealing.tag_keys import TagKey

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import base58
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
+from hypothesis import given, strategies as st
 
 from consilium.client.wallet import did
 from consilium.client.wallet.did import (

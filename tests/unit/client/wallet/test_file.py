@@ -10,8 +10,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
+from hypothesis import given, strategies as st
 from nacl import bindings
 
 from consilium.client.sealing import (
@@ -19,8 +18,7 @@ from consilium.client.sealing import (
     group,
     sharing,
 )
-from consilium.client.wallet import Cost, KeptCompartment, Wallet
-from consilium.client.wallet import file as wallet
+from consilium.client.wallet import Cost, KeptCompartment, Wallet, file as wallet
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import identity_of

@@ -11,8 +11,7 @@ from consilium.contracts.access.consent import (
 )
 from consilium.contracts.kernel.classes import CLASSES
 from consilium.contracts.people import teams
-from tests.unit.contracts import care
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, world as w
 from tests.unit.contracts.world import DORA, PAUL, PETRA, SOUTH, Actor, World, some
 
 TEAMS = [some(f"team/{number}") for number in range(teams.TEAMS_PER_MEMBER_MAX)]

@@ -11,8 +11,7 @@ from consilium.contracts.access import (
 )
 from consilium.contracts.kernel.classes import HIV
 from consilium.contracts.people import identity
-from tests.unit.contracts import care
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, world as w
 from tests.unit.contracts.world import DAN, DORA, NORTH, PETRA, SOUTH, World
 
 PLACE = w.compartment_of(PETRA)

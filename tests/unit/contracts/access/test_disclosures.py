@@ -6,8 +6,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
 from consilium.contracts.access import (
     access,
@@ -37,8 +36,7 @@ from consilium.ledger import codec
 from consilium.ledger.execution import Event
 from consilium.ledger.state import MemoryState
 from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX
-from tests.unit.contracts import care, summarising
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, summarising, world as w
 from tests.unit.contracts.records.test_records import beginning
 from tests.unit.contracts.world import APP, DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, World
 

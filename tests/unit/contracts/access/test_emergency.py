@@ -17,8 +17,7 @@ from consilium.contracts.people import (
     preferences,
 )
 from consilium.ledger import codec
-from tests.unit.contracts import care
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, world as w
 from tests.unit.contracts.world import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, World
 
 PLACE = w.compartment_of(PETRA)

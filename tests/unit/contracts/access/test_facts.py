@@ -15,8 +15,7 @@ from consilium.contracts.people import (
     preferences,
     teams,
 )
-from tests.unit.contracts import care
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, world as w
 from tests.unit.contracts.world import DORA, NOBODY, PAUL, PETRA, SOUTH, WEST, World
 
 

@@ -9,8 +9,7 @@ from consilium.contracts.access import (
     mandates,
 )
 from consilium.contracts.network import ballot
-from tests.unit.contracts import care
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, world as w
 from tests.unit.contracts.world import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, World
 
 PLACE = w.compartment_of(PETRA)

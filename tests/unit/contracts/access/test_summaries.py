@@ -12,8 +12,7 @@ from consilium.contracts.access import (
 from consilium.contracts.kernel import settings
 from consilium.contracts.people import preferences
 from consilium.ledger import codec
-from tests.unit.contracts import summarising as s
-from tests.unit.contracts import world as w
+from tests.unit.contracts import summarising as s, world as w
 from tests.unit.contracts.world import DAN, DORA, NORTH, PETRA, SOUTH, WEST, World
 
 

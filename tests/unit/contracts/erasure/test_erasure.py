@@ -31,10 +31,8 @@ from consilium.contracts.records import (
 )
 from consilium.ledger import codec
 from consilium.ledger.execution import ReceiptLeaf
-from tests.unit.contracts import care, summarising
-from tests.unit.contracts import world as w
-from tests.unit.contracts.golden_erasure_cases import erasing, holding
-from tests.unit.contracts.golden_erasure_cases import erasure as erasure_id
+from tests.unit.contracts import care, summarising, world as w
+from tests.unit.contracts.golden_erasure_cases import erasing, erasure as erasure_id, holding
 from tests.unit.contracts.records.test_records import beginning
 from tests.unit.contracts.world import NORTH, PAUL, PETRA, SOUTH, WEST, World, some
 

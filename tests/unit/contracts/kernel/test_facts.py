@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from hypothesis import given
-from hypothesis import strategies as st
+from hypothesis import given, strategies as st
 
 from consilium.contracts.kernel import facts
 from consilium.contracts.kernel.facts import FactKind

@@ -7,8 +7,7 @@ from typing import Literal
 
 import msgspec
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
+from hypothesis import given, strategies as st
 
 from consilium.contracts.kernel.operation import Refusal
 from consilium.contracts.kernel.workflow import ANYBODY, Move, Workflow

@@ -7,8 +7,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
 from consilium.contracts.network import documents
 from consilium.contracts.network.documents import PIECE_BYTES, Supply, Withdraw

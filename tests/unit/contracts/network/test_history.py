@@ -22,8 +22,7 @@ from consilium import applications
 from consilium.consensus.context import make_block
 from consilium.contracts.network import documents, rules
 from consilium.contracts.network.rules import SHARED
-from consilium.contracts.registry import SHARED as SHARED_CONTRACTS
-from consilium.contracts.registry import Rulebook
+from consilium.contracts.registry import SHARED as SHARED_CONTRACTS, Rulebook
 from consilium.ledger import codec
 from consilium.ledger.batch import verify_batch
 from consilium.ledger.block import CommitCertificate

@@ -19,8 +19,7 @@ from consilium.contracts.network.quotas import (
 from consilium.contracts.people import identity
 from consilium.ledger.execution import ReceiptLeaf
 from consilium.ledger.state import Overlay
-from tests.unit.contracts import care
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, world as w
 from tests.unit.contracts.world import DAY_MS, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, World, some
 
 SMALL = Quotas(member_bytes=16 * 1024, patient_bytes=4 * 1024)

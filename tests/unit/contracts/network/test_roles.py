@@ -13,8 +13,7 @@ from consilium.contracts.network.ballot import (
 )
 from consilium.contracts.people import identity
 from consilium.ledger import codec
-from tests.unit.contracts import care
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, world as w
 from tests.unit.contracts.world import DORA, NORTH, PETRA, SOUTH, WEST, World
 
 

@@ -10,8 +10,7 @@ from consilium.contracts.people.attestation import (
     attestation_digest,
     institution_of,
 )
-from tests.unit.contracts import care
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, world as w
 from tests.unit.contracts.world import APP, DORA, NOBODY, NORTH, PAUL, PETRA, SOUTH, World
 
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from consilium.contracts.people import credentials
-from tests.unit.contracts import care
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, world as w
 from tests.unit.contracts.world import APP, DORA, NOBODY, NORTH, PETRA, SOUTH, WEST, World
 
 LICENCE = w.some("credential/licence")

@@ -13,8 +13,7 @@ from consilium.contracts.people import guests, identity, teams
 from consilium.contracts.records import tombstones
 from consilium.contracts.writing import writing
 from consilium.ledger import codec
-from tests.unit.contracts import care
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, world as w
 from tests.unit.contracts.care import GUEST
 from tests.unit.contracts.golden_erasure_cases import erasing
 from tests.unit.contracts.world import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, Actor, World

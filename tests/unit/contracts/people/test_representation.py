@@ -10,8 +10,7 @@ from consilium.contracts.kernel import settings
 from consilium.contracts.kernel.classes import HIV
 from consilium.contracts.people import representation
 from consilium.contracts.registry import SHARED, Registry
-from tests.unit.contracts import care
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, world as w
 from tests.unit.contracts.records.test_records import beginning
 from tests.unit.contracts.world import APP, DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, World
 

@@ -10,8 +10,7 @@ from consilium.contracts.people import (
     identity,
     sessions,
 )
-from tests.unit.contracts import care
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, world as w
 from tests.unit.contracts.world import DAN, DORA, NORTH, PETRA, SOUTH, World
 
 KEY = w.actor("a shift")

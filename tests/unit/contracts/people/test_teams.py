@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from consilium.contracts.people import teams
-from tests.unit.contracts import care
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, world as w
 from tests.unit.contracts.care import TEAM
 from tests.unit.contracts.world import DAN, DORA, NORTH, PETRA, SOUTH, World
 

@@ -20,8 +20,7 @@ from consilium.contracts.records import (
 )
 from consilium.ledger import codec
 from consilium.ledger.execution import ReceiptLeaf
-from tests.unit.contracts import care
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, world as w
 from tests.unit.contracts.care import FRESH
 from tests.unit.contracts.people.test_representation import managed
 from tests.unit.contracts.records.test_records import beginning

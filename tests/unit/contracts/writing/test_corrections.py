@@ -13,8 +13,7 @@ from consilium.contracts.writing import corrections
 from consilium.contracts.writing.corrections import Correct, Corrected, Reading
 from consilium.ledger import codec
 from tests.unit.contracts import world as w
-from tests.unit.contracts.golden_erasure_cases import erasing
-from tests.unit.contracts.golden_erasure_cases import erasure as erasure_id
+from tests.unit.contracts.golden_erasure_cases import erasing, erasure as erasure_id
 from tests.unit.contracts.records.test_records import _SHARED
 from tests.unit.contracts.world import DORA, NORTH, PAUL, PETRA, SOUTH, World
 

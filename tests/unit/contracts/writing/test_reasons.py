@@ -5,14 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
 from consilium.contracts.access import emergency, treatment
 from consilium.contracts.people import representation
 from consilium.contracts.writing import reasons, writing
-from tests.unit.contracts import care
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, world as w
 from tests.unit.contracts.golden_writing_cases import ordering
 from tests.unit.contracts.records.test_records import _SHARED
 from tests.unit.contracts.world import DAY_MS, DORA, NORTH, PAUL, PETRA, SOUTH, World

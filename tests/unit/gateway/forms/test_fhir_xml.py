@@ -9,8 +9,7 @@ from decimal import Decimal
 from typing import Any
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
+from hypothesis import given, strategies as st
 
 from consilium.client.fhir.xml import NAMESPACE, xml_of
 from consilium.gateway.forms.content import in_memory

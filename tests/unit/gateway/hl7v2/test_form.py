@@ -7,8 +7,7 @@ import json
 from contextlib import closing
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
+from hypothesis import given, strategies as st
 
 from consilium.gateway.delivery import Reader, read_chart
 from consilium.gateway.forms.content import in_memory

@@ -50,9 +50,7 @@ from consilium.ledger.block import HEARTBEAT_MS
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.state import StateReader
-from consilium.node.agreement import driver as drivers
-from consilium.node.agreement import inbox as inboxes
-from consilium.node.agreement import lagging_peers
+from consilium.node.agreement import driver as drivers, inbox as inboxes, lagging_peers
 from consilium.node.agreement.censorship import (
     PASS_ON_HEIGHTS,
     UNDECIDED_HEIGHTS_MAX,

@@ -6,8 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
 from consilium.ledger import codec
 from consilium.ledger.block import BLOCK_PAYLOAD_BYTES_MAX, Block

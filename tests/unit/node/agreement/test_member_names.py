@@ -8,8 +8,7 @@ from consilium.contracts.network import ballot
 from consilium.node.agreement.member_names import voted_ever, voted_now
 from consilium.node.config import Config
 from tests.unit.contracts.network.test_governance import B, C
-from tests.unit.node.inviting.conftest import host as host
-from tests.unit.node.inviting.conftest import invited
+from tests.unit.node.inviting.conftest import host as host, invited
 from tests.unit.node.inviting.test_reception import Table, said
 
 

@@ -9,8 +9,7 @@ from typing import Any
 
 import pytest
 
-from consilium.client.acts import access
-from consilium.client.acts import consent as consenting
+from consilium.client.acts import access, consent as consenting
 from consilium.client.acts.consent import FOREVER
 from consilium.client.terminal.output import Report
 from consilium.contracts.access.consent import CONSENTS

@@ -9,12 +9,14 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
+from consilium.client.wallet.file import LOCAL_COST
 from consilium.node.cli.main import app
 from consilium.node.founding import (
     network,
     terms,
 )
 from consilium.node.founding.network import Place
+from consilium.node.local.folders import CARD_FILE
 
 NAMES = ("Anna", "Chamber", "Court")
 
@@ -29,8 +31,8 @@ def run(*arguments: str, status: int = 0) -> Any:
 def cards(tmp_path: Path) -> list[str]:
     for number, name in enumerate(NAMES):
         place = Place(f"127.0.0.1:{7100 + number}", ("127.0.0.1", 0))
-        network.make_folder(tmp_path / name, name, place, "a long passphrase", cost=network.LOCAL_COST)
-    return [str(tmp_path / name / network.CARD_FILE) for name in NAMES]
+        network.make_folder(tmp_path / name, name, place, "a long passphrase", cost=LOCAL_COST)
+    return [str(tmp_path / name / CARD_FILE) for name in NAMES]
 
 
 def test_founders_name_issuers_authorities_and_settings(cards: list[str], tmp_path: Path) -> None:

@@ -13,8 +13,7 @@ import pytest
 from typer.testing import CliRunner
 
 from consilium.client import wallet as wallets
-from consilium.client.acts import epochs, records
-from consilium.client.acts import representation as representing
+from consilium.client.acts import epochs, records, representation as representing
 from consilium.client.sealing.sharing import make_compartment
 from consilium.client.session import RefusedByLedger
 from consilium.client.terminal.inputs import PASSPHRASE_VARIABLE

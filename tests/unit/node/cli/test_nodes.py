@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from consilium.client.wallet.file import LOCAL_COST
 from consilium.ledger.errors import Refused
 from consilium.node.cli.nodes import target
 from consilium.node.founding import network
@@ -40,7 +41,7 @@ async def test_another_nodes_word_is_not_taken_for_this_ones(tmp_path: Path) -> 
             "anna",
             Place("127.0.0.1:7100", ("127.0.0.1", 7100)),
             "a passphrase",
-            cost=network.LOCAL_COST,
+            cost=LOCAL_COST,
         )
         (folder / "data").mkdir(exist_ok=True)
         (folder / "data" / "ports.json").write_text(f'{{"p2p": 1, "rpc": {running.server.port}}}')

@@ -15,9 +15,13 @@ import typer
 from typer.testing import CliRunner
 
 from consilium.client import wallet as wallets
-from consilium.client.acts import access, decisions, epochs
-from consilium.client.acts import records as recording
-from consilium.client.acts import representation as representing
+from consilium.client.acts import (
+    access,
+    decisions,
+    epochs,
+    records as recording,
+    representation as representing,
+)
 from consilium.client.acts.access import Asked, Fetched
 from consilium.client.acts.records import Imported
 from consilium.client.sealing.envelope import HeaderFields
@@ -25,8 +29,7 @@ from consilium.client.terminal.inputs import PASSPHRASE_VARIABLE
 from consilium.client.terminal.output import Report, reporting
 from consilium.client.wallet import Wallet
 from consilium.ledger.errors import Refused
-from consilium.node.cli import access as access_commands
-from consilium.node.cli import keys, representation, taking
+from consilium.node.cli import access as access_commands, keys, representation, taking
 from consilium.node.cli.main import app
 from consilium.node.cli.nodes import Target
 from consilium.node.intake.bundles import Taken

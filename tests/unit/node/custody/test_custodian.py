@@ -12,11 +12,7 @@ import pytest
 
 from consilium.client.acts import (
     access as reading,
-)
-from consilium.client.acts import (
     consent as consenting,
-)
-from consilium.client.acts import (
     records as recording,
 )
 from consilium.client.acts.access import (
@@ -32,11 +28,9 @@ from consilium.client.acts.records import (
 from consilium.client.rpc.answers import Released
 from consilium.client.sealing import (
     boxes,
-    sharing,
-)
-from consilium.client.sealing import envelope as layout
-from consilium.client.sealing import (
+    envelope as layout,
     records as sealing,
+    sharing,
 )
 from consilium.client.sealing.envelope import (
     Context,
@@ -59,12 +53,10 @@ from consilium.contracts.records import records
 from consilium.contracts.registry import operation
 from consilium.ledger import codec
 from consilium.ledger.errors import InvariantBroken, Refused
-from consilium.node.custody import custodian as custodians
-from consilium.node.custody import releasing
+from consilium.node.custody import custodian as custodians, releasing
 from consilium.node.custody.custodian import Custodian
 from consilium.node.custody.ledger_reader import LedgerReader
-from consilium.storage import releases as journals
-from consilium.storage import schema
+from consilium.storage import releases as journals, schema
 from consilium.storage.chain import ChainStore
 from consilium.storage.releases import ReleaseJournal
 from tests.unit.node.care import HEADER, STALENESS_MS, Ward, note, ward

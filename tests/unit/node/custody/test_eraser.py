@@ -10,8 +10,7 @@ from consilium.client.sealing.envelope import envelope_digest
 from consilium.contracts.erasure import forgetting
 from consilium.contracts.records import records
 from consilium.ledger.errors import Refused
-from consilium.node.custody import eraser as erasing
-from consilium.node.custody import replication
+from consilium.node.custody import eraser as erasing, replication
 from consilium.node.custody.eraser import recall_erasures
 from consilium.node.custody.erasure_guard import (
     ErasureGuard,

@@ -12,11 +12,7 @@ import pytest
 
 from consilium.client.acts import (
     access as reading,
-)
-from consilium.client.acts import (
     consent as consenting,
-)
-from consilium.client.acts import (
     erasure,
 )
 from consilium.client.acts.access import (

@@ -12,8 +12,8 @@ import pytest
 
 from consilium.node.config import load_config
 from consilium.node.demo import doctor
-from consilium.node.founding.network import CONFIG_FILE
 from consilium.node.local import processes
+from consilium.node.local.folders import CONFIG_FILE
 from consilium.node.local.ports import SHARES_RESERVED, is_here
 from consilium.p2p.door import LOOPBACK, addresses_of, listen
 

@@ -11,7 +11,7 @@ from consilium.gateway.following.opening import folder_of
 from consilium.gateway.following.source import Source
 from consilium.gateway.following.status import Status
 from consilium.ledger.errors import Refused
-from consilium.storage.leveldb import folder_lock
+from consilium.storage.locks import folder_lock
 
 URL = "https://ehr.example/fhir"
 

@@ -12,7 +12,7 @@ import pytest
 from consilium.node.local.cluster import create_cluster
 from consilium.node.stores.disk import note_contradiction
 from consilium.storage.clock import CLOCK_VARIABLE
-from consilium.storage.leveldb import folder_lock
+from consilium.storage.locks import folder_lock
 
 
 def edit(path: Path, old: str, new: str) -> None:

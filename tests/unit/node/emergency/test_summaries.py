@@ -14,8 +14,7 @@ from consilium.contracts.people import (
 )
 from consilium.ledger.errors import Refused
 from consilium.storage import files
-from tests.unit.contracts import care, summarising
-from tests.unit.contracts import world as w
+from tests.unit.contracts import care, summarising, world as w
 from tests.unit.contracts.golden_erasure_cases import erasing
 from tests.unit.contracts.world import DAN, DORA, PETRA, SOUTH, some
 from tests.unit.node.summarised import Ward

@@ -11,8 +11,7 @@ import pytest
 
 from consilium.client.acts import guests, patients
 from consilium.client.official_numbers import official_number
-from consilium.client.rpc import RpcClient
-from consilium.client.rpc import patients as rpc
+from consilium.client.rpc import RpcClient, patients as rpc
 from consilium.client.rpc.patients import Asker
 from consilium.client.wallet import Wallet, cards
 from consilium.ledger.errors import Refused

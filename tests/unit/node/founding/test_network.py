@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from consilium import applications
+from consilium.client.wallet.file import LOCAL_COST
 from consilium.contracts.people import identity
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -20,6 +21,7 @@ from consilium.node.founding.network import (
     FoundingCard,
     Place,
 )
+from consilium.node.local.folders import CONFIG_FILE, WALLET_FILE
 from consilium.storage import files
 
 TIME_MS = 1_800_000_000_000
@@ -28,7 +30,7 @@ TIME_MS = 1_800_000_000_000
 def make(folder: Path, name: str, port: int = 7100, **more: object) -> FoundingCard:
     place = Place(f"{name}.example:{port}", ("127.0.0.1", port), **more)  # type: ignore[arg-type]
     return network.make_folder(
-        folder / name, name, place, "a passphrase", passphrase_file="passphrase", cost=network.LOCAL_COST
+        folder / name, name, place, "a passphrase", passphrase_file="passphrase", cost=LOCAL_COST
     )
 
 
@@ -65,8 +67,8 @@ def test_a_card_names_what_the_folder_holds(tmp_path: Path) -> None:
     card = make(tmp_path, "anna")
     assert network.read_card(tmp_path / "anna" / "card.json") == card
     assert files.load_node_key(tmp_path / "anna" / "node.key").public == card.node_key
-    config = load_config(tmp_path / "anna" / network.CONFIG_FILE, {})
-    assert config.custodian.wallet_file == network.WALLET_FILE
+    config = load_config(tmp_path / "anna" / CONFIG_FILE, {})
+    assert config.custodian.wallet_file == WALLET_FILE
     assert card.peer.address == "anna.example:7100"
 
 

@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from consilium.client.wallet import Wallet
+from consilium.client.wallet.file import LOCAL_COST
 from consilium.consensus.messages import sign_prepare, verify_message
 from consilium.ledger.block import Block
 from consilium.ledger.errors import PeerFault, Refused
@@ -16,6 +17,7 @@ from consilium.ledger.transaction import Operation, sign_transaction, verify_tra
 from consilium.node.config import load_config
 from consilium.node.founding import network as founding
 from consilium.node.founding.network import Place
+from consilium.node.local.folders import CONFIG_FILE
 from consilium.node.stores.disk import (
     init_stores,
     read_genesis,
@@ -35,7 +37,7 @@ def found(folder: Path, network: str, time_ms: int) -> Genesis:
             Place(f"{name}.example:7100", ("127.0.0.1", 7100)),
             "a passphrase",
             passphrase_file="passphrase",
-            cost=founding.LOCAL_COST,
+            cost=LOCAL_COST,
         )
         for name in FOUNDERS
     ]
@@ -58,7 +60,7 @@ def test_a_new_network_is_named_by_the_old_ones_last_header_and_believes_nothing
     last = last_header_of(old)
     new = found(tmp_path / "new", last.hash.hex(), NEW_MS)
     for name in FOUNDERS:
-        config = load_config(tmp_path / "new" / name / founding.CONFIG_FILE, {})
+        config = load_config(tmp_path / "new" / name / CONFIG_FILE, {})
         assert read_genesis(config).network == last.hash.hex()
     assert new.chain_id != old.chain_id
     other = msgspec.structs.replace(new, network=Block(last.header, []).hash[::-1].hex())

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from consilium.client.wallet.file import LOCAL_COST
 from consilium.contracts.kernel.settings import DEFAULTS
 from consilium.ledger.errors import Refused
 from consilium.node.founding import (
@@ -28,7 +29,7 @@ def cards(tmp_path: Path) -> list[FoundingCard]:
             name,
             Place(f"127.0.0.1:{7100 + number}", ("127.0.0.1", 0)),
             "a long passphrase",
-            cost=network.LOCAL_COST,
+            cost=LOCAL_COST,
         )
         for number, name in enumerate(("anna", "bert", "carl"))
     ]

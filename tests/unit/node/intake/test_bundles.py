@@ -14,12 +14,12 @@ from consilium.client.acts.history import records_of
 from consilium.client.rpc import Submission
 from consilium.client.sealing.sharing import make_compartment
 from consilium.client.wallet import KeptCompartment, Wallet
+from consilium.client.wallet.file import LOCAL_COST
 from consilium.gateway.bundle import PatientKey, parse_bundle
 from consilium.gateway.synthetic import generate_bundle
 from consilium.gateway.synthetic_labelled import generate_labelled
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import verify_transaction
-from consilium.node.founding import network
 from consilium.node.intake import bundles
 from consilium.node.intake.journal import IntakeJournal
 from consilium.node.intake.whose import Word
@@ -37,7 +37,7 @@ def _file(folder: Path, name: str, raw: bytes) -> Path:
 
 
 def test_a_patient_has_one_wallet(tmp_path: Path) -> None:
-    accounts = bundles.FolderAccounts(tmp_path, "a passphrase", network.LOCAL_COST)
+    accounts = bundles.FolderAccounts(tmp_path, "a passphrase", LOCAL_COST)
     first = accounts.patient(KEY)
     assert accounts.patient(KEY).identity == first.identity
     assert (accounts.known(KEY), accounts.known(OTHER)) == (first.identity, None)
@@ -52,14 +52,14 @@ def test_a_patient_has_one_wallet(tmp_path: Path) -> None:
 
 def test_a_wallet_that_the_released_program_named_is_found(tmp_path: Path) -> None:
     wallet = Wallet.create("patient", "patient")
-    wallets.save(wallet, tmp_path / f"{KEY}.wallet", "a passphrase", network.LOCAL_COST)
-    accounts = bundles.FolderAccounts(tmp_path, "a passphrase", network.LOCAL_COST)
+    wallets.save(wallet, tmp_path / f"{KEY}.wallet", "a passphrase", LOCAL_COST)
+    accounts = bundles.FolderAccounts(tmp_path, "a passphrase", LOCAL_COST)
     assert accounts.patient(KEY).identity == accounts.known(KEY) == wallet.identity
     assert len(list(tmp_path.iterdir())) == 1
 
 
 def test_a_saved_wallet_is_found_again(tmp_path: Path) -> None:
-    accounts = bundles.FolderAccounts(tmp_path, "a passphrase", network.LOCAL_COST)
+    accounts = bundles.FolderAccounts(tmp_path, "a passphrase", LOCAL_COST)
     before = accounts.patient(KEY)
     accounts.save(KEY, before)
     assert accounts.patient(KEY).identity == before.identity
@@ -73,12 +73,12 @@ def test_a_wallet_is_opened_once_until_somebody_changes_it(
     monkeypatch.setattr(
         wallets, "load", lambda path, passphrase: opened.append(path) or load(path, passphrase)
     )
-    made = bundles.FolderAccounts(tmp_path, "a passphrase", network.LOCAL_COST).patient(KEY)
-    accounts = bundles.FolderAccounts(tmp_path, "a passphrase", network.LOCAL_COST)
+    made = bundles.FolderAccounts(tmp_path, "a passphrase", LOCAL_COST).patient(KEY)
+    accounts = bundles.FolderAccounts(tmp_path, "a passphrase", LOCAL_COST)
     assert accounts.known(KEY) == accounts.patient(KEY).identity == made.identity
     assert len(opened) == 1
     changed = made.keeping(KeptCompartment(bytes(16), 0, make_compartment(1, 1)))
-    wallets.save(changed, accounts.path(KEY), "a passphrase", network.LOCAL_COST, replace=True)
+    wallets.save(changed, accounts.path(KEY), "a passphrase", LOCAL_COST, replace=True)
     assert accounts.patient(KEY).compartment_secret(bytes(16), 0) is not None
     assert len(opened) == 2
 
@@ -95,7 +95,7 @@ def test_without_a_passphrase_the_folder_keeps_one(tmp_path: Path) -> None:
     assert refused.value.code == "wallet.wrong_passphrase"
 
 
-@pytest.mark.parametrize(("kept", "cost"), [(None, network.LOCAL_COST), ("a passphrase", wallets.STANDARD)])
+@pytest.mark.parametrize(("kept", "cost"), [(None, LOCAL_COST), ("a passphrase", wallets.STANDARD)])
 def test_only_a_random_passphrase_may_be_cheap_to_try(
     kept: str | None, cost: wallets.Cost, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -120,7 +120,7 @@ def test_a_weak_passphrase_names_the_wallets_and_makes_nothing(tmp_path: Path) -
 def test_one_wallet_is_one_patient(tmp_path: Path) -> None:
     path = tmp_path / "ada.wallet"
     wallet = Wallet.create("Ada", "patient")
-    wallets.save(wallet, path, "a passphrase", network.LOCAL_COST)
+    wallets.save(wallet, path, "a passphrase", LOCAL_COST)
     account = bundles.SingleAccount(path, "a passphrase")
     assert account.identity == account.known(KEY) == account.patient(KEY).identity == wallet.identity
     with pytest.raises(Refused, match=r"wallet\.wrong_passphrase"):
@@ -132,13 +132,13 @@ def test_an_own_wallet_is_opened_once_for_each_state_of_its_file(
 ) -> None:
     path, opened, load = tmp_path / "ada.wallet", [], wallets.load
     wallet = Wallet.create("Ada", "patient")
-    wallets.save(wallet, path, "a passphrase", network.LOCAL_COST)
+    wallets.save(wallet, path, "a passphrase", LOCAL_COST)
     monkeypatch.setattr(wallets, "load", lambda *given: opened.append(given) or load(*given))
     account = bundles.SingleAccount(path, "a passphrase")
     assert account.patient(KEY) is account.patient(KEY)
     assert len(opened) == 1
     later = wallet.keeping(KeptCompartment(bytes(16), 0, make_compartment(1, 1)))
-    wallets.save(later, path, "a passphrase", network.LOCAL_COST, replace=True)
+    wallets.save(later, path, "a passphrase", LOCAL_COST, replace=True)
     assert account.patient(KEY).compartments == later.compartments
     path.unlink()
     with pytest.raises(Refused, match=r"wallet\.missing"):

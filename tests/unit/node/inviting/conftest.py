@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from consilium.client.wallet.file import LOCAL_COST
 from consilium.node.config import Config
 from consilium.node.founding import network
 from consilium.node.founding.network import Place
@@ -21,7 +22,7 @@ def host(tmp_path: Path) -> Config:
     """The folder of a founder whose node does not run."""
     place = Place("west.example:7100", ("127.0.0.1", 7100), ("127.0.0.1", 9))
     card = network.make_folder(
-        tmp_path / "west", "west", place, "a passphrase", passphrase_file="x", cost=network.LOCAL_COST
+        tmp_path / "west", "west", place, "a passphrase", passphrase_file="x", cost=LOCAL_COST
     )
     return network.join(tmp_path / "west", network.found("west", [card], 1_700_000_000_000), [], {})
 

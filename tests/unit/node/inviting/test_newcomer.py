@@ -16,6 +16,7 @@ from consilium.node.founding import network
 from consilium.node.founding.network import Place
 from consilium.node.inviting import newcomer
 from consilium.node.inviting.invitation import Invitation, read_invitation, to_json
+from consilium.node.local.folders import CARD_FILE, CONFIG_FILE
 from consilium.node.stores.disk import open_stores
 from consilium.node.stores.promises import promise_owner
 from consilium.storage.files import load_node_key
@@ -51,16 +52,16 @@ def test_every_end_is_gone_on_from(tmp_path: Path, invitation: Invitation) -> No
             if path.exists()
         ]
         steps(folder, invitation)
-        card = network.read_card(folder / network.CARD_FILE)
+        card = network.read_card(folder / CARD_FILE)
         assert keys in ([], [(folder / "node.key").read_bytes()])
         assert sorted(os.listdir(folder)) == sorted(os.listdir(tmp_path / "whole"))
         assert sorted(os.listdir(folder / "data")) == sorted(os.listdir(tmp_path / "whole" / "data"))
-        config = network.load_config(folder / network.CONFIG_FILE, {})
+        config = network.load_config(folder / CONFIG_FILE, {})
         with ExitStack() as stack:
             owner = promise_owner(invitation.document().chain_id, load_node_key(config.key_path).public)
             open_stores(config, owner, stack)
         assert steps(folder, invitation) == ["joined"]
-        assert network.read_card(folder / network.CARD_FILE) == card
+        assert network.read_card(folder / CARD_FILE) == card
 
 
 def test_somebody_elses_folder_is_left_alone(tmp_path: Path, invitation: Invitation) -> None:
@@ -83,7 +84,7 @@ def test_a_refused_invitation_changes_nothing(tmp_path: Path, host: Config, invi
     before = {path: path.read_bytes() for path in folder.iterdir() if path.is_file()}
     with suppress(Refused), newcomer.as_before_if_refused(folder):
         steps(folder, invitation)
-        (folder / network.CARD_FILE).write_text("another address")
+        (folder / CARD_FILE).write_text("another address")
         raise Refused("invitation.used")
     assert {path: path.read_bytes() for path in folder.iterdir() if path.is_file()} == before
 

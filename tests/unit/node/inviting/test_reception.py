@@ -11,6 +11,7 @@ import pytest
 
 from consilium.client.rpc.values import Hex32, Hex64, decode_json, encode_json
 from consilium.client.wallet import Wallet
+from consilium.client.wallet.file import LOCAL_COST
 from consilium.contracts.network import ballot, rules
 from consilium.contracts.registry import default_registry
 from consilium.ledger import codec
@@ -24,6 +25,7 @@ from consilium.node.inviting import visitors_book
 from consilium.node.inviting.progress import Ledger
 from consilium.node.inviting.reception import Answer, Reception
 from consilium.node.inviting.visitors_book import Arrival, Visitor, VisitorsBook
+from consilium.node.local.folders import CONFIG_FILE
 from tests.unit.contracts import world as w
 from tests.unit.contracts.network.test_governance import A, B, C, Council
 from tests.unit.node.inviting.conftest import DAY_MS, invited
@@ -64,14 +66,14 @@ class Table:
 
     async def reload(self) -> Config:
         self.step()
-        self.host = load_config(self.host.folder / network.CONFIG_FILE, {})
+        self.host = load_config(self.host.folder / CONFIG_FILE, {})
         return self.host
 
     def start(self) -> Reception:
         names = {self.council.node(one).key.public: one.name for one in (A, B, C)}
         council = self.council
         return Reception(
-            config=load_config(self.host.folder / network.CONFIG_FILE, {}),
+            config=load_config(self.host.folder / CONFIG_FILE, {}),
             chain_id=council.chain_id,
             ledger=lambda: Ledger(council.state, council.time_ms, council.validators, names),
             submitter=self,
@@ -82,7 +84,7 @@ class Table:
     def arrival(self, tmp_path: Path, name: str = "anna") -> Arrival:
         """A newcomer's card, signed for this network."""
         place = Place(f"{name}.example:7100", ("127.0.0.1", 7100))
-        card = network.make_folder(tmp_path / name, name, place, "a passphrase", cost=network.LOCAL_COST)
+        card = network.make_folder(tmp_path / name, name, place, "a passphrase", cost=LOCAL_COST)
         wallet = Wallet.create(name, network.INSTITUTION_ROLE)
         key = network.files.load_node_key(tmp_path / name / "node.key")
         card = network.make_card(name, card.address, key, wallet)

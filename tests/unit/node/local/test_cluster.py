@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from consilium.ledger.errors import Refused
-from consilium.node.founding import network
 from consilium.node.local import cluster
+from consilium.node.local.folders import CONFIG_FILE
 from consilium.node.local.ports import LOOPBACK
 
 COMPOSE = Path(__file__).resolve().parents[4] / "compose.yaml"
@@ -79,7 +79,7 @@ def test_for_containers_each_node_is_a_host(tmp_path: Path) -> None:
 def test_taken_ports_are_left_and_everybody_is_told(tmp_path: Path) -> None:
     nodes = cluster.create_cluster(tmp_path / "demo", 2)
     before = [node.config() for node in nodes]
-    path = nodes[0].path / network.CONFIG_FILE
+    path = nodes[0].path / CONFIG_FILE
     path.write_text(path.read_text() + "\n# a line of mine\n")
     with socket.create_server((LOOPBACK, before[0].p2p.port)):
         with pytest.raises(Refused) as refused:
@@ -96,9 +96,9 @@ def test_taken_ports_are_left_and_everybody_is_told(tmp_path: Path) -> None:
 
 def test_free_ports_are_kept(tmp_path: Path) -> None:
     nodes = cluster.create_cluster(tmp_path / "demo", 2)
-    before = [(node.path / network.CONFIG_FILE).read_bytes() for node in nodes]
+    before = [(node.path / CONFIG_FILE).read_bytes() for node in nodes]
     cluster._settle_ports(nodes, nodes)
-    assert [(node.path / network.CONFIG_FILE).read_bytes() for node in nodes] == before
+    assert [(node.path / CONFIG_FILE).read_bytes() for node in nodes] == before
 
 
 @pytest.mark.parametrize("missing", ["genesis.json", "node-0/consilium.toml"])

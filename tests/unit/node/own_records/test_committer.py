@@ -5,8 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
 from consilium.client.readings import COMMITTED_WITHIN_MS, READING_VERSION, OwnReading
 from consilium.contracts.access import readings

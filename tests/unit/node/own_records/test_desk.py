@@ -8,8 +8,7 @@ from typing import Any
 
 import pytest
 
-from consilium.client.acts import erasure
-from consilium.client.acts import records as recording
+from consilium.client.acts import erasure, records as recording
 from consilium.client.readings import OwnRequest, look_digest
 from consilium.client.sealing import boxes
 from consilium.client.sealing.envelope import Context

@@ -18,8 +18,7 @@ from consilium.node.intake.journal import JOURNAL_FILE, IntakeJournal
 from consilium.node.receiving import road
 from consilium.node.receiving.inbox import Inbox, Run
 from consilium.node.receiving.road import recording_beside
-from tests.unit.node.receiving.test_road import ADA, SOURCE, Ended, pulse
-from tests.unit.node.receiving.test_road import opened as opened
+from tests.unit.node.receiving.test_road import ADA, SOURCE, Ended, opened as opened, pulse
 
 _keys = itertools.count()
 

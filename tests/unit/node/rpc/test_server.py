@@ -11,14 +11,12 @@ from typing import Any
 
 import aiohttp
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
 from consilium.client.rpc import RpcClient
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.node.config_sections import RpcSection
-from consilium.node.rpc import clients, entrance
-from consilium.node.rpc import server as rpc
+from consilium.node.rpc import clients, entrance, server as rpc
 from tests.certificates import self_signed
 from tests.unit.node.fake_node import TOKEN, FakeNode, Running, event_at, served, transaction_id
 

@@ -9,8 +9,7 @@ from typing import Any
 
 import pytest
 
-from consilium.client.acts import access, consent
-from consilium.client.acts import records as recording
+from consilium.client.acts import access, consent, records as recording
 from consilium.client.staff_names import Question, names_digest
 from consilium.client.wallet import Wallet
 from consilium.ledger.crypto import verify

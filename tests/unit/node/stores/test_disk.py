@@ -11,8 +11,8 @@ import pytest
 
 from consilium.ledger.errors import Refused
 from consilium.node.config import Config, load_config
-from consilium.node.founding.network import CONFIG_FILE
 from consilium.node.local import cluster
+from consilium.node.local.folders import CONFIG_FILE
 from consilium.node.stores import disk
 from consilium.node.stores.backup import check_stores
 from consilium.node.stores.disk import (
