@@ -13,12 +13,12 @@ ARG PIP_CERT
 ARG NODE_EXTRA_CA_CERTS
 ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_CACHE_DIR=1 PIP_NO_INPUT=1
 WORKDIR /source
-COPY requirements-image.lock requirements-build.lock ./
+COPY requirements/image.lock requirements/build.lock requirements/
 # Nothing is resolved here: exactly the files whose hashes the locks name. The client for object stores is among them.
 RUN python3 -m venv /opt/consilium \
- && /opt/consilium/bin/pip install --require-hashes -r requirements-image.lock \
+ && /opt/consilium/bin/pip install --require-hashes -r requirements/image.lock \
  && python3 -m venv /opt/build \
- && /opt/build/bin/pip install --require-hashes -r requirements-build.lock
+ && /opt/build/bin/pip install --require-hashes -r requirements/build.lock
 COPY . .
 RUN /opt/build/bin/pip wheel --no-deps --no-build-isolation --no-index --wheel-dir /wheels . \
  && /opt/consilium/bin/pip install --no-deps --no-index /wheels/*.whl \
@@ -38,6 +38,6 @@ VOLUME /var/lib/consilium
 EXPOSE 7100 7200
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s --retries=3 \
-  CMD ["python", "-I", "-m", "consilium.node.alive"]
+  CMD ["python", "-I", "-m", "consilium.node.app.healthcheck"]
 ENTRYPOINT ["consilium"]
 CMD ["--help"]

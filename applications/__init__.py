@@ -2,11 +2,11 @@
 
     applications/<name>/contract.py   operations, state, events and refusals; pure
     applications/<name>/client.py     a function for each operation, named as it is
-    applications/<name>/commands.py   `consilium <name> …`, a command for each function
-    applications/<name>/refusals.py   what its clients refuse beside the contract; only where they do
+    applications/<name>/cli/          `consilium <name> …`, a command for each function
+    applications/<name>/errors.py     what its clients refuse beside the contract; only where they do
     applications/<name>/demo.py       `consilium demo <name>`, where it shows itself
-    applications/<name>/offers.py     what others do with it beside their own acts (`client.offers`)
-    applications/<name>/staff.py      what staff do with it in their institution's name (`client.desks`)
+    applications/<name>/hooks.py      what others do with it beside their own acts (`appkit.hooks`)
+    applications/<name>/staff.py      what staff do with it in their institution's name (`appkit.staff_actions`)
     applications/<name>/portal/       its pages (web/portal/README.md)
 
 What is found here is what this program *can* run. What a network runs follows from its state alone
@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, Any, Final
 from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:  # who only asks for names does not wait for all contracts
-    from consilium.client.desks import Desks
+    from consilium.appkit.staff_actions import Desks
     from consilium.contracts.kernel.operation import Contract, Refusal
     from consilium.contracts.registry import Registry, Rulebook
 
@@ -36,9 +36,12 @@ FOLDER: Final = Path(__file__).parent
 ABOUT_CHARS_MAX: Final = 800
 DIGEST_CHARS: Final = 16
 DEMO: Final = "demo.py"
-OFFERS: Final = "offers.py"
 STAFF: Final = "staff.py"
-PARTS: Final = ("__init__.py", "client.py", "commands.py", "contract.py")
+PARTS: Final = ("__init__", "client", "contract")
+COMMANDS: Final = ("cli.commands", "cli", "commands")
+ERRORS: Final = ("errors", "refusals")
+HOOKS: Final = ("hooks", "offers")
+"""The names that a part may have. The last of each is the name that release ef180154 documented."""
 
 
 @cache
@@ -46,7 +49,8 @@ def names() -> tuple[str, ...]:
     """The applications, in order. Raises Refused `application.broken` where a folder is none."""
     folders = sorted(one.name for one in FOLDER.iterdir() if one.is_dir() and one.name != "__pycache__")
     for name in folders:
-        missing = [part for part in PARTS if not (FOLDER / name / part).is_file()]
+        missing = [f"{part}.py" for part in PARTS if not _part(name, part)]
+        missing += [] if _part(name, *COMMANDS) else ["cli.py"]
         if missing or not name.isidentifier():
             raise Refused(
                 "application.broken", f"{FOLDER / name}: without {', '.join(missing) or 'a usable name'}"
@@ -63,7 +67,8 @@ def contracts() -> tuple[Contract, ...]:
 @cache
 def refusals(name: str) -> tuple[Refusal, ...]:
     """What an application refuses: its contract, and its clients beside that. Raises Refused `application.broken`."""
-    own = module(name, "refusals").REFUSALS if (FOLDER / name / "refusals.py").is_file() else ()
+    part = _part(name, *ERRORS)
+    own = module(name, part).REFUSALS if part else ()
     return (*_contract(name).refusals, *own)
 
 
@@ -101,6 +106,8 @@ def digests() -> dict[str, str]:
 
 def agreed_files(name: str) -> list[Path]:
     """An application's contract, and the files beside it that it imports: what must give the same on every node."""
+    if (FOLDER / name / "contract" / "__init__.py").is_file():
+        return sorted((FOLDER / name / "contract").glob("*.py"))
     found: list[Path] = []
     waiting = ["contract"]
     while waiting:
@@ -170,11 +177,11 @@ def shown() -> tuple[str, ...]:
 
 
 def offered(what: str) -> Any:
-    """What an application lets others do beside their own acts, by a word of `client.offers`. Raises Refused
+    """What an application lets others do beside their own acts, by a word of `appkit.hooks`. Raises Refused
     `application.not_offered`."""
     for name in names():
-        if (FOLDER / name / OFFERS).is_file():
-            found = getattr(module(name, "offers"), what, None)
+        if part := _part(name, *HOOKS):
+            found = getattr(module(name, part), what, None)
             if found is not None:
                 return found
     raise Refused("application.not_offered", what)
@@ -187,6 +194,25 @@ def desks() -> Desks:
     if broken is not None:
         raise Refused("application.broken", f"{FOLDER / broken / STAFF}: no ACTS")
     return {name: one.ACTS for name, one in found.items()}
+
+
+def commands(name: str) -> ModuleType:
+    """Import the module whose `app` holds an application's commands."""
+    return module(name, _part(name, *COMMANDS))
+
+
+def has_hooks(name: str) -> bool:
+    """Return whether an application offers hooks to other applications."""
+    return bool(_part(name, *HOOKS))
+
+
+def _part(name: str, *candidates: str) -> str:
+    """Return the first candidate that is a module of the application, or an empty string."""
+    for part in candidates:
+        path = FOLDER.joinpath(name, *part.split("."))
+        if path.with_suffix(".py").is_file() or (path / "__init__.py").is_file():
+            return part
+    return ""
 
 
 def module(name: str, part: str) -> ModuleType:

@@ -1,1 +1,1 @@
-"""The SDK: wallet, sealing, submitting, verifying."""
+"""The client library: RPC, wallets, encryption, transactions and a function for each ledger operation."""

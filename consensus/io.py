@@ -1,6 +1,6 @@
 """The whole surface of the machine: what goes in, what comes out, and what each effect waits for.
 
-The host (node/agreement/driver.py) owns all that touches the world. Its whole loop is:
+The host (node/consensus/driver.py) owns all that touches the world. Its whole loop is:
 
     replica = Replica(key, context, promise, config, abstain_below)
     effects = replica.step(Started(), now())

@@ -1,1 +1,6 @@
-"""The FHIR R4 face of an institution."""
+"""The processes beside a node: the FHIR endpoint, the MLLP listener and the FHIR connector.
+
+A FHIR request passes through `rest` (parsing), `smart` (authentication) and `charts` (the access decision and
+decryption), and then `search`, `bulk`, `consent`, `subscriptions` or `writes`. Searches only cover charts that the
+requester has opened: there is no index of all patients.
+"""

@@ -5,7 +5,7 @@ Python says what is right. Each hashing loop is the twin of one in `crypto`, `me
 bytes, so that nodes with and without the wheel agree and keep the same files. It neither decodes nor verifies, and it
 refuses nothing: what is not as a healthy node has it goes back to the twin (`Irregular`).
 
-The curve is for `client.sealing.group` alone. It tests bytes from outside, so nothing that nodes agree on may use it.
+The curve is for `client.crypto.group` alone. It tests bytes from outside, so nothing that nodes agree on may use it.
 
 The source is in `compiled/`; docs/adr/0081-hashing-loops-have-compiled-twins.md and
 docs/adr/0083-sealing-multiplies-in-the-optional-wheel.md say why.

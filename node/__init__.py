@@ -1,1 +1,1 @@
-"""A node: its process and the one that checks signatures for it; wiring, RPC, CLI."""
+"""The node process: consensus driver, mempool, synchronisation, stores, custody, services and RPC."""

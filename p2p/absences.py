@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import structlog
 
-from consilium.p2p.log_throttle import LogThrottle
+from consilium.runtime.logging.throttle import LogThrottle
 
 GONE: Final = "p2p.link_ended"
 BACK: Final = "p2p.peer_back"

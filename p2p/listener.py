@@ -29,12 +29,12 @@ from aiohttp import web
 from consilium.ledger.errors import PeerFault
 from consilium.p2p import tls
 from consilium.p2p.connection import ABOUT_HEADER, Connection
-from consilium.p2p.cutting import cut
-from consilium.p2p.door import Door
 from consilium.p2p.frame import FRAME_BYTES_MAX, GARBAGE_WEIGHT
 from consilium.p2p.metrics import MeshMetrics
-from consilium.p2p.places import Places
 from consilium.p2p.policy import Address, MeshPolicy
+from consilium.runtime.net.abort import cut
+from consilium.runtime.net.connection_slots import Places
+from consilium.runtime.net.listener import Door
 
 FAILURES_SAID_EVERY_S: Final = 10.0
 """Of handshakes that fail one is logged in so long, with how many were not; all are counted."""

@@ -20,9 +20,9 @@ sys.path.insert(0, str(ROOT))
 from rich.console import Console  # noqa: E402
 
 from consilium import applications  # noqa: E402
-from consilium.client.replay import Adapter  # noqa: E402
-from consilium.client.terminal.completing import complete  # noqa: E402
-from consilium.node.logs import configure_logging  # noqa: E402
+from consilium.appkit.cli.runner import complete  # noqa: E402
+from consilium.runtime.logging.setup import configure_logging  # noqa: E402
+from consilium.testkit.cases import Adapter  # noqa: E402
 from scripts.known_answers import report, speed  # noqa: E402
 from scripts.known_answers.reading import (  # noqa: E402
     BadFolder,
@@ -61,8 +61,12 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
 
 def adapters() -> dict[str, type[Adapter]]:
     """The adapters of all applications that have one."""
-    names = [name for name in applications.names() if (applications.FOLDER / name / "replay.py").is_file()]
-    return {name: applications.module(name, "replay").Replay for name in names}
+    names = [
+        name
+        for name in applications.names()
+        if (applications.FOLDER / name / "tests" / "replay.py").is_file()
+    ]
+    return {name: applications.module(name, "tests.replay").Replay for name in names}
 
 
 def choose(about: Mapping[str, Any], known: Mapping[str, type[Adapter]]) -> type[Adapter] | str:
@@ -72,7 +76,10 @@ def choose(about: Mapping[str, Any], known: Mapping[str, type[Adapter]]) -> type
     if taking:
         return taking[0] if len(taking) == 1 else shared(taking)
     said = f"application {about['application']!r}" if "application" in about else "no application is named"
-    return f"{said}, and no adapter takes it; adapters: {', '.join(known) or 'none'} (applications/NAME/replay.py)"
+    return (
+        f"{said}, and no adapter takes it; adapters: {', '.join(known) or 'none'} "
+        + "(applications/NAME/tests/replay.py)"
+    )
 
 
 def read(

@@ -24,13 +24,13 @@ ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT))
 
 from consilium.client.rpc.values import Hex32  # noqa: E402
+from consilium.config.loader import write_peers  # noqa: E402
+from consilium.config.sections import Peer  # noqa: E402
 from consilium.ledger.crypto import SigningKey  # noqa: E402
-from consilium.node.config import write_peers  # noqa: E402
-from consilium.node.config_sections import Peer  # noqa: E402
-from consilium.node.local.ports import Reservation  # noqa: E402
-from consilium.node.logs import configure_logging  # noqa: E402
-from consilium.node.testing import LocalCluster  # noqa: E402
 from consilium.p2p.mesh import Address  # noqa: E402
+from consilium.runtime.logging.setup import configure_logging  # noqa: E402
+from consilium.runtime.net.ports import Reservation  # noqa: E402
+from consilium.testkit.local_cluster import LocalCluster  # noqa: E402
 from scripts.crash_matrix import overheard  # noqa: E402
 from scripts.crash_matrix.audit import audit  # noqa: E402
 from scripts.crash_matrix.fleet import Fleet  # noqa: E402

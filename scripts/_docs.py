@@ -65,8 +65,8 @@ TABLES: Final[dict[str, Callable[[], str]]] = {
     **{f"application {name}": partial(contracts.application, name) for name in applications.names()},
 }
 FILES: Final[dict[str, Callable[[], str]]] = {
-    "node/cli/described.json": commands.described,
-    "node/inspection/shapes.json": formats.page,
+    "cli/help_index.json": commands.described,
+    "cli/inspect/shapes.json": formats.page,
     "web/client/refusals.js": browser.refusals,
     "web/client/shapes.js": browser.shapes,
 }
@@ -122,7 +122,7 @@ def pages() -> Iterator[Path]:
     yield from sorted(ROOT.glob("*.md"))
     yield from sorted((ROOT / "docs").rglob("*.md"))
     yield from sorted((ROOT / "applications").glob("*/README.md"))
-    yield from sorted((ROOT / "client").glob("*.py"))
+    yield from sorted((ROOT / "sdk").glob("*.py"))
 
 
 def rewritten(text: str, path: Path) -> tuple[str, set[str]]:

@@ -27,14 +27,14 @@ sys.path.insert(0, str(ROOT))
 
 from rich.console import Console  # noqa: E402
 
-from consilium.client.terminal.output import table  # noqa: E402
-from consilium.node.config_edit import change_config  # noqa: E402
-from consilium.node.founding import network  # noqa: E402
-from consilium.node.local import processes  # noqa: E402
-from consilium.node.local.folders import CONFIG_FILE  # noqa: E402
-from consilium.node.logs import configure_logging  # noqa: E402
-from consilium.node.testing import LocalCluster  # noqa: E402
-from consilium.storage import files  # noqa: E402
+from consilium.appkit.cli.output import table  # noqa: E402
+from consilium.config.editor import change_config  # noqa: E402
+from consilium.config.layout import CONFIG_FILE  # noqa: E402
+from consilium.node.membership.genesis import ceremony  # noqa: E402
+from consilium.runtime import files  # noqa: E402
+from consilium.runtime.logging.setup import configure_logging  # noqa: E402
+from consilium.testkit.cluster import processes  # noqa: E402
+from consilium.testkit.local_cluster import LocalCluster  # noqa: E402
 from scripts.drill_acts import audit, programs  # noqa: E402
 from scripts.drill_acts.acts import ACTS, AFTER_UPGRADE, UPGRADE, Drill  # noqa: E402
 from scripts.drill_acts.people import Reader  # noqa: E402
@@ -122,7 +122,7 @@ async def play(arguments: argparse.Namespace, above: Path, record: Record) -> No
         older = set(range(4)) if UPGRADE in chosen else set[int]()
         if older and await asyncio.to_thread(programs.install_older, above):
             record.older = f"commit {programs.RELEASED}"
-            stack.enter_context(mock.patch.object(network, "first_rules", list))
+            stack.enter_context(mock.patch.object(ceremony, "first_rules", list))
         store = stack.enter_context(s3_mock())
         program = (str(above / programs.OLDER), "node", "start")
         cluster = LocalCluster(

@@ -28,8 +28,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-TO_DEVELOP = ("requirements-dev.lock",)
-TO_RUN = ("requirements.lock", "requirements-build.lock")
+TO_DEVELOP = ("requirements/dev.lock",)
+TO_RUN = ("requirements/run.lock", "requirements/build.lock")
 """Locks, by what an environment is for: the second of these installs the project itself."""
 RUN_SUFFIX = "-run"
 SOURCES = ROOT / "src" / "consilium"

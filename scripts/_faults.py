@@ -18,9 +18,9 @@ sys.path.insert(0, str(ROOT))
 
 from rich.console import Console  # noqa: E402
 
-from consilium.client.terminal.output import table  # noqa: E402
-from consilium.node.logs import configure_logging  # noqa: E402
-from consilium.node.testing import LocalCluster  # noqa: E402
+from consilium.appkit.cli.output import table  # noqa: E402
+from consilium.runtime.logging.setup import configure_logging  # noqa: E402
+from consilium.testkit.local_cluster import LocalCluster  # noqa: E402
 from scripts.crash_matrix import system_faults  # noqa: E402
 from scripts.fault_matrix.faults import FAULTS  # noqa: E402
 from scripts.fault_matrix.matrix import Matrix, Row  # noqa: E402

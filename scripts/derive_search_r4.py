@@ -5,7 +5,7 @@
 
 DEFINITIONS_DIR is the folder `package` of HL7's own npm package `hl7.fhir.r4.examples` 4.0.1, of which it reads
 SearchParameter-*.json, CompartmentDefinition-patient.json and StructureDefinition-*.json. Run it by hand: the R4
-definitions are final. It writes `parameters_r4.json` and `summaries_r4.json` in gateway/server/search/, and beside
+definitions are final. It writes `parameters_r4.json` and `summaries_r4.json` in gateway/search/, and beside
 their tests `hl7_parameters.json`, which has HL7's words for the same parameters.
 
 Each parameter has an expression of FHIRPath. HL7 needs few forms of it here, so it is compiled to paths through JSON,
@@ -28,9 +28,9 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from consilium.client.fhir import definitions
+from consilium.formats.fhir import definitions
 
-OUTPUT = Path(__file__).parent.parent / "gateway" / "server" / "search"
+OUTPUT = Path(__file__).parent.parent / "gateway" / "search"
 COMMON = "Resource"
 REFERRED_TO = (
     "Device",
@@ -46,7 +46,7 @@ REFERRED_TO = (
 )
 """What comes with the charts that refer to it; and Task, which HL7 left out of the compartment."""
 
-TESTS = OUTPUT.parents[2] / "tests" / "unit" / "gateway" / "server" / "search"
+TESTS = OUTPUT.parents[1] / "tests" / "unit" / "gateway" / "search"
 EXAMPLES = re.compile(r"/example|-extensions-|-genetic-")
 """Parameters for elements that only a profile has."""
 

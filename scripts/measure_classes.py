@@ -25,7 +25,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from consilium.gateway.classification import Sourced, classify
+from consilium.ingest.classification.classifier import Sourced, classify
 
 PROJECT: Final = Path(__file__).resolve().parent.parent
 LISTS: Final = PROJECT / "tests" / "data"

@@ -26,7 +26,8 @@ from consilium.ledger.transaction import VALIDITY_MAX_MS
 from consilium.ledger.trie import TrieUpdate, root_hash_of
 from consilium.ledger.trie_proof import TrieProof
 from consilium.ledger.validators import Validator, ValidatorSet
-from consilium.storage import faults, pruning, schema
+from consilium.runtime import disk_errors as faults
+from consilium.storage import pruning, schema
 from consilium.storage.bucket_ring import BucketRing
 from consilium.storage.events import (
     EVENT_INDEX_LAST,

@@ -3,7 +3,7 @@
 LevelDB's defaults forgive too much for a validator: a flipped bit in its log silently drops what follows. So checks
 are paranoid, every read verifies its checksum, and a damaged store is never repaired (a repaired one may have
 forgotten a vote's ground): it is refused at opening, with what to do, and halts the node when it shows later.
-A disk that is full or out of reach is no damage, and has a code of its own (`storage.faults`).
+A disk that is full or out of reach is no damage, and has a code of its own (`runtime.disk_errors`).
 Damage is `Refused` at opening only. Once contracts read through the store, a refusal would be taken for a verdict.
 
 A cut-off tail of the log looks like a crash and cannot be told from one: that is what the restart rule of
@@ -20,11 +20,12 @@ from pathlib import Path
 from typing import Any, Final
 
 from consilium.ledger.errors import InvariantBroken, Refused, StoreFailed
-from consilium.storage import engine, faults, log_tail
-from consilium.storage.files import names_in, unmounted
+from consilium.runtime import disk_errors
+from consilium.runtime.files import names_in, unmounted
+from consilium.runtime.locks import lock_folder
+from consilium.storage import engine, log_tail
 from consilium.storage.gate import Gate, GateClosed
 from consilium.storage.kv import Write, prefix_end
-from consilium.storage.locks import lock_folder
 
 WRITE_BUFFER_BYTES: Final = 64 * 1024 * 1024
 """Large: with the default of 4 MB, writers stall for a second while tables are written."""
@@ -58,7 +59,7 @@ def _give_back(folder: Path) -> None:
 
 def _prepare(folder: Path, *, create: bool) -> None:
     """See that the folder is what the caller takes it for, and make it where it shall be made."""
-    with faults.told(folder):
+    with disk_errors.told(folder):
         found = names_in(folder)
         if create:
             if found:
@@ -77,7 +78,7 @@ def _open(folder: Path, *, create: bool, write_buffer_bytes: int, cache_bytes: i
     except Refused as refusal:
         if refusal.code != "store.corrupt":
             raise
-        with faults.told(folder):
+        with disk_errors.told(folder):
             if not log_tail.cut(folder):
                 raise
     return _open_as_is(folder, create, write_buffer_bytes, cache_bytes)
@@ -99,7 +100,7 @@ def _open_as_is(folder: Path, create: bool, write_buffer_bytes: int, cache_bytes
         )
     except engine.IOError as error:
         text = text_of(error)
-        if (code := faults.code_in(text)) is not None:
+        if (code := disk_errors.code_in(text)) is not None:
             raise Refused(code, f"{folder}: {text}") from None
         if f"lock {folder}" in text:
             raise Refused("store.locked", f"{folder}: {text}") from None
@@ -117,7 +118,7 @@ def text_of(error: Exception) -> str:
 
 def _halt(folder: Path, doing: str, error: Exception) -> StoreFailed:
     text = text_of(error)
-    code = faults.code_in(text)
+    code = disk_errors.code_in(text)
     if code is None:
         code = "store.corrupt"
         with suppress(OSError):
@@ -246,7 +247,7 @@ class LevelKV(_LevelReader):
         of which few are open.
 
         Raises Refused: `store.missing`, `store.exists` (creating), `store.locked`, `store.corrupt`, and the codes of
-        `storage.faults`.
+        `runtime.disk_errors`.
         """
         _prepare(folder, create=create)
         self._folder_lock = lock_folder(folder)
@@ -331,7 +332,7 @@ class LevelKV(_LevelReader):
             for _ in self.iterate(b""):
                 count += 1
         except InvariantBroken as broken:
-            raise faults.damage(broken) from broken
+            raise disk_errors.damage(broken) from broken
         return count
 
     def close(self) -> None:

@@ -28,8 +28,8 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from consilium.ledger.errors import InvariantBroken, Refused
-from consilium.storage import faults
-from consilium.storage.files import names_in, unmounted
+from consilium.runtime import disk_errors
+from consilium.runtime.files import names_in, unmounted
 
 RING_SLOTS: Final = 8
 SLOT_BYTES: Final = 16 * 1024
@@ -117,7 +117,7 @@ class PromiseStore:
         """Open the folder, or with `create` make it.
 
         Raises Refused: `promise.missing`, `promise.corrupt`, `promise.wrong_key`, `store.exists` (creating),
-        `store.locked`, and the codes of `storage.faults`.
+        `store.locked`, and the codes of `runtime.disk_errors`.
         """
         if len(owner) != 32:
             raise ValueError("an owner has 32 bytes")
@@ -126,7 +126,7 @@ class PromiseStore:
         self._lock = threading.Lock()
         self._failed = False
         if create:
-            with faults.told(folder):
+            with disk_errors.told(folder):
                 _create(folder)
         self._descriptors = _open_files(folder)
         try:
@@ -207,7 +207,7 @@ class PromiseStore:
             os.fdatasync(descriptor)
         except OSError as error:
             self._failed = True
-            raise faults.failed(
+            raise disk_errors.failed(
                 self.folder, "a vote was written, which therefore never left", error
             ) from error
 
@@ -217,8 +217,8 @@ class PromiseStore:
             for descriptor in self._descriptors:
                 os.fsync(descriptor)
         except OSError as error:
-            refusal = faults.refusal_of(error, self.folder)
-            raise refusal or faults.failed(self.folder, "syncing", error) from error
+            refusal = disk_errors.refusal_of(error, self.folder)
+            raise refusal or disk_errors.failed(self.folder, "syncing", error) from error
 
     def _slot_of(self, name: bytes) -> int | None:
         for slot, kept in enumerate(self._proposals):
@@ -295,7 +295,7 @@ class PromiseStore:
         try:
             return os.pread(self._descriptors[file], length, offset)
         except OSError as error:
-            refusal = faults.refusal_of(error, self.folder)
+            refusal = disk_errors.refusal_of(error, self.folder)
             raise refusal or self._corrupt(f"it cannot be read: {error}") from error
 
     def _corrupt(self, detail: str) -> Refused:
@@ -345,5 +345,7 @@ def _open_files(folder: Path) -> list[int]:
         if isinstance(error, FileNotFoundError):
             code = "promise.corrupt" if descriptors else "promise.missing"
             raise Refused(code, f"{error.filename} is not there{unmounted(folder)}") from None
-        raise (faults.refusal_of(error, folder) or Refused("promise.corrupt", f"{folder}: {error}")) from None
+        raise (
+            disk_errors.refusal_of(error, folder) or Refused("promise.corrupt", f"{folder}: {error}")
+        ) from None
     return descriptors

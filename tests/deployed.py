@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 from typer.main import get_command
 
-from consilium.node.alive import PORT_VARIABLE
-from consilium.node.cli.main import app
-from consilium.node.config import variable_of
-from consilium.node.config_sections import SECTIONS
+from consilium.cli.main import app
+from consilium.config.loader import variable_of
+from consilium.config.sections import SECTIONS
+from consilium.node.app.healthcheck import PORT_VARIABLE
 
 DEPLOY = Path(__file__).resolve().parent.parent / "deploy"
 NGINX = DEPLOY / "nginx" / "consilium.conf"

@@ -12,8 +12,8 @@ import sys
 import time
 from pathlib import Path
 
-from consilium.node.agreement.executor import Executor
-from consilium.node.local import processes
+from consilium.node.consensus.executor import Executor
+from consilium.testkit.cluster import processes
 
 LAG_S = 0.25
 """Longer than a command takes to ask its first question, and shorter than nodes wait for a proposal."""
@@ -42,7 +42,7 @@ def pytest_sessionstart(session):
 
 
 def _run_late():
-    from consilium.node.cli import main
+    from consilium.cli import main
 
     commit_all = Executor.commit_all
 

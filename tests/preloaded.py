@@ -34,10 +34,10 @@ REQUEST_BYTES_MAX = 128 * 1024
 ROOM_FOR_COMMAND = "-" * 1_000
 """An argument that is there to be written over: whoever looks for a node's process reads its command."""
 IMPORTED = (
-    "consilium.node.running",
-    "consilium.node.cli.node",
-    "consilium.node.gateway",
-    "consilium.node.cli.gateway",
+    "consilium.node.app.process",
+    "consilium.cli.node.commands",
+    "consilium.gateway.app.endpoint_process",
+    "consilium.cli.gateway.commands",
     "consilium.applications",
 )
 
@@ -106,7 +106,7 @@ def _main():
     for name in IMPORTED:
         __import__(name)
     _rehearse()
-    sys.modules.pop("consilium.node.cli.main", None)
+    sys.modules.pop("consilium.cli.main", None)
     gc.collect()
     gc.freeze()
     woken, wakes = os.pipe()
@@ -148,8 +148,8 @@ def _rehearse():
     typer = sys.modules["typer.main"]
     typer.get_group = functools.cache(typer.get_group)
     for name in ("node", "gateway"):
-        typer.get_group(sys.modules[f"consilium.node.cli.{name}"].app)
-    config = sys.modules["consilium.node.config"]
+        typer.get_group(sys.modules[f"consilium.cli.{name}.commands"].app)
+    config = sys.modules["consilium.config.loader"]
     with tempfile.TemporaryDirectory() as folder:
         file = Path(folder, "node.toml")
         config.write_config(file, {})
@@ -207,7 +207,7 @@ def pytest_configure(config):
     """Nothing starts before the first node does."""
     if sys.platform != "linux":
         return
-    from consilium.node.local import processes
+    from consilium.testkit.cluster import processes
 
     parents = []
     started_with = _of_python(os.environ)

@@ -1,4 +1,5 @@
-"""Accounts: a function for each operation, and questions. Sums are whole minor units of a currency (`client/money.py`).
+"""Accounts: a function for each operation, and questions. Sums are whole minor units of a currency
+(`formats/money.py`).
 
     dollars = await accounts.currency(session, "USD")
     await accounts.transfer(session, dollars.id, [Part(linden, 120_50, None)])
@@ -16,9 +17,12 @@ from typing import Final
 
 import msgspec
 
-from consilium.applications.accounts import contract, home, voucher
+from consilium.applications.accounts import contract
 from consilium.applications.accounts.contract import Awaited, Part, Rule
-from consilium.applications.accounts.looking import (
+from consilium.applications.accounts.model import voucher
+from consilium.applications.accounts.model.voucher import Voucher
+from consilium.applications.accounts.operations import voucher_holder
+from consilium.applications.accounts.operations.queries import (
     balance as balance,
     currencies as currencies,
     currency as currency,
@@ -26,15 +30,14 @@ from consilium.applications.accounts.looking import (
     pledged as pledged,
     programmes as programmes,
 )
-from consilium.applications.accounts.statement import statement as statement
-from consilium.applications.accounts.voucher import Voucher
-from consilium.client import money
-from consilium.client.acts import carried
-from consilium.client.judging import CertifiedState
-from consilium.client.rehearsal import rehearse
+from consilium.applications.accounts.operations.statement import statement as statement
+from consilium.client.certified_state import CertifiedState
+from consilium.client.operations.identity import carried
 from consilium.client.rpc import Committed
 from consilium.client.session import Session, new_id, require_at_most
+from consilium.client.transactions.dry_run import rehearse
 from consilium.contracts import registry
+from consilium.formats import money
 from consilium.ledger import codec
 from consilium.ledger.transaction import VALIDITY_MAX_MS, Transaction, Verified
 
@@ -179,7 +182,7 @@ async def pledge(
     """Let some of a voucher wait for somebody, who gets it once there is the fact; what nobody took until then is the
     voucher's again. As the institution that is shown the voucher: people at home sign `home.pledge`."""
     soon = await session.tip_ms() + VALIDITY_MAX_MS
-    signed = home.pledge(held, session.chain_id, to, amount, fact, until_ms, soon)
+    signed = voucher_holder.pledge(held, session.chain_id, to, amount, fact, until_ms, soon)
     return await _submit(session, [("accounts.pledge", signed.body)], keep)
 
 
@@ -219,7 +222,7 @@ async def grant(
     """Make a new voucher of a programme's money, where the session's institution has made the fact that somebody earned
     it. People at home sign `home.grant`."""
     soon = await session.tip_ms() + VALIDITY_MAX_MS
-    signed = home.grant(earned, session.chain_id, programme, currency, amount, soon)
+    signed = voucher_holder.grant(earned, session.chain_id, programme, currency, amount, soon)
     return await _submit(session, [("accounts.grant", signed.body)], keep)
 
 

@@ -6,12 +6,13 @@ import asyncio
 from collections.abc import Awaitable, Sequence
 from typing import Final
 
-from consilium.applications.accounts import client, voucher
+from consilium.appkit.demo_output import Stage
+from consilium.applications.accounts import client
 from consilium.applications.accounts.contract import Part
-from consilium.applications.accounts.looking import Currency
+from consilium.applications.accounts.model import voucher
+from consilium.applications.accounts.operations.queries import Currency
 from consilium.client.rpc import Committed
 from consilium.client.session import Session
-from consilium.client.terminal.telling import Stage
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
 

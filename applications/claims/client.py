@@ -22,20 +22,27 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
-from consilium.applications.claims import contract, sealed
-from consilium.applications.claims.cards import Card, Shown, View
+from consilium.applications.claims import contract
 from consilium.applications.claims.contract import CLAIMS, COVERAGES, LINES, PAYMENTS, SETTLED, Claim
-from consilium.applications.claims.marks import mark_of
-from consilium.applications.claims.refusals import NOT_SIGNED, UNKNOWN_CARD
-from consilium.applications.claims.sealed import AppealText, BillText, CoverText, PaymentText, SignedReply
-from consilium.client import letters
-from consilium.client.acts import carried
-from consilium.client.acts.carried import Carried
-from consilium.client.judging import CertifiedState, Remembering
-from consilium.client.letters import letter_digest
-from consilium.client.rehearsal import rehearse
+from consilium.applications.claims.errors import NOT_SIGNED, UNKNOWN_CARD
+from consilium.applications.claims.model import private_data
+from consilium.applications.claims.model.cards import Card, Shown, View
+from consilium.applications.claims.model.nullifiers import mark_of
+from consilium.applications.claims.model.private_data import (
+    AppealText,
+    BillText,
+    CoverText,
+    PaymentText,
+    SignedReply,
+)
+from consilium.client import private_data as letters
+from consilium.client.certified_state import CertifiedState, Remembering
+from consilium.client.operations.identity import carried
+from consilium.client.operations.identity.carried import Carried
+from consilium.client.private_data import letter_digest
 from consilium.client.rpc import Committed
 from consilium.client.session import Session
+from consilium.client.transactions.dry_run import rehearse
 from consilium.client.wallet.pseudonyms import institutions_of
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.facts import FACTS, Fact, FactKind, meant_for
@@ -97,7 +104,7 @@ async def cover(
     """Cover a patient, as the payer; or change that, with the next version: another last day ends it. The patient is
     given the card."""
     shown = card.shown
-    place, sealed_text = shown.place(version), sealed.seal(shown.text_key, text)
+    place, sealed_text = shown.place(version), private_data.seal(shown.text_key, text)
     body = contract.Cover(place, shown.reading_key(version).public, letter_digest(sealed_text))
     left = [(contract.COVERAGE_LETTER, session.identity + place, sealed_text)]
     return await _sent(session, [operation("claims.cover", body)], left, keep=keep)
@@ -120,7 +127,7 @@ async def coverage(session: Session, shown: Shown, known: int = 0) -> tuple[int,
         return None
     place, key = shown.payer + shown.place(found), shown.reading_key(found)
     letter = await letters.fetch(session, (), contract.COVERAGE_LETTER, place, key)
-    return found, sealed.unseal(shown.text_key, letter, CoverText)
+    return found, private_data.unseal(shown.text_key, letter, CoverText)
 
 
 async def payer_of(session: Session, look: bytes) -> Shown:
@@ -201,7 +208,9 @@ async def submit(
     before it makes it, in the same transaction. Returns the claim's id."""
     payer = await identity_of(session, view.payer)
     claim = view.claim(number)
-    letter = sealed.seal(view.claim_text_key(claim), text, sealed.hint(payer.encryption_key, view.look))
+    letter = private_data.seal(
+        view.claim_text_key(claim), text, private_data.hint(payer.encryption_key, view.look)
+    )
     lines = [mark_of(proof) for proof in text.proofs]
     before = [] if handed is None else [operation("claims.confirm", handed.body)]
     evidence = evidence if handed is None else evidence_of(handed, session.identity)
@@ -237,7 +246,7 @@ async def answer(
     keep: Keep | None = None,
 ) -> Committed:
     """Answer a claim, as the payer, as the reply says; an appeal with `upheld` where the answer before it stands."""
-    letter = sealed.seal(view.claim_text_key(claim), reply)
+    letter = private_data.seal(view.claim_text_key(claim), reply)
     body = contract.Answer(claim, outcome or reply.reply.outcome, letter_digest(letter), list(units))
     left = [(contract.REPLY_LETTER, claim, letter)]
     return await _sent(session, [operation("claims.answer", body)], left, [CLAIMS.key(claim)], keep=keep)
@@ -247,7 +256,7 @@ async def appeal(
     session: Session, view: View, claim: bytes, reason: str, keep: Keep | None = None
 ) -> Committed:
     """Disagree with an answer, as the provider."""
-    letter = sealed.seal(view.claim_text_key(claim), AppealText(reason))
+    letter = private_data.seal(view.claim_text_key(claim), AppealText(reason))
     body = contract.Appeal(claim, letter_digest(letter))
     return await _sent(
         session, [operation("claims.appeal", body)], [(contract.APPEAL_LETTER, claim, letter)], keep=keep
@@ -271,7 +280,7 @@ async def pay(
     """Pay a provider for all of these claims or for none, as the payer. `payment` is an id that was drawn for it, and
     the name under which the money moves."""
     readers = await asyncio.gather(*(identity_of(session, one) for one in (provider, session.identity)))
-    letter = sealed.seal_for([one.encryption_key for one in readers], text)
+    letter = private_data.seal_for([one.encryption_key for one in readers], text)
     body = contract.Pay(payment, provider, list(entries), letter_digest(letter), money)
     asked = [CLAIMS.key(entry.claim) for entry in entries]
     left = [(contract.PAYMENT_LETTER, payment, letter)]
@@ -318,31 +327,31 @@ async def billed_before(session: Session, claim: bytes, state: Claim) -> list[by
 async def bill_of(session: Session, view: View, claim: bytes) -> BillText:
     """What a claim says, as its provider or patient. Raises Refused `letters.*`, `claims.unreadable`."""
     letter = await letters.fetch(session, (), contract.CLAIM_LETTER, claim, view.claim_reading_key(claim))
-    return sealed.unseal(view.claim_text_key(claim), letter[sealed.HINT_BYTES :], BillText)
+    return private_data.unseal(view.claim_text_key(claim), letter[private_data.HINT_BYTES :], BillText)
 
 
 async def reply_of(session: Session, view: View, claim: bytes) -> SignedReply:
     """What the payer answered. Raises as `bill_of`."""
     letter = await letters.fetch(session, (), contract.REPLY_LETTER, claim, view.claim_reading_key(claim))
-    return sealed.unseal(view.claim_text_key(claim), letter, SignedReply)
+    return private_data.unseal(view.claim_text_key(claim), letter, SignedReply)
 
 
 async def appeal_of(session: Session, view: View, claim: bytes) -> AppealText:
     """Why the provider disagreed. Raises as `bill_of`."""
     letter = await letters.fetch(session, (), contract.APPEAL_LETTER, claim, view.claim_reading_key(claim))
-    return sealed.unseal(view.claim_text_key(claim), letter, AppealText)
+    return private_data.unseal(view.claim_text_key(claim), letter, AppealText)
 
 
 async def payment_of(session: Session, payment: bytes) -> PaymentText:
     """The sums of a payment, as its payer or provider. Raises as `bill_of`."""
     letter = await letters.fetch(session, (), contract.PAYMENT_LETTER, payment)
-    return sealed.unseal_for(session.wallet, letter, PaymentText)
+    return private_data.unseal_for(session.wallet, letter, PaymentText)
 
 
 async def require_signed(session: Session, answer: SignedReply, payer: bytes) -> None:
     """That an answer was signed by a payer. Raises Refused `claims.not_signed`."""
     by = await CertifiedState(_source(session)).judge(lambda state: identity.KEYS.get(state, answer.key))
-    if by is None or by.identity != payer or not sealed.is_signed(answer, session.chain_id):
+    if by is None or by.identity != payer or not private_data.is_signed(answer, session.chain_id):
         raise NOT_SIGNED(answer.claim.hex())
 
 

@@ -15,15 +15,17 @@ from typing import Final, NamedTuple, TypeVar
 
 from nacl.utils import random
 
-from consilium.applications.claims import reading, typed, words
-from consilium.applications.claims.book import BOOK_FILE, Book, KnownClaim
-from consilium.applications.claims.cards import Card
-from consilium.applications.claims.desk import Office, opened_with
-from consilium.applications.claims.forms import Bill
-from consilium.applications.claims.sums import in_words
-from consilium.client.acts import documents
+from consilium.appkit.demo_output import Stage, Teller
+from consilium.applications.claims.cli import parsers
+from consilium.applications.claims.cli.context import Office, opened_with
+from consilium.applications.claims.model import explanations
+from consilium.applications.claims.model.cards import Card
+from consilium.applications.claims.model.documents import Bill
+from consilium.applications.claims.model.totals import in_words
+from consilium.applications.claims.store import BOOK_FILE, Book, KnownClaim
+from consilium.applications.claims.workflows import patient_claims
+from consilium.client.operations.network import documents
 from consilium.client.session import Session
-from consilium.client.terminal.telling import Stage, Teller
 from consilium.ledger.errors import Refused
 
 INSTITUTIONS: Final = ("Hill Clinic", "North Health Plan", "South Mutual", "West Hospital")
@@ -66,7 +68,7 @@ async def tell(stage: Stage) -> None:
         await _refused(teller, _send(clinic, await _bill(clinic, cards[1], today)))
         teller.tell("It sends the first answer along, and asks for the rest:")
         known = await (await clinic.office()).billing.take(cards[1].shown)
-        await _settle(teller, clinic, south, await _send(clinic, typed.onwards(first, known, today)))
+        await _settle(teller, clinic, south, await _send(clinic, parsers.onwards(first, known, today)))
 
         teller.heading("She reads all of it")
         teller.tell(
@@ -104,7 +106,7 @@ async def _cover(payer: Party, person: bytes, today: date) -> Card:
     example = json.loads(files(f"{__package__}.plans").joinpath(f"{PLAN}.json").read_bytes())
     raw = json.dumps({**example, "from": f"{today.year}-01-01"}).encode()
     plan, _ = await documents.publish(payer.session, raw, "plan.silver", 1, "application/json")
-    said = typed.coverage(payer.session.identity, person, PATIENT, today, None)
+    said = parsers.coverage(payer.session.identity, person, PATIENT, today, None)
     return await (await payer.office()).paying.cover(said, person, plan)
 
 
@@ -113,8 +115,8 @@ async def _bill(clinic: Party, card: Card, today: date) -> Bill:
     desk = (await clinic.office()).billing
     known = await _soon(lambda: desk.take(card.shown))
     plan = await _soon(lambda: desk.plans.on(known.text.plan, today))
-    service = typed.Service(SERVICE, Decimal(1), today, BILLED)
-    return typed.claim(clinic.session.identity, known, plan, service, today=today)
+    service = parsers.Service(SERVICE, Decimal(1), today, BILLED)
+    return parsers.claim(clinic.session.identity, known, plan, service, today=today)
 
 
 async def _send(clinic: Party, bill: Bill) -> KnownClaim:
@@ -154,14 +156,14 @@ async def _refused(teller: Teller, act: Awaitable[object]) -> None:
 async def _read(stage: Stage, card: Card, payer: str) -> None:
     session = stage.sessions[WEST]
 
-    async def settled() -> list[reading.Mine] | None:
-        found = await reading.mine(session, card)
+    async def settled() -> list[patient_claims.Mine] | None:
+        found = await patient_claims.mine(session, card)
         return found if found and found[0].state.state == "paid" else None
 
     for one in await _soon(settled):
         if one.bill is None or one.reply is None:
             raise Refused("demo.failed", "the claim's text is not to be had")
-        said = words.told(
+        said = explanations.told(
             one.bill.bill,
             one.state,
             one.reply.reply,

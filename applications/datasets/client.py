@@ -20,12 +20,15 @@ from typing import Final
 import msgspec
 
 from consilium import applications
-from consilium.applications.datasets import contract, delivery
+from consilium.appkit.hooks import Waits
+from consilium.applications.datasets import contract
 from consilium.applications.datasets.contract import Ordered, Word
-from consilium.applications.datasets.delivery import Row
-from consilium.applications.datasets.duo import Answer, Asked, Condition
-from consilium.applications.datasets.forms import Described
-from consilium.applications.datasets.looking import (
+from consilium.applications.datasets.contract.duo import Answer, Asked, Condition
+from consilium.applications.datasets.errors import BAD_OFFER, WITHDRAWN
+from consilium.applications.datasets.formats.documents import Described
+from consilium.applications.datasets.model import delivery
+from consilium.applications.datasets.model.delivery import Row
+from consilium.applications.datasets.operations.queries import (
     Known,
     leaflet,
     offer as look,
@@ -34,15 +37,13 @@ from consilium.applications.datasets.looking import (
     orders as orders,
     read_leaflet,
 )
-from consilium.applications.datasets.refusals import BAD_OFFER, WITHDRAWN
-from consilium.client import money
-from consilium.client.acts import documents, research
-from consilium.client.jointly import Act, as_one
-from consilium.client.judging import CertifiedState
-from consilium.client.offers import Waits
-from consilium.client.rehearsal import rehearse
+from consilium.client.certified_state import CertifiedState
+from consilium.client.operations.charts import research
+from consilium.client.operations.network import documents
 from consilium.client.rpc import Committed
 from consilium.client.session import Session, new_id
+from consilium.client.transactions.atomic import Act, as_one
+from consilium.client.transactions.dry_run import rehearse
 from consilium.contracts import registry
 from consilium.contracts.kernel import facts
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -50,6 +51,7 @@ from consilium.contracts.kernel.earning import programme_of
 from consilium.contracts.kernel.payments import PLEDGED, pledge
 from consilium.contracts.network import documents as published
 from consilium.contracts.network.documents import MediaType
+from consilium.formats import money
 from consilium.ledger import codec
 
 DOCUMENT: Final = "datasets.offer"

@@ -6,13 +6,17 @@ from collections.abc import Awaitable
 from typing import Any, Final
 
 from consilium import applications
-from consilium.applications.datasets import client, forms, looking
-from consilium.applications.datasets.delivery import Row
-from consilium.applications.datasets.duo import Asked
-from consilium.applications.datasets.looking import Known
-from consilium.client.acts import consent, records, research
+from consilium.appkit.demo_output import Stage
+from consilium.applications.datasets import client
+from consilium.applications.datasets.contract.duo import Asked
+from consilium.applications.datasets.formats import documents
+from consilium.applications.datasets.model.delivery import Row
+from consilium.applications.datasets.operations import queries
+from consilium.applications.datasets.operations.queries import Known
+from consilium.client.operations.charts import research
+from consilium.client.operations.consent import consent
+from consilium.client.operations.records import records
 from consilium.client.session import Session, new_id
-from consilium.client.terminal.telling import Stage
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
@@ -52,7 +56,7 @@ async def tell(stage: Stage) -> None:
     permitted = {name: await _permit(one, hospital) for name, one in patients.items()}
 
     teller.heading("Data have terms, and every node reads them")
-    known = await client.offer(hospital, forms.offer_of(OFFERED), await hospital.tip_ms() + MONTH_MS)
+    known = await client.offer(hospital, documents.offer_of(OFFERED), await hospital.tip_ms() + MONTH_MS)
     teller.tell(
         f"{INSTITUTIONS[HOSPITAL]} offers data of four invented patients, who permitted research: for health research "
         f"that is not commercial, at 1,000 euros. {INSTITUTIONS[UNIVERSITY]} asks in three ways:"
@@ -87,7 +91,7 @@ async def tell(stage: Stage) -> None:
     teller.heading("Patients get their share")
     earned = await client.earn(hospital, order)
     currency = known.offered.offer.currency
-    own, each = [await looking.written(hospital, currency, units) for units in (earned.own, earned.each)]
+    own, each = [await queries.written(hospital, currency, units) for units in (earned.own, earned.each)]
     teller.tell(
         f"The university has the data, so the hospital has {own}. The rest became {len(earned.vouchers)} vouchers of "
         f"{each}, handed out in any order. Nobody can tell whose is whose:"
@@ -119,7 +123,7 @@ async def _permit(patient: Session, hospital: Session) -> bytes:
 
 
 def _asked(change: dict[str, Any]) -> Asked:
-    return forms.request_of({**WANTED, **change}).asked
+    return documents.request_of({**WANTED, **change}).asked
 
 
 async def _order(hospital: Session, university: Session, known: Known) -> bytes:

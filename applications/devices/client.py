@@ -10,12 +10,12 @@ from typing import Final, NamedTuple, TypeVar
 
 from consilium.applications.devices import contract
 from consilium.applications.devices.contract import Anchor, Gateway, Look, StandingPlan
-from consilium.client.acts import records
-from consilium.client.acts.history import certified_events_of, events_of
-from consilium.client.judging import CertifiedState
-from consilium.client.rehearsal import rehearse
+from consilium.client.certified_state import CertifiedState
+from consilium.client.operations.network.history import certified_events_of, events_of
+from consilium.client.operations.records import records
 from consilium.client.rpc import BEFORE_ALL, Committed, Cursor
 from consilium.client.session import Session
+from consilium.client.transactions.dry_run import rehearse
 from consilium.client.wallet import Wallet
 from consilium.contracts import registry
 from consilium.contracts.people import identity

@@ -12,19 +12,23 @@ from pathlib import Path
 from typing import Any, Final
 from zoneinfo import ZoneInfo
 
-from consilium.applications.devices import chart, client, contract, holding, looks, words
-from consilium.applications.devices.book import BOOK_FILE, Book, Owner
-from consilium.applications.devices.days import Kept, gaps, readings
-from consilium.applications.devices.deciding import Binding, Outcome
-from consilium.applications.devices.gateway import Gateway, follow
-from consilium.applications.devices.kinds import OXYGEN
-from consilium.applications.devices.looks import Plan
-from consilium.applications.devices.moments import DAY_MS
-from consilium.applications.devices.readings import ClockNote, Reading, Value
-from consilium.applications.devices.recording import record_due
-from consilium.client.acts import charts, records
+from consilium.appkit.demo_output import Stage, Teller
+from consilium.applications.devices import client, contract
+from consilium.applications.devices.cli import output
+from consilium.applications.devices.model.acceptance import Binding, Outcome
+from consilium.applications.devices.model.measurements import OXYGEN
+from consilium.applications.devices.model.readings import ClockNote, Reading, Value
+from consilium.applications.devices.model.timestamps import DAY_MS
+from consilium.applications.devices.store import alerts, assignments
+from consilium.applications.devices.store.alerts import Plan
+from consilium.applications.devices.store.database import BOOK_FILE, Book, Owner
+from consilium.applications.devices.store.days import Kept, gaps, readings
+from consilium.applications.devices.workflows import daily_record
+from consilium.applications.devices.workflows.hub import Gateway, follow
+from consilium.applications.devices.workflows.recording import record_due
+from consilium.client.operations.charts import charts
+from consilium.client.operations.records import records
 from consilium.client.session import Session, new_id
-from consilium.client.terminal.telling import Stage, Teller
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.ledger import codec
@@ -67,11 +71,11 @@ class Ward:
         """Somebody has the sensor from then on."""
 
         def write(file: Any) -> None:
-            known = holding.device_of(file, (SENSOR,))
-            number = holding.new_device(file, (SENSOR,)) if known is None else known
+            known = assignments.device_of(file, (SENSOR,))
+            number = assignments.new_device(file, (SENSOR,)) if known is None else known
             if known is not None:
-                holding.release(file, number, since_ms, since_ms)
-            holding.bind(file, number, Binding(who, since_ms), since_ms)
+                assignments.release(file, number, since_ms, since_ms)
+            assignments.bind(file, number, Binding(who, since_ms), since_ms)
 
         await self.book.change(write, of_devices=True)
 
@@ -102,7 +106,7 @@ async def tell(stage: Stage) -> None:
         teller.tell(
             f"{RULE[0].upper()}{RULE[1:]}: so the clinic had written it down before. {NURSE} is asked, and after a "
             f"quarter of an hour {INSTITUTIONS[NIGHT]}. Who looks, and when, stays on the ledger; whom it is about is "
-            f"not there. {words.NOT_WOKEN}"
+            f"not there. {output.NOT_WOKEN}"
         )
         at_work = Session(clinic.rpc, clinic.genesis, nurse)
         await client.answer(at_work, look.id)
@@ -138,7 +142,7 @@ async def _measure(ward: Ward) -> None:
 
 async def _show(teller: Teller, ward: Ward, who: bytes) -> None:
     def look(file: Any) -> tuple[list[Kept], list[Any]]:
-        own = readings(file, holding.known_person(file, who), 0, codec.UINT_MAX)
+        own = readings(file, assignments.known_person(file, who), 0, codec.UINT_MAX)
         return own, gaps(file, own)
 
     kept, missing = await ward.book.ask(look)
@@ -149,15 +153,15 @@ async def _show(teller: Teller, ward: Ward, who: bytes) -> None:
         if after is not None:
             teller.row(f"             reading {after.first} is missing")
         told = f", came {one.times} times" if one.times > 1 else ""
-        teller.row(f"{words.clock(one.moment_ms, ZONE)[11:]}  {words.measured(one.reading)}{told}")
+        teller.row(f"{output.clock(one.moment_ms, ZONE)[11:]}  {output.measured(one.reading)}{told}")
 
 
 async def _plan(ward: Ward, who: bytes, responders: list[bytes]) -> None:
     plan = Plan("oxygen", new_id(), bytes(ID_BYTES), RULE, responders, 15)
     await client.plan(ward.session, plan.id, contract.rules_digest(plan.salt, RULE), responders, plan.minutes)
-    await ward.book.change(partial(looks.keep_plan, plan=plan), of_devices=True)
+    await ward.book.change(partial(alerts.keep_plan, plan=plan), of_devices=True)
     await ward.book.change(
-        partial(looks.watch, who=who, plan=plan.name, now_ms=ward.began_ms), of_devices=True
+        partial(alerts.watch, who=who, plan=plan.name, now_ms=ward.began_ms), of_devices=True
     )
 
 
@@ -174,7 +178,7 @@ async def _record(teller: Teller, ward: Ward, ada: Wallet) -> None:
         "root each minute, for all patients together: enough to prove any reading later, and to show a minute that "
         "is missing."
     )
-    if not any(one.header.fields.media_type == chart.MEDIA_TYPE for one in read):
+    if not any(one.header.fields.media_type == daily_record.MEDIA_TYPE for one in read):
         raise Refused("demo.failed", "the day is not in the chart")
 
 

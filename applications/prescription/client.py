@@ -25,18 +25,21 @@ from typing import Literal
 
 import msgspec
 
-from consilium.applications.prescription import amounts, checks, contract, document, fhir, slip as slips, told
-from consilium.applications.prescription.document import Dispense, Limits, Note, Prescription, Text
-from consilium.applications.prescription.finding import (
+from consilium.applications.prescription import contract
+from consilium.applications.prescription.errors import NO_AMOUNT
+from consilium.applications.prescription.formats import fhir
+from consilium.applications.prescription.model import amounts, checks, document, ledger_limits, slip as slips
+from consilium.applications.prescription.model.document import Dispense, Limits, Note, Prescription, Text
+from consilium.applications.prescription.model.permits import Permit as Permit
+from consilium.applications.prescription.model.slip import Slip, View
+from consilium.applications.prescription.operations.queries import (
     Found as Found,
     known as ledger,
     look as look,
     read_note,
     show as show,
 )
-from consilium.applications.prescription.permits import Permit as Permit
-from consilium.applications.prescription.refusals import NO_AMOUNT
-from consilium.applications.prescription.sending import (
+from consilium.applications.prescription.operations.submission import (
     UNFINISHED_VERSION,
     Interrupted as Interrupted,
     Keep,
@@ -49,12 +52,11 @@ from consilium.applications.prescription.sending import (
     signed_for,
     submitted,
 )
-from consilium.applications.prescription.slip import Slip, View
-from consilium.client.acts import carried
-from consilium.client.letters import letter_digest
-from consilium.client.refusing import reading, refused_by as refused_by
+from consilium.client.operations.identity import carried
+from consilium.client.private_data import letter_digest
 from consilium.client.rpc import Committed, RpcClient
 from consilium.client.session import Session
+from consilium.client.transactions.error_origin import reading, refused_by as refused_by
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.registry import operation
@@ -121,7 +123,7 @@ async def issue_signed(
     rule = partial(checks.require_text, text=text, key=slip.signing.public, clinic=session.identity)
     await known.judge(partial(rule, chain_id=session.chain_id))
     sealed = document.seal_text(slip.document_key, text)
-    issuing = told.issue(slip, text.limits, letter_digest(sealed), time_ms)
+    issuing = ledger_limits.issue(slip, text.limits, letter_digest(sealed), time_ms)
     operations = [operation("prescription.issue", issuing)]
     if replaces is not None:
         before = await _found(session, replaces)
@@ -288,7 +290,7 @@ async def transfer(session: Session, slip: View | Found, to: bytes) -> Found:
     no more."""
     found = await show(session, await _found(session, slip))
     with reading():
-        checks.require_transfers(_text(found).limits, told.transfers(found.state) + 1)
+        checks.require_transfers(_text(found).limits, ledger_limits.transfers(found.state) + 1)
     return await act(session, found, "prescription.transfer", contract.Transfer(*found.names(), to))
 
 
@@ -396,7 +398,7 @@ def _giving(
     _require_fillable(found, time_ms)
     text, before = _text(found), found.note or Note()
     with reading():
-        checks.require_transfers(text.limits, told.transfers(found.state))
+        checks.require_transfers(text.limits, ledger_limits.transfers(found.state))
         checks.require_dispenses(text, before, dispenses)
         given = checks.amount_of(text, before, dispenses, time_ms) if amount is None else amount
         checks.require_amount_left(text.limits, before, given, time_ms)

@@ -8,13 +8,16 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Final
 
-from consilium.applications.prescription import client, contract, orders, slip as slips, typed, words
+from consilium.appkit.demo_output import Stage, Teller
+from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import Found
-from consilium.applications.prescription.counter import in_turn
-from consilium.applications.prescription.typed import Amount, Order
-from consilium.client.acts import records
+from consilium.applications.prescription.formats import orders, typed_orders
+from consilium.applications.prescription.formats.typed_orders import Amount, Order
+from consilium.applications.prescription.model import slip as slips
+from consilium.applications.prescription.workflows import status_text
+from consilium.applications.prescription.workflows.dispensing_point import in_turn
+from consilium.client.operations.records import records
 from consilium.client.session import Session
-from consilium.client.terminal.telling import Stage, Teller
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
@@ -57,10 +60,10 @@ async def tell(stage: Stage) -> None:
     )
 
     teller.heading("The doctor learns that it was fetched")
-    seen = words.seen(
+    seen = status_text.seen(
         await client.show(sessions[PRACTICE], issued.slip.view), await sessions[PRACTICE].tip_ms()
     )
-    teller.row(f"{seen.medicine}: {words.became(seen)}")
+    teller.row(f"{seen.medicine}: {status_text.became(seen)}")
     teller.tell(f"{INSTITUTIONS[BOARD]} has every block, and knows neither {PATIENT} nor her medicine.")
     teller.say("")
     teller.say("`consilium prescription --help` has a command for each step.")
@@ -106,7 +109,7 @@ def _compare(teller: Teller, issued: Found) -> None:
 async def _filled(pharmacy: Session, issued: Found) -> tuple[bool, str]:
     """Whether this pharmacy gave it, and what its clerk reads."""
     now = datetime.fromtimestamp(await pharmacy.tip_ms() / 1000, UTC)
-    dispenses = [typed.dispense(None, ORDER.amount, now)]
+    dispenses = [typed_orders.dispense(None, ORDER.amount, now)]
     try:
         await in_turn(
             pharmacy, slips.read(issued.slip.code), lambda found: client.fill(pharmacy, found, dispenses)

@@ -1,4 +1,4 @@
-"""What staff do with prescriptions at the portal, in the name of their pharmacy (`client.desks`).
+"""What staff do with prescriptions at the portal, in the name of their pharmacy (`appkit.staff_actions`).
 
 An issuer has said of the institution that it may dispense, and of the person too: not everybody who works there hands
 out medicines. What the page shows has a number, and an act is on that: who presses twice, or at two desks, gives once.
@@ -13,15 +13,18 @@ from typing import Annotated, Final
 
 import msgspec
 
-from consilium.applications.prescription import client, people, permits, prescribing, slip as slips, typed
+from consilium.appkit.staff_actions import Act, Desk
+from consilium.applications.prescription import client
 from consilium.applications.prescription.client import Found
-from consilium.applications.prescription.counter import Counter, at_desk
-from consilium.applications.prescription.giving import Given
-from consilium.applications.prescription.refusals import GIVEN_MEANWHILE
-from consilium.applications.prescription.sending import Keep
-from consilium.applications.prescription.slip import View
-from consilium.applications.prescription.words import Seen
-from consilium.client.desks import Act, Desk
+from consilium.applications.prescription.errors import GIVEN_MEANWHILE
+from consilium.applications.prescription.formats import display, typed_orders
+from consilium.applications.prescription.model import permits, slip as slips
+from consilium.applications.prescription.model.slip import View
+from consilium.applications.prescription.operations.submission import Keep
+from consilium.applications.prescription.workflows import prescribing
+from consilium.applications.prescription.workflows.dispensing import Given
+from consilium.applications.prescription.workflows.dispensing_point import Counter, at_desk
+from consilium.applications.prescription.workflows.status_text import Seen
 from consilium.ledger.errors import Refused
 
 HELD_MAX: Final = 200
@@ -88,7 +91,7 @@ async def look(desk: Desk, asked: Look) -> Shown:
 async def fill(desk: Desk, asked: Filling) -> Shown:
     """Give all that can be given, or a part. Then any pharmacy can give the rest."""
     here, slip = await _counter(desk), slips.read(asked.slip)
-    given = Given(typed.amount(asked.amount) if asked.amount else None, None)
+    given = Given(typed_orders.amount(asked.amount) if asked.amount else None, None)
 
     async def give(found: Found, keep: Keep) -> Found:
         _require_newest(found, asked.number)
@@ -168,7 +171,7 @@ async def _shown(here: Counter, slip: View) -> Shown:
         slip=slip.code,
         number=found.number,
         seen=seen,
-        how="" if found.text is None else people.directions_of(found.text.prescription),
+        how="" if found.text is None else display.directions_of(found.text.prescription),
         is_whole=isinstance(slip, slips.Slip),
         is_held=found.state.pharmacy == own,
         is_last=last is not None and last.pharmacy == own,

@@ -17,31 +17,33 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from consilium.applications.questions import contract, design, engine, results
+from consilium.applications.questions import contract
 from consilium.applications.questions.contract import EXACT, NOISY, Way
-from consilium.applications.questions.counting import Alike, Cell, Counted
-from consilium.applications.questions.design import Design
-from consilium.applications.questions.looking import (
+from consilium.applications.questions.errors import BAD_QUESTIONS, NOT_ANONYMOUS, SHELF, SINGLES_OUT
+from consilium.applications.questions.model import design
+from consilium.applications.questions.model.design import Design
+from consilium.applications.questions.model.rows import Row, columns
+from consilium.applications.questions.operations import engine, results
+from consilium.applications.questions.operations.counting_process import Alike, Cell, Counted
+from consilium.applications.questions.operations.queries import (
     Table,
     inquiries as inquiries,
     read_questions,
     table as table_of,
     tables as tables,
 )
-from consilium.applications.questions.refusals import BAD_QUESTIONS, NOT_ANONYMOUS, SHELF, SINGLES_OUT
-from consilium.applications.questions.rows import Row, columns
-from consilium.applications.questions.shelf import Answer, Shelf
-from consilium.client import saved
-from consilium.client.acts import documents
-from consilium.client.acts.research import RESEARCH as RESEARCH, kept_out
-from consilium.client.judging import CertifiedState
-from consilium.client.rehearsal import rehearse
+from consilium.applications.questions.store import Answer, Shelf
+from consilium.client.certified_state import CertifiedState
+from consilium.client.operations.charts.research import RESEARCH as RESEARCH, kept_out
+from consilium.client.operations.network import documents
 from consilium.client.rpc import Committed
 from consilium.client.session import Session, new_id
+from consilium.client.transactions.dry_run import rehearse
 from consilium.contracts import registry
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.network import documents as published
 from consilium.contracts.network.documents import MediaType
+from consilium.formats import csv_reader
 from consilium.ledger import codec
 
 DOCUMENT: Final = "questions.asked"
@@ -80,7 +82,7 @@ async def publish(session: Session, content: bytes, about: Design | None = None)
     """Publish what tables have and are asked, or questions `about` a table. Returns the document's digest (32 bytes);
     where the newest says the same, that one serves again. Raises Refused `questions.bad_questions`."""
     design.read(content, about)
-    content = saved.text_of(content).encode()  # everybody reads it, whatever its author's editor saves
+    content = csv_reader.text_of(content).encode()  # everybody reads it, whatever its author's editor saves
     found = await documents.find(session.rpc, session.identity, DOCUMENT)
     version = found[0].about.version if found else 0
     if found and found[0].about.withdrawn_ms is None:

@@ -8,13 +8,16 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
-from consilium.applications.questions import client, contract, design, looking, rows
-from consilium.applications.questions.looking import Asked, Table
-from consilium.applications.questions.rows import Row
-from consilium.applications.questions.shelf import Shelf
-from consilium.client.acts import consent, records
+from consilium.appkit.demo_output import Stage
+from consilium.applications.questions import client, contract
+from consilium.applications.questions.model import design, rows
+from consilium.applications.questions.model.rows import Row
+from consilium.applications.questions.operations import queries
+from consilium.applications.questions.operations.queries import Asked, Table
+from consilium.applications.questions.store import Shelf
+from consilium.client.operations.consent import consent
+from consilium.client.operations.records import records
 from consilium.client.session import Session
-from consilium.client.terminal.telling import Stage
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
@@ -78,7 +81,7 @@ async def tell(stage: Stage) -> None:
             f"commits to its answer before it sees another's. The true number is {PATIENTS * len(sessions)}:"
         )
         teller.answer(f"{bar.count}, give or take {bar.margin:.0f}", True)
-        left = (await looking.table(university, tables[0].id)).about.left
+        left = (await queries.table(university, tables[0].id)).about.left
         teller.row(f"Of each budget {left:,} of {BUDGET:,} are left, for all who ask.")
 
         teller.heading("One departs from what it committed to")
@@ -110,7 +113,7 @@ async def _ask(
             continue
         other = contract.Reveal(inquiry, tables[place].id, bytes(32), b'{"counts":[400],"sums":[null]}')
         await session.act("questions.reveal", other)
-    return await looking.inquiry(university, inquiry)
+    return await queries.inquiry(university, inquiry)
 
 
 async def patients(institution: Session) -> list[Row]:

@@ -15,21 +15,16 @@ from dataclasses import dataclass
 from datetime import date
 from typing import Final
 
-from consilium.applications.register import (
-    commitments,
-    contract,
-    days,
-    entering,
-    forms,
-    looking,
-    registration,
-)
+from consilium.applications.register import contract
 from consilium.applications.register.contract import Paper
-from consilium.applications.register.entering import Place
-from consilium.applications.register.looking import find as find, look as look, read as read
-from consilium.applications.register.publishing import TOGETHER_BYTES_MAX, Desk, submit
-from consilium.applications.register.refusals import BAD_FILE
-from consilium.applications.register.registration import Registration
+from consilium.applications.register.errors import BAD_FILE
+from consilium.applications.register.formats import readers
+from consilium.applications.register.model import dates, registration
+from consilium.applications.register.model.registration import Registration
+from consilium.applications.register.operations import commitments, matching, queries
+from consilium.applications.register.operations.matching import Place
+from consilium.applications.register.operations.publishing import TOGETHER_BYTES_MAX, Desk, submit
+from consilium.applications.register.operations.queries import find as find, look as look, read as read
 from consilium.client.rpc import Committed
 from consilium.client.session import RefusedByLedger, Session
 from consilium.contracts import registry
@@ -118,7 +113,7 @@ async def commit(session: Session, paper: Paper, content: bytes, trial: bytes | 
     versions = 0
     own = trial or commitments.new_trial(session.wallet, session.identity, content)
     code = commitments.code_of(session.wallet, own, content)
-    (entry,) = await looking.entries(session.rpc, contract.TRIALS, [(own,)])
+    (entry,) = await queries.entries(session.rpc, contract.TRIALS, [(own,)])
     if entry is not None or trial is not None:
         (known,) = await look(session.rpc, [own])
         if same := commitments.versions_of(known, content, code):
@@ -152,8 +147,8 @@ async def open(
     operations.append(
         registry.operation("register.open", contract.Open(trial, version, digest, commitments.salt_of(code)))
     )
-    found = looking.registration_of(content) if said.version.paper == "registration" else None
-    if found and (numbers := entering.added(known.trial.numbers, found)):
+    found = queries.registration_of(content) if said.version.paper == "registration" else None
+    if found and (numbers := matching.added(known.trial.numbers, found)):
         operations.append(registry.operation("register.enter", contract.Enter(trial, numbers)))
     return await submit(session, operations)
 
@@ -163,7 +158,7 @@ async def open(
 
 async def approve(session: Session, trial: bytes, version: int, from_day: date) -> Committed:
     """Say, as an ethics committee, that it approved a version, from a day on. Raises Refused `register.*`."""
-    body = contract.Approve(trial, version, max(0, days.number_of(from_day)))
+    body = contract.Approve(trial, version, max(0, dates.number_of(from_day)))
     return await session.act("register.approve", body, certified=True)
 
 
@@ -191,7 +186,7 @@ def _groups(registrations: Iterable[Registration]) -> Iterator[list[Registration
 
 
 async def _amend_registration(session: Session, trial: bytes, content: bytes) -> Taken:
-    found = forms.read([content])
+    found = readers.read([content])
     if len(found) != 1:
         raise BAD_FILE(f"it has {len(found)} registrations, and a version is one")
     (taken,) = await enter(session, found, trial)
@@ -206,7 +201,7 @@ async def _enter_together(
     """In one transaction; where that is refused, each by itself."""
     refused: RefusedByLedger | None = None
     for _ in range(TRIES_MAX):
-        places = await entering.places(session.rpc, session.identity, group, trial)
+        places = await matching.places(session.rpc, session.identity, group, trial)
         desk = Desk(session)
         found: list[Place | Refused] = []
         operations: list[Operation] = []

@@ -7,12 +7,15 @@ from collections.abc import Awaitable, Sequence
 from datetime import date, timedelta
 from typing import Any, Final
 
-from consilium.applications.register import client, commitments, days, registration, words
-from consilium.applications.register.registration import Registration
-from consilium.client.acts import documents
+from consilium.appkit.demo_output import Stage
+from consilium.applications.register import client
+from consilium.applications.register.cli import output
+from consilium.applications.register.model import dates, registration
+from consilium.applications.register.model.registration import Registration
+from consilium.applications.register.operations import commitments
+from consilium.client.operations.network import documents
 from consilium.client.rpc import Committed
 from consilium.client.session import Session
-from consilium.client.terminal.telling import Stage
 from consilium.ledger.errors import Refused
 
 INSTITUTIONS: Final = ("North Hospital", "Ethics Committee", "Harbour Clinic", "Open Journal")
@@ -27,7 +30,7 @@ async def tell(stage: Stage) -> None:
     """The whole story. Each sentence is printed after its act."""
     sessions, teller = stage.sessions, stage.teller
     sponsor, committee, _, journal = sessions
-    today = days.day_of(await sponsor.tip_ms())
+    today = dates.day_of(await sponsor.tip_ms())
 
     teller.heading("A protocol stands, and nobody reads it yet")
     (taken,) = await client.enter(sponsor, [_registration(today, "12 weeks")])
@@ -59,7 +62,7 @@ async def tell(stage: Stage) -> None:
     teller.tell(
         f"{INSTITUTIONS[JOURNAL]} looks the trial up at its own node. These are facts, and no judgement:"
     )
-    for sentence in words.sentences(known, known.facts) if known.facts else ():
+    for sentence in output.sentences(known, known.facts) if known.facts else ():
         for line in sentence.splitlines():
             teller.row(line)
     teller.tell("After the trial the protocol is published. Another one does not pass for it:")

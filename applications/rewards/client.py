@@ -5,7 +5,7 @@
     reward = await earn(session, me, codes.read_kept(text))       # at home, by any node: reward.code is the money
 
 What is earned at home is handed in by the institution of the node that the session talks to, or by another one
-(`client/acts/carrying.py`).
+(`client/operations/identity/carrying.py`).
 """
 
 from __future__ import annotations
@@ -17,9 +17,11 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from consilium import applications
+from consilium.appkit.hooks import Bind, Earned, MakeEarned
 from consilium.applications.rewards import contract
-from consilium.applications.rewards.codes import Member
-from consilium.applications.rewards.looking import (
+from consilium.applications.rewards.errors import NO_BUDGET, WRONG_NUMBER
+from consilium.applications.rewards.model.codes import Member
+from consilium.applications.rewards.operations.queries import (
     Found,
     Seen,
     earned as earned,
@@ -29,21 +31,19 @@ from consilium.applications.rewards.looking import (
     programmes as programmes,
     seen as seen,
 )
-from consilium.applications.rewards.refusals import NO_BUDGET, WRONG_NUMBER
-from consilium.client.acts import carried, patients
-from consilium.client.acts.carried import Carried
-from consilium.client.acts.carrying import carry
-from consilium.client.jointly import as_one
-from consilium.client.judging import CertifiedState
-from consilium.client.offers import Bind, Earned, MakeEarned
-from consilium.client.official_numbers import OfficialNumber
-from consilium.client.rehearsal import rehearse
+from consilium.client.certified_state import CertifiedState
+from consilium.client.operations.identity import carried, patients
+from consilium.client.operations.identity.carried import Carried
+from consilium.client.operations.identity.carrying import carry
 from consilium.client.rpc import Committed
 from consilium.client.session import Session, require_at_most
-from consilium.client.together import Keep
+from consilium.client.transactions.atomic import as_one
+from consilium.client.transactions.batching import Keep
+from consilium.client.transactions.dry_run import rehearse
 from consilium.contracts import registry
 from consilium.contracts.kernel.earning import about_key
 from consilium.contracts.kernel.operation import ID_BYTES
+from consilium.formats.national_identifiers import OfficialNumber
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
 

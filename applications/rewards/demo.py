@@ -9,12 +9,13 @@ from typing import Final
 from nacl.utils import random
 
 from consilium import applications
-from consilium.applications.rewards import client, codes, contract
+from consilium.appkit.demo_output import Stage
+from consilium.appkit.hooks import Issue, Payments, TakeVoucher
+from consilium.applications.rewards import client, contract
+from consilium.applications.rewards.cli.output import written
 from consilium.applications.rewards.client import Places
-from consilium.applications.rewards.words import written
-from consilium.client.offers import Issue, Payments, TakeVoucher
+from consilium.applications.rewards.model import codes
 from consilium.client.session import Session
-from consilium.client.terminal.telling import Stage
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.earning import programme_of

@@ -8,9 +8,9 @@ from __future__ import annotations
 import secrets
 from collections.abc import Sequence
 
-from consilium.applications.supply import contract, packs
-from consilium.applications.supply.contract import Goods
-from consilium.client.judging import CertifiedState
+from consilium.applications.supply import contract
+from consilium.applications.supply.contract import Goods, packs
+from consilium.client.certified_state import CertifiedState
 from consilium.client.rpc import Committed
 from consilium.client.session import Session
 from consilium.contracts.kernel.operation import ID_BYTES

@@ -11,15 +11,17 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from consilium.applications.supply import client, desk, recalling, selling, shelf, typed, words
-from consilium.applications.supply.book import BOOK_FILE, Book
-from consilium.applications.supply.codes import scanned
-from consilium.applications.supply.events import Commissioning, Receiving, Shipping
-from consilium.applications.supply.notes import Note
-from consilium.applications.supply.verify import verify
+from consilium.appkit.demo_output import Stage, Teller
+from consilium.applications.supply import client
+from consilium.applications.supply.cli import context, output, selling
+from consilium.applications.supply.formats.codes import scanned
+from consilium.applications.supply.model.events import Commissioning, Receiving, Shipping
+from consilium.applications.supply.model.pack_receipts import Note
+from consilium.applications.supply.store.database import BOOK_FILE, Book
+from consilium.applications.supply.workflows import inventory, recalls, typed_events
+from consilium.applications.supply.workflows.verify import verify
 from consilium.client.rpc import Committed
 from consilium.client.session import Session
-from consilium.client.terminal.telling import Stage, Teller
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
 
@@ -72,17 +74,17 @@ async def tell(stage: Stage) -> None:
         await _heard(traders, await client.recall(maker.session, lot.id, "patients"))
         teller.tell(f"One word of {INSTITUTIONS[MAKER]}, and nobody sells a pack of it any more:")
         await _ask(teller, linden, SERIALS[1], is_fine=False)
-        (found,) = await shelf.recalls_here(linden.session, linden.book)
-        await _heard(traders, await client.answer(linden.session, lot.id, words.aside_of(found.row), 0))
-        standing = await recalling.standing(maker.session, lot.id)
+        (found,) = await inventory.recalls_here(linden.session, linden.book)
+        await _heard(traders, await client.answer(linden.session, lot.id, output.aside_of(found.row), 0))
+        standing = await recalls.standing(maker.session, lot.id)
         silent = [INSTITUTIONS[_place(traders, one.who)] for one in standing.silent]
         teller.tell(
-            f"{INSTITUTIONS[LINDEN]} took {words.aside_of(found.row)} off the shelf, and said so. "
+            f"{INSTITUTIONS[LINDEN]} took {output.aside_of(found.row)} off the shelf, and said so. "
             f"{INSTITUTIONS[MAKER]} counts who has not answered: {', '.join(silent)}."
         )
 
         teller.heading("It reaches her, whom nobody knows")
-        mine = recalling.affected([note], await recalling.recalled(stage.sessions[AGENCY]))
+        mine = recalls.affected([note], await recalls.recalled(stage.sessions[AGENCY]))
         if not mine or silent != [INSTITUTIONS[HARBOUR]]:
             raise Refused("demo.failed", "the recall did not find whom it should")
         teller.tell(
@@ -110,14 +112,14 @@ async def _deliver(traders: Sequence[Trader]) -> None:
     end_ms = now_ms + 365 * DAY_MS
     await _heard(traders, await client.accredit(agency.session, PREFIX, maker.session.identity, end_ms))
     last_day = (datetime.fromtimestamp(now_ms / 1000, UTC) + timedelta(days=DAYS)).date()
-    made = typed.told(Commissioning, _packs(SERIALS), now_ms, lot=LOT, last_day=last_day)
-    await desk.record(maker.session, maker.book, made)
+    made = typed_events.told(Commissioning, _packs(SERIALS), now_ms, lot=LOT, last_day=last_day)
+    await context.record(maker.session, maker.book, made)
     for pharmacy, serials in ((linden, SERIALS[:2]), (harbour, SERIALS[2:])):
-        gln = await typed.gln_of(maker.book, pharmacy.session.identity)
-        sent = typed.told(Shipping, _packs(serials), now_ms, receiver=gln)
-        await desk.record(maker.session, maker.book, sent)
+        gln = await typed_events.gln_of(maker.book, pharmacy.session.identity)
+        sent = typed_events.told(Shipping, _packs(serials), now_ms, receiver=gln)
+        await context.record(maker.session, maker.book, sent)
         arrived = await _arrived(pharmacy)
-        await desk.record(pharmacy.session, pharmacy.book, typed.told(Receiving, arrived, now_ms))
+        await context.record(pharmacy.session, pharmacy.book, typed_events.told(Receiving, arrived, now_ms))
 
 
 async def _heard(traders: Sequence[Trader], done: Committed) -> None:
@@ -125,10 +127,10 @@ async def _heard(traders: Sequence[Trader], done: Committed) -> None:
     await asyncio.gather(*(one.session.rpc.wait(done.id, certified=True) for one in traders))
 
 
-async def _arrived(pharmacy: Trader) -> typed.Named:
+async def _arrived(pharmacy: Trader) -> typed_events.Named:
     """What was just sent there."""
     for _ in range(LOOKS):
-        arrived = shelf.all_of(await shelf.coming(pharmacy.session, pharmacy.book))
+        arrived = inventory.all_of(await inventory.coming(pharmacy.session, pharmacy.book))
         if arrived:
             return arrived
         await asyncio.sleep(LOOK_PAUSE_S)
@@ -138,8 +140,8 @@ async def _arrived(pharmacy: Trader) -> typed.Named:
 async def _ask(teller: Teller, who: Trader, serial: str, *, is_fine: bool) -> None:
     found = await verify(who.session, who.book, scanned(_code(serial)))
     if (found.against is None) != is_fine:
-        raise Refused("demo.failed", words.sentence(found))
-    teller.answer(words.sentence(found), is_fine)
+        raise Refused("demo.failed", output.sentence(found))
+    teller.answer(output.sentence(found), is_fine)
 
 
 async def _sell(pharmacy: Trader, serial: str) -> Note:
@@ -148,8 +150,8 @@ async def _sell(pharmacy: Trader, serial: str) -> Note:
     return sale.notes[0]
 
 
-def _packs(serials: Sequence[str]) -> typed.Named:
-    return typed.named([_code(one) for one in serials])
+def _packs(serials: Sequence[str]) -> typed_events.Named:
+    return typed_events.named([_code(one) for one in serials])
 
 
 def _code(serial: str) -> str:

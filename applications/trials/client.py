@@ -19,27 +19,19 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any, Final
 
-from consilium.applications.trials import (
-    contract,
-    drawing,
-    emergency,
-    keeping,
-    looking,
-    numbers,
-    papers,
+from consilium.applications.trials import contract
+from consilium.applications.trials.contract import (
+    data,
+    documents,
     participants,
-    publishing,
-    recording,
-    recruiting,
+    randomisation,
     recruitment,
-    trail,
     trial,
 )
-from consilium.applications.trials.book import Asked, Batch, Book
-from consilium.applications.trials.numbers import Tagger
-from consilium.applications.trials.recruiting import Invited
-from consilium.applications.trials.refusals import BAD_BOOK, ELSEWHERE
-from consilium.applications.trials.sealed import (
+from consilium.applications.trials.contract.trial import Apart, Drawing, place_of
+from consilium.applications.trials.errors import BAD_BOOK, ELSEWHERE
+from consilium.applications.trials.model import audit_trail
+from consilium.applications.trials.model.private_data import (
     REPORT_CHARS_MAX,
     DataText,
     Entry,
@@ -49,16 +41,26 @@ from consilium.applications.trials.sealed import (
     require_text,
     seal,
 )
-from consilium.applications.trials.trial import Apart, Drawing, place_of
-from consilium.client import letters
-from consilium.client.acts import carried
-from consilium.client.acts.carried import Carried
-from consilium.client.acts.carrying import carry
-from consilium.client.judging import CertifiedState
-from consilium.client.letters import letter_digest
-from consilium.client.rehearsal import rehearse
+from consilium.applications.trials.operations import (
+    emergency,
+    national_identifiers,
+    publishing,
+    queries,
+    recruiting,
+    unblinded,
+)
+from consilium.applications.trials.operations.national_identifiers import Tagger
+from consilium.applications.trials.operations.recruiting import Invited
+from consilium.applications.trials.store import Asked, Batch, Book
+from consilium.client import private_data
+from consilium.client.certified_state import CertifiedState
+from consilium.client.operations.identity import carried
+from consilium.client.operations.identity.carried import Carried
+from consilium.client.operations.identity.carrying import carry
+from consilium.client.private_data import letter_digest
 from consilium.client.rpc import Committed
 from consilium.client.session import Session, new_id
+from consilium.client.transactions.dry_run import rehearse
 from consilium.contracts import registry
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.network.documents import MediaType
@@ -106,32 +108,32 @@ async def dismiss(session: Session, which: bytes, site: bytes) -> Committed:
 
 
 async def submit(
-    session: Session, which: bytes, paper: papers.Kind, content: bytes, media_type: MediaType = TEXT
+    session: Session, which: bytes, paper: documents.Kind, content: bytes, media_type: MediaType = TEXT
 ) -> tuple[int, Committed]:
     """Give the ethics committee the next version of the form, which is published by that, or of the protocol, which is
     not. Returns its number. Raises Refused `trials.not_next` where the newest version is the very same."""
-    course = await looking.course(session, which)
+    course = await queries.course(session, which)
     if paper == "form":
         version = course.drafts + 1
         document = await publishing.publish(session, "form", content, media_type)
     else:
         version = course.protocols + 1
         document = publishing.protocol_digest(session.identity, version, media_type, content)
-    newest = await session.state(papers.PAPERS, *papers.paper_key(which, paper, version - 1))
+    newest = await session.state(documents.PAPERS, *documents.paper_key(which, paper, version - 1))
     if newest is not None and newest.revoked_ms is None:
         same = document
         if paper == "protocol":
             same = publishing.protocol_digest(session.identity, version - 1, media_type, content)
         if newest.document == same:
-            raise papers.NOT_NEXT(f"{paper} {version - 1} is this very file")
-    return version, await _act(session, "submit", papers.Submit(which, paper, version, document))
+            raise documents.NOT_NEXT(f"{paper} {version - 1} is this very file")
+    return version, await _act(session, "submit", documents.Submit(which, paper, version, document))
 
 
 async def enforce(
     session: Session, which: bytes, version: int, *, from_ms: int = 0, again_by_ms: int | None = None
 ) -> Committed:
     """Put an approved form in force, now or later, and say by when those sign it who signed an older one."""
-    return await _act(session, "enforce", papers.Enforce(which, version, from_ms, again_by_ms))
+    return await _act(session, "enforce", documents.Enforce(which, version, from_ms, again_by_ms))
 
 
 async def register(
@@ -143,18 +145,18 @@ async def register(
 ) -> Committed:
     """Publish what is registered of the trial, with the texts of its primary outcomes."""
     document = await publishing.publish(session, "registration", content, media_type)
-    body = papers.Register(which, document, papers.outcomes_of(list(outcomes)))
+    body = documents.Register(which, document, documents.outcomes_of(list(outcomes)))
     return await _act(session, "register", body)
 
 
 async def plan(session: Session, which: bytes, content: bytes) -> Committed:
     """Say which plan of the analysis is the final one: of the file, the ledger has a hash."""
-    return await _act(session, "plan", recording.Plan(which, sha256(content).digest()))
+    return await _act(session, "plan", data.Plan(which, sha256(content).digest()))
 
 
 async def lock(session: Session, which: bytes) -> Committed:
     """Lock the data of all sites, for good."""
-    return await _act(session, "lock", recording.Lock(which))
+    return await _act(session, "lock", data.Lock(which))
 
 
 async def report(
@@ -162,15 +164,15 @@ async def report(
 ) -> Committed:
     """Publish results, with the texts of the primary outcomes that they answer. What is refused is not
     published."""
-    asked = papers.outcomes_of(list(outcomes))
-    known = await looking.look(session, which)
+    asked = documents.outcomes_of(list(outcomes))
+    known = await queries.look(session, which)
     if known.trial.owner != session.identity:
         raise trial.NOT_YOURS(f"the sponsor is {known.trial.owner.hex()}")
-    recording.require_ready(known.trial, known.course)
+    data.require_ready(known.trial, known.course)
     if known.course.outcomes != asked:
-        raise recording.OTHER_OUTCOMES()
+        raise data.OTHER_OUTCOMES()
     document = await publishing.publish(session, "report", content, media_type)
-    return await _act(session, "report", recording.Report(which, document, asked))
+    return await _act(session, "report", data.Report(which, document, asked))
 
 
 async def alert(
@@ -179,32 +181,32 @@ async def alert(
     """Enter that an unexpected serious reaction became known, fatal or threatening a life, or not. Returns its id: the
     report is due in 7 or 15 days."""
     made = reaction or new_id()
-    body = recording.Alert(which, made, DAYS_IF_FATAL if fatal else DAYS)
+    body = data.Alert(which, made, DAYS_IF_FATAL if fatal else DAYS)
     return made, await _act(session, "alert", body)
 
 
 async def notify(session: Session, reaction: bytes, text: str) -> Committed:
     """Report a reaction to the ethics committee, or what became of it. Raises Refused `trials.bad_text`."""
     require_text("the report", text, REPORT_CHARS_MAX)
-    known = await session.state(recording.REACTIONS, reaction)
+    known = await session.state(data.REACTIONS, reaction)
     if known is None:
         raise trial.UNKNOWN(f"reaction {reaction.hex()}")
     sealed = await _seal(session, [known.committee, known.owner], ReportText(text))
-    body = recording.Notify(reaction, letter_digest(sealed))
-    return await _tell(session, "notify", body, recording.REACTION_LETTER, reaction, sealed)
+    body = data.Notify(reaction, letter_digest(sealed))
+    return await _tell(session, "notify", body, data.REACTION_LETTER, reaction, sealed)
 
 
 # --- the ethics committee ---------------------------------------------------------------------------------------------
 
 
-async def approve(session: Session, which: bytes, paper: papers.Kind, version: int) -> Committed:
+async def approve(session: Session, which: bytes, paper: documents.Kind, version: int) -> Committed:
     """Approve a version of protocol or form."""
-    return await _act(session, "approve", papers.Approve(which, paper, version))
+    return await _act(session, "approve", documents.Approve(which, paper, version))
 
 
-async def revoke(session: Session, which: bytes, paper: papers.Kind, version: int) -> Committed:
+async def revoke(session: Session, which: bytes, paper: documents.Kind, version: int) -> Committed:
     """Take an approval back: nobody is enrolled by it any more."""
-    return await _act(session, "revoke", papers.Revoke(which, paper, version))
+    return await _act(session, "revoke", documents.Revoke(which, paper, version))
 
 
 # --- participants and sites -------------------------------------------------------------------------------------------
@@ -234,12 +236,12 @@ async def enrol(
     """Enrol who has consented, by the approved protocol or the version that is named. `tag` makes tags of their
     official number (`numbers.tagger`), with which trials are asked that exclude this one. Raises Refused
     `trials.elsewhere`."""
-    one = await looking.participant(session, participant)
-    known = await looking.look(session, one.trial)
+    one = await queries.participant(session, participant)
+    known = await queries.look(session, one.trial)
     made, others = None, []
     if tag is not None:
-        others = await numbers.excluding(session, one.trial, known.trial)
-        await numbers.require_apart(session, others, tag, await session.tip_ms())
+        others = await national_identifiers.excluding(session, one.trial, known.trial)
+        await national_identifiers.require_apart(session, others, tag, await session.tip_ms())
         made = await tag(one.trial)
     newest = max(1, known.course.protocols)  # where none is approved the ledger says so
     body = participants.Enrol(participant, protocol or known.course.protocol or newest, made)
@@ -248,7 +250,9 @@ async def enrol(
     if tag is not None and others:
         # Somebody may have been enrolled elsewhere at the same moment: whoever was second gives way.
         try:
-            await numbers.require_apart(session, others, tag, done.time_ms, before_ms=done.time_ms)
+            await national_identifiers.require_apart(
+                session, others, tag, done.time_ms, before_ms=done.time_ms
+            )
         except Refused as refusal:
             if refusal.code == ELSEWHERE.code:
                 await discharge(session, participant)
@@ -258,13 +262,13 @@ async def enrol(
 
 async def randomise(session: Session, participant: bytes, stratum: int = 0) -> Committed:
     """Give an enrolled participant the next place of their stratum."""
-    return await _act(session, "randomise", drawing.Randomise(participant, stratum))
+    return await _act(session, "randomise", randomisation.Randomise(participant, stratum))
 
 
 async def record(session: Session, which: bytes, book: Book) -> list[Committed]:
     """Hand in what a site's book has and the ledger has not: once a day, say. Nothing is lost where it breaks off.
     Raises Refused `trials.bad_book` for an older copy of the book."""
-    known = await looking.look(session, which)
+    known = await queries.look(session, which)
     readers = [known.trial.owner, session.identity]
     readers += [known.trial.drawing.monitors] if known.trial.drawing else []
     done: list[Committed] = []
@@ -275,7 +279,7 @@ async def record(session: Session, which: bytes, book: Book) -> list[Committed]:
         )
     if kept := book.batches.get(site.batches):  # it was entered, and perhaps not left
         place = which + session.identity + place_of(kept.number)
-        await letters.leave(session, (), recording.DATA_LETTER, place, kept.sealed)
+        await private_data.leave(session, (), data.DATA_LETTER, place, kept.sealed)
     number, entered = site.batches, site.entries
     await _require_of(session, which, book, entered)
     while entered < len(book.entries):
@@ -285,16 +289,16 @@ async def record(session: Session, which: bytes, book: Book) -> list[Committed]:
             batch = await _batch(session, readers, number, book.entries[entered:], entered)
             await book.keep(batch)
         entries = book.entries[entered : batch.entries]
-        body = recording.Record(
+        body = data.Record(
             trial=which,
             number=number,
             entries=len(entries),
             corrections=sum(one.of is not None for one in entries),
-            root=trail.root(entries),
+            root=audit_trail.root(entries),
             sealed=letter_digest(batch.sealed),
         )
         place = which + session.identity + place_of(number)
-        done.append(await _tell(session, "record", body, recording.DATA_LETTER, place, batch.sealed))
+        done.append(await _tell(session, "record", body, data.DATA_LETTER, place, batch.sealed))
         entered = batch.entries
     return done
 
@@ -311,7 +315,7 @@ async def _batch(
     session: Session, readers: Sequence[bytes], number: int, left: Sequence[Entry], before: int
 ) -> Batch:
     """As many entries as a letter holds."""
-    count = min(len(left), recording.ENTRIES_MAX)
+    count = min(len(left), data.ENTRIES_MAX)
     while True:
         try:
             sealed = await _seal(session, readers, DataText(tuple(left[:count])))
@@ -328,32 +332,32 @@ async def _batch(
 
 async def commit(session: Session, which: bytes) -> Committed:
     """Give a seed, as one of the two institutions that the trial names. It follows from the wallet."""
-    drawn = trial.drawing_of((await looking.look(session, which)).trial)
-    seed = keeping.own_seed(session.wallet, which)
+    drawn = trial.drawing_of((await queries.look(session, which)).trial)
+    seed = unblinded.own_seed(session.wallet, which)
     sealed = await _seal(session, [drawn.keeper], SeedText(seed))
-    body = drawing.Commit(which, sha256(seed).digest(), letter_digest(sealed))
-    return await _tell(session, "commit", body, drawing.SEED_LETTER, which + session.identity, sealed)
+    body = randomisation.Commit(which, sha256(seed).digest(), letter_digest(sealed))
+    return await _tell(session, "commit", body, randomisation.SEED_LETTER, which + session.identity, sealed)
 
 
 async def draw(session: Session, which: bytes) -> Committed:
     """Make the list of both seeds, as its keeper, and commit to it."""
-    await _rehearse(session, "draw", drawing.Draw(which, bytes(32)))  # says whose seed is missing
-    arms = await keeping.own_list(session, which)
-    return await _act(session, "draw", drawing.Draw(which, arms.root))
+    await _rehearse(session, "draw", randomisation.Draw(which, bytes(32)))  # says whose seed is missing
+    arms = await unblinded.own_list(session, which)
+    return await _act(session, "draw", randomisation.Draw(which, arms.root))
 
 
 async def assign(session: Session, which: bytes, again: Sequence[bytes] = ()) -> list[bytes]:
     """Tell whom the trial names what everybody gets who was randomised since the last time, as the keeper; `again` for
     those whose letter was lost. Returns whose arms were told."""
-    known = await looking.look(session, which)
+    known = await queries.look(session, which)
     desk = trial.drawing_of(known.trial).desk
-    arms = await keeping.own_list(session, which)
+    arms = await unblinded.own_list(session, which)
     told: list[bytes] = []
-    for who, one in (await looking.people(session, which)).items():
+    for who, one in (await queries.people(session, which)).items():
         if one.place is None or one.state == "left" or (one.sealed is not None and who not in again):
             continue
-        sealed = await _seal(session, [one.dispenser or one.site, desk], keeping.told(arms, who, one))
-        body = drawing.Assign(who, letter_digest(sealed))
+        sealed = await _seal(session, [one.dispenser or one.site, desk], unblinded.told(arms, who, one))
+        body = randomisation.Assign(who, letter_digest(sealed))
         await _tell(session, "assign", body, participants.ASSIGNMENT, who, sealed)
         told.append(who)
     return told
@@ -364,35 +368,37 @@ async def unblind(session: Session, folder: Path) -> list[bytes]:
     again."""
     entered: list[bytes] = []
     for one in await asyncio.to_thread(emergency.openings, folder):
-        if await session.state(drawing.OPENINGS, one.participant) is None:
-            body = drawing.Unblind(one.participant, one.hour_ms, letter_digest(one.sealed))
+        if await session.state(randomisation.OPENINGS, one.participant) is None:
+            body = randomisation.Unblind(one.participant, one.hour_ms, letter_digest(one.sealed))
             await _act(session, "unblind", body)
             entered.append(one.participant)
-        await letters.leave(session, (), drawing.OPENING_LETTER, one.participant, one.sealed)
+        await private_data.leave(session, (), randomisation.OPENING_LETTER, one.participant, one.sealed)
     return entered
 
 
 async def interim(session: Session, which: bytes) -> Committed:
     """Tell the monitors, and nobody else, all arms up to now, as the keeper."""
-    known = await looking.look(session, which)
+    known = await queries.look(session, which)
     monitors = trial.drawing_of(known.trial).monitors
-    arms = await keeping.own_list(session, which)
-    text = keeping.until_now(arms, await looking.people(session, which))
+    arms = await unblinded.own_list(session, which)
+    text = unblinded.until_now(arms, await queries.people(session, which))
     sealed = await _seal(session, [monitors], text)
     number = known.course.interims + 1
-    body = drawing.Interim(which, number, letter_digest(sealed))
-    return await _tell(session, "interim", body, drawing.INTERIM_LETTER, which + place_of(number), sealed)
+    body = randomisation.Interim(which, number, letter_digest(sealed))
+    return await _tell(
+        session, "interim", body, randomisation.INTERIM_LETTER, which + place_of(number), sealed
+    )
 
 
 async def reveal(session: Session, which: bytes, seeder: bytes | None = None) -> Committed:
     """Reveal the own seed; or as the keeper, that of an institution that does not. Then anybody checks the
     randomisation (`keeping.check`)."""
     whose = seeder or session.identity
-    seed = keeping.own_seed(session.wallet, which)
+    seed = unblinded.own_seed(session.wallet, which)
     if whose != session.identity:
-        seed = await keeping.sealed_seed(session, which, whose)
-    await _rehearse(session, "reveal", drawing.Reveal(which, whose, seed))
-    return await _act(session, "reveal", drawing.Reveal(which, whose, seed))
+        seed = await unblinded.sealed_seed(session, which, whose)
+    await _rehearse(session, "reveal", randomisation.Reveal(which, whose, seed))
+    return await _act(session, "reveal", randomisation.Reveal(which, whose, seed))
 
 
 # --- finding people ---------------------------------------------------------------------------------------------------
@@ -444,7 +450,9 @@ async def answer(
     act = carried.sign(own.signing, session.chain_id, "trials.answer", body, not_after_ms=until_ms)
     done = await carry(session.rpc, [act])
     if sealed is not None:
-        await letters.leave(session, (), recruitment.ANSWER_LETTER, own.participant, sealed, key=own.signing)
+        await private_data.leave(
+            session, (), recruitment.ANSWER_LETTER, own.participant, sealed, key=own.signing
+        )
     return done
 
 
@@ -472,7 +480,7 @@ async def _tell(
 ) -> Committed:
     """An act, and the letter that it names."""
     done = await _act(session, verb, body)
-    await letters.leave(session, (), kind, place, sealed)
+    await private_data.leave(session, (), kind, place, sealed)
     return done
 
 

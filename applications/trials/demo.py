@@ -9,16 +9,18 @@ from collections.abc import Awaitable, Sequence
 from pathlib import Path
 from typing import Final
 
-from consilium.applications.trials import client, emergency, entering, keeping, results, slip
-from consilium.applications.trials.abreast import abreast
-from consilium.applications.trials.book import Book, Person
-from consilium.applications.trials.participants import Consent
-from consilium.applications.trials.published import letters
-from consilium.applications.trials.slip import Slip
-from consilium.applications.trials.trial import Design, Drawing
-from consilium.client.acts.carried import Carried
+from consilium.appkit.demo_output import Stage
+from consilium.applications.trials import client
+from consilium.applications.trials.contract.participants import Consent
+from consilium.applications.trials.contract.trial import Design, Drawing
+from consilium.applications.trials.formats.randomisation_file import letters
+from consilium.applications.trials.model import participant_key
+from consilium.applications.trials.model.participant_key import Slip
+from consilium.applications.trials.operations import data_entry, emergency, results, unblinded
+from consilium.applications.trials.operations.sync import abreast
+from consilium.applications.trials.store import Book, Person
+from consilium.client.operations.identity.carried import Carried
 from consilium.client.session import Session
-from consilium.client.terminal.telling import Stage
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
 
@@ -41,7 +43,7 @@ async def tell(stage: Stage) -> None:
         f"seed each. The {INSTITUTIONS[KEEPER]} is the one who gets both, makes the list of arms, and commits to it. "
         "Nobody can change it from now on, and neither sponsor nor hospital can foresee an arm."
     )
-    own = slip.new()
+    own = participant_key.new()
     await _refused(stage, client.consent(site, await _consent(site, own, trial, form=2)))
     teller.tell("That was a form that nobody has approved.")
 
@@ -62,7 +64,7 @@ async def tell(stage: Stage) -> None:
         await _heard(sessions)
         await client.reveal(session, trial)
     await _heard(sessions)
-    found = await keeping.check(site, trial)
+    found = await unblinded.check(site, trial)
     teller.tell("With both seeds anybody draws all arms again:")
     teller.answer(f"All {len(found.arms)} arms are those that follow from the seeds.", True)
     for row in await results.look(sponsor, trial):
@@ -96,13 +98,13 @@ async def _begin(sessions: Sequence[Session]) -> bytes:
 async def _enrol(stage: Stage, trial: bytes, book: Book) -> dict[str, Slip]:
     site, keeper = stage.sessions[SITE], stage.sessions[KEEPER]
     stage.teller.heading("Four people take part")
-    slips = {name: slip.new() for name in PAIN}
+    slips = {name: participant_key.new() for name in PAIN}
     for name, own in slips.items():
         await client.consent(site, await _consent(site, own, trial))
         await client.enrol(site, own.participant)
         await client.randomise(site, own.participant)
         await book.know(Person(participant=own.participant, name=name))
-        await entering.enter(site, book, own.participant, "pain", PAIN[name], by="Dr Lee")
+        await data_entry.enter(site, book, own.participant, "pain", PAIN[name], by="Dr Lee")
     await _heard(stage.sessions)
     await client.assign(keeper, trial)
     stage.teller.tell(
@@ -110,7 +112,7 @@ async def _enrol(stage: Stage, trial: bytes, book: Book) -> dict[str, Slip]:
         f"gets the next place of the list. The {INSTITUTIONS[KEEPER]} hands out the packs; {INSTITUTIONS[SITE]} is "
         "told no arm:"
     )
-    await _refused(stage, keeping.arm(site, slips["Ada"].participant))
+    await _refused(stage, unblinded.arm(site, slips["Ada"].participant))
     return slips
 
 
@@ -145,9 +147,9 @@ async def _leave(stage: Stage, book: Book, slips: dict[str, Slip]) -> None:
     stage.teller.tell(
         "He leaves with his own key, and nobody asks why. What was recorded stays. Nothing is added:"
     )
-    await _refused(stage, entering.enter(site, book, slips["Dan"].participant, "pain", "4", by="Dr Lee"))
-    await _refused(stage, entering.correct(site, book, 1, "5", by="Dr Lee", reason=""))
-    await entering.correct(site, book, 1, "5", by="Dr Lee", reason="misread")
+    await _refused(stage, data_entry.enter(site, book, slips["Dan"].participant, "pain", "4", by="Dr Lee"))
+    await _refused(stage, data_entry.correct(site, book, 1, "5", by="Dr Lee", reason=""))
+    await data_entry.correct(site, book, 1, "5", by="Dr Lee", reason="misread")
     stage.teller.tell("A correction takes a reason, and leaves what was there.")
 
 

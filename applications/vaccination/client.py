@@ -19,14 +19,15 @@ from typing import Final
 
 import msgspec
 
-from consilium.applications.vaccination import certificate, checking, contract, entry, fields
-from consilium.applications.vaccination.certificate import Certificate
-from consilium.applications.vaccination.entry import Vaccination
-from consilium.applications.vaccination.refusals import NOT_PROVED
-from consilium.client.judging import CertifiedState
-from consilium.client.rehearsal import rehearse
+from consilium.applications.vaccination import contract
+from consilium.applications.vaccination.errors import NOT_PROVED
+from consilium.applications.vaccination.model import certificate, entry, fields, verification
+from consilium.applications.vaccination.model.certificate import Certificate
+from consilium.applications.vaccination.model.entry import Vaccination
+from consilium.client.certified_state import CertifiedState
 from consilium.client.rpc import Committed
 from consilium.client.session import RefusedByLedger, Session
+from consilium.client.transactions.dry_run import rehearse
 from consilium.contracts import registry
 from consilium.contracts.kernel.earning import about_key
 from consilium.ledger import codec
@@ -131,10 +132,10 @@ async def refresh(session: Session, shown: Certificate) -> Certificate:
     """The same certificate with the receipt of the newest state. Raises Refused `vaccination.*` where its institution
     does not stand by it any more, or it proves nothing."""
     bare = msgspec.structs.replace(shown, stood=None)
-    found = checking.check(bare, session.genesis)
+    found = verification.check(bare, session.genesis)
     receipt = await session.rpc.state_receipt(contract.CERTIFICATES.key(found.institution, found.key))
     newer = msgspec.structs.replace(shown, stood=receipt)
-    checking.check(newer, session.genesis)
+    verification.check(newer, session.genesis)
     return newer
 
 
@@ -190,6 +191,6 @@ async def _proof(session: Session, key: bytes, root: bytes, done: Committed | No
     events = await session.rpc.events(kinds=[contract.CHANGED.name], subject=about_key(key))
     for told in reversed(events):
         receipt = await session.rpc.verdict_receipt(told.event.transaction)
-        if checking.is_of(receipt, session.genesis, session.identity, root):
+        if verification.is_of(receipt, session.genesis, session.identity, root):
             return receipt
     raise NOT_PROVED("this node does not know any more when it was certified: ask another")

@@ -8,11 +8,14 @@ from typing import Final
 
 import msgspec
 
-from consilium.applications.vaccination import certificate, checking, client, fields, pictures, words
-from consilium.applications.vaccination.certificate import Certificate
-from consilium.applications.vaccination.entry import Vaccination
-from consilium.applications.vaccination.vaccines import Code
-from consilium.client.terminal.telling import Stage
+from consilium.appkit.demo_output import Stage
+from consilium.applications.vaccination import client
+from consilium.applications.vaccination.cli import output
+from consilium.applications.vaccination.formats import qr_codes
+from consilium.applications.vaccination.model import certificate, fields, verification
+from consilium.applications.vaccination.model.certificate import Certificate
+from consilium.applications.vaccination.model.entry import Vaccination
+from consilium.applications.vaccination.model.vaccines import Code
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
 
@@ -51,11 +54,11 @@ async def tell(stage: Stage) -> None:
         "Her name, and that no dose is missing, as a QR code that has neither lot nor birth date. Whoever scans it "
         "needs the network's genesis file, and no connection:"
     )
-    checked = checking.check(pictures.read(pictures.write(door)), clinic.genesis)
-    for sentence in words.sentences(checked, clinic.genesis.network):
+    checked = verification.check(qr_codes.read(qr_codes.write(door)), clinic.genesis)
+    for sentence in output.sentences(checked, clinic.genesis.network):
         teller.tell(sentence)
     teller.tell("Somebody else writes another name into it:")
-    _refuses(stage, lambda: checking.check(_renamed(door, "Eve Example"), clinic.genesis))
+    _refuses(stage, lambda: verification.check(_renamed(door, "Eve Example"), clinic.genesis))
 
     teller.heading("What was wrong is taken back")
     done = await client.withdraw(hospital, checked.key)

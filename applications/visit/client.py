@@ -21,10 +21,14 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from consilium import applications
-from consilium.applications.visit import contract, letter, slip
-from consilium.applications.visit.desk import desk_of as desk_of
-from consilium.applications.visit.letter import Letter as Letter
-from consilium.applications.visit.looking import (
+from consilium.appkit.hooks import Waits
+from consilium.applications.visit import contract
+from consilium.applications.visit.errors import BAD_LETTER, NOT_PAID
+from consilium.applications.visit.model import booking_note, booking_token
+from consilium.applications.visit.model.booking_note import Letter as Letter
+from consilium.applications.visit.model.booking_token import Slip as Slip
+from consilium.applications.visit.model.session_key import desk_of as desk_of
+from consilium.applications.visit.operations.queries import (
     DAYS_MAX,
     Found as Found,
     Hours as Hours,
@@ -36,22 +40,20 @@ from consilium.applications.visit.looking import (
     show as show,
     visits as visits,
 )
-from consilium.applications.visit.refusals import BAD_LETTER, NOT_PAID
-from consilium.applications.visit.slip import Slip as Slip
-from consilium.client import letters, money
-from consilium.client.acts import carried
-from consilium.client.acts.carried import Carried
-from consilium.client.acts.carrying import carry
-from consilium.client.jointly import Act, as_one
-from consilium.client.judging import CertifiedState
-from consilium.client.offers import Waits
-from consilium.client.rehearsal import rehearse
+from consilium.client import private_data
+from consilium.client.certified_state import CertifiedState
+from consilium.client.operations.identity import carried
+from consilium.client.operations.identity.carried import Carried
+from consilium.client.operations.identity.carrying import carry
 from consilium.client.rpc import Committed
 from consilium.client.session import Session, new_id
+from consilium.client.transactions.atomic import Act, as_one
+from consilium.client.transactions.dry_run import rehearse
 from consilium.client.wallet import Wallet
 from consilium.contracts import registry
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.people.attestation import Attestation, attestation_digest
+from consilium.formats import money
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
@@ -154,7 +156,7 @@ async def book(
 
     Where no answer came, call it again with the same slip: it is booked once.
     """
-    made, clinic = own or slip.new(), found.offer.clinic
+    made, clinic = own or booking_token.new(), found.offer.clinic
     before = None if own is None else await session.state(contract.VISITS, own.visit)
     if before is not None:
         if (before.offer, before.place) != (found.id, place):
@@ -162,7 +164,7 @@ async def book(
         await write_again(session, Found(made.visit, before, found.offer), written, made)
         return made
     known = await session.identity_of(clinic)
-    sealed = letter.seal(written, made, known.encryption_key)
+    sealed = booking_note.seal(written, made, known.encryption_key)
     soon = await session.tip_ms() + VALIDITY_MAX_MS
     bare = contract.Book(
         offer=found.id,
@@ -170,7 +172,7 @@ async def book(
         key=made.signing.public,
         region=region,
         form=await form_of(session, clinic),
-        text=letters.letter_digest(sealed),
+        text=private_data.letter_digest(sealed),
         payer=payer,
         act=carried.UNSIGNED,
     )
@@ -178,7 +180,7 @@ async def book(
     if found.offer.currency is not None and payer is None:
         acts.insert(0, await _pledged(session, found, place, made, voucher, soon))
     await _carried(session, acts, clinic)
-    await letters.leave(await _in_time(session), (), contract.LETTER, made.visit, sealed, made.signing)
+    await private_data.leave(await _in_time(session), (), contract.LETTER, made.visit, sealed, made.signing)
     return made
 
 
@@ -186,10 +188,10 @@ async def write_again(session: Session, found: Found, written: Letter, own: Slip
     """Leave the letter of a visit that was booked before the line broke off. Raises Refused `visit.bad_letter` where it
     is not the same letter."""
     known = await session.identity_of(found.visit.clinic)
-    sealed = letter.seal(written, own, known.encryption_key)
-    if letters.letter_digest(sealed) != found.visit.text:
+    sealed = booking_note.seal(written, own, known.encryption_key)
+    if private_data.letter_digest(sealed) != found.visit.text:
         raise BAD_LETTER("the visit was booked with other words")
-    await letters.leave(await _in_time(session), (), contract.LETTER, own.visit, sealed, own.signing)
+    await private_data.leave(await _in_time(session), (), contract.LETTER, own.visit, sealed, own.signing)
 
 
 async def _pledged(
@@ -216,12 +218,12 @@ async def _pledged(
 async def read_letter(session: Session, found: Found, own: Slip | None = None) -> Letter:
     """What the patient wrote: as the clinic, or with the slip. Raises Refused `letters.*`, `visit.bad_letter`."""
     key = None if own is None else own.signing
-    sealed = await letters.fetch(
+    sealed = await private_data.fetch(
         await _in_time(session), (), contract.LETTER, found.id, key, digest=found.visit.text
     )
     if own is not None:
-        return letter.open_as_patient(sealed, own)
-    return letter.open_as_clinic(sealed, session.wallet.encryption)
+        return booking_note.open_as_patient(sealed, own)
+    return booking_note.open_as_clinic(sealed, session.wallet.encryption)
 
 
 async def letters_of(

@@ -7,13 +7,15 @@ from collections.abc import Awaitable, Sequence
 from typing import Any, Final, NamedTuple
 
 from consilium import applications
-from consilium.applications.visit import client, contract, typed
+from consilium.appkit.cli.local_times import written
+from consilium.appkit.demo_output import Stage
+from consilium.applications.visit import client, contract
+from consilium.applications.visit.cli import parsers
 from consilium.applications.visit.client import Hours, Letter, Slip, desk_of
-from consilium.client.acts import credentials, documents, records
+from consilium.client.operations.network import credentials, documents
+from consilium.client.operations.records import records
 from consilium.client.rpc import Committed
 from consilium.client.session import Session
-from consilium.client.terminal.local_times import written
-from consilium.client.terminal.telling import Stage
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
@@ -104,7 +106,7 @@ async def _licensed(clinic: Session, board: Session) -> Doctor:
 
 
 async def _offer(stage: Stage, clinic: Session, doctor: Doctor, begins_ms: int) -> Hours:
-    fee = await typed.fee(clinic, FEE, 0)
+    fee = await parsers.fee(clinic, FEE, 0)
     made, done = await client.offer(clinic, *doctor, begins_ms, minutes=MINUTES, places=3, fee=fee)
     await _heard(stage.sessions, done)
     offered = await clinic.state(contract.OFFERS, made)

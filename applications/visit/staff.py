@@ -1,4 +1,4 @@
-"""What clinicians do about visits at the portal, in the name of their clinic (`client.desks`).
+"""What clinicians do about visits at the portal, in the name of their clinic (`appkit.staff_actions`).
 
 They sign on their own device: hours with the key of their licence, and the end of a visit with the desk's key. The
 clinic hands it in. Everybody sees and does what is about their own hours, and about nobody else's.
@@ -11,9 +11,9 @@ from typing import Annotated, Final
 
 import msgspec
 
+from consilium.appkit import staff_actions
+from consilium.appkit.staff_actions import Desk
 from consilium.applications.visit import client, contract
-from consilium.client import desks
-from consilium.client.desks import Desk
 from consilium.ledger import codec
 from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX
 
@@ -114,12 +114,12 @@ async def comes(desk: Desk, asked: OfVisits) -> list[Comes]:
     return [_comes(one.id, letters.get(one.id)) for one in found]
 
 
-ACTS: Final[Mapping[str, desks.Act]] = {
-    "offer": desks.Act(Offering, offer),
-    "withdraw": desks.Act(OfOffer, withdraw),
-    "comes": desks.Act(OfVisits, comes),
-    "end": desks.Act(Ending, end),
-    "cancel": desks.Act(OfVisit, cancel),
+ACTS: Final[Mapping[str, staff_actions.Act]] = {
+    "offer": staff_actions.Act(Offering, offer),
+    "withdraw": staff_actions.Act(OfOffer, withdraw),
+    "comes": staff_actions.Act(OfVisits, comes),
+    "end": staff_actions.Act(Ending, end),
+    "cancel": staff_actions.Act(OfVisit, cancel),
 }
 
 

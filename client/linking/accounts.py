@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 from functools import partial
 from typing import Final
 
-from consilium.client.judging import CertifiedState
+from consilium.client.certified_state import CertifiedState
 from consilium.client.linking import document
 from consilium.client.linking.document import Linked
 from consilium.client.session import Session

@@ -17,10 +17,10 @@ from typing import Annotated, Final
 
 import msgspec
 
-from consilium.client.judging import CertifiedState
-from consilium.client.newer import refuse_newer
+from consilium.client.certified_state import CertifiedState
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.format_version import refuse_newer
 from consilium.client.rpc.values import Hex16, Hex32, Hex64, decode_json, encode_json
-from consilium.client.sealing.envelope import HeaderFields
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.own_ids import own_id

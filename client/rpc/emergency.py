@@ -25,7 +25,7 @@ class OverdueValue(msgspec.Struct, frozen=True):
 
 
 class OwedValue(msgspec.Struct, frozen=True):
-    """What an institution owes: see `node.emergency.api.Owed`."""
+    """What an institution owes: see `node.custody.emergency.api.Owed`."""
 
     institution: Hex16
     open: int

@@ -11,10 +11,10 @@ from typing import Annotated, Any, Final
 
 import msgspec
 
+from consilium.client.crypto import boxes
+from consilium.client.crypto.envelope import envelope_digest
 from consilium.client.rpc.client import RpcClient
 from consilium.client.rpc.values import Hex16, Hex32, Hex64, HexKey
-from consilium.client.sealing import boxes
-from consilium.client.sealing.envelope import envelope_digest
 from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, SigningKey, Tag
 from consilium.ledger.errors import Refused

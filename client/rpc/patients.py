@@ -12,11 +12,11 @@ from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
+from consilium.client.crypto.release import Partial
+from consilium.client.crypto.sharing import CUSTODIANS_MAX, Index
+from consilium.client.crypto.tag_keys import DEAL_BYTES_MAX, Deal
 from consilium.client.rpc.client import RpcClient
 from consilium.client.rpc.values import Hex16, Hex32, Hex64
-from consilium.client.sealing.release import Partial
-from consilium.client.sealing.sharing import CUSTODIANS_MAX, Index
-from consilium.client.sealing.tag_keys import DEAL_BYTES_MAX, Deal
 from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, SigningKey, Tag
 
@@ -51,7 +51,7 @@ class KeyValue(msgspec.Struct, frozen=True):
 
 
 class PartValue(msgspec.Struct, frozen=True):
-    """The result of `patients.part`: a member's part of a tag, as `client.sealing.release.Partial`."""
+    """The result of `patients.part`: a member's part of a tag, as `client.crypto.release.Partial`."""
 
     index: Index
     point: Hex32

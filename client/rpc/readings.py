@@ -6,8 +6,8 @@ from typing import Final
 
 import msgspec
 
-from consilium.client.readings import OwnRequest, ProvedReading
 from consilium.client.rpc.client import RpcClient
+from consilium.client.rpc.local_access_log import OwnRequest, ProvedReading
 from consilium.client.rpc.values import Hex16
 from consilium.ledger import codec
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from consilium.client.sealing import boxes
-from consilium.client.sealing.boxes import BoxKey
+from consilium.client.crypto import boxes
+from consilium.client.crypto.boxes import BoxKey
 from consilium.ledger.errors import Refused
 
 CALL_BYTES_MAX: Final = 16 * 1024

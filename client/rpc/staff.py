@@ -8,8 +8,8 @@ import msgspec
 
 from consilium.client.rpc.client import RpcClient
 from consilium.client.rpc.institutions import ask_institution
+from consilium.client.rpc.staff_names import PRACTITIONERS_MAX, Question, SignedNames, StaffName
 from consilium.client.rpc.values import Hex16, Hex32, Hex64
-from consilium.client.staff_names import PRACTITIONERS_MAX, Question, SignedNames, StaffName
 
 NAME_CHARS_MAX: Final = 64
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 from enum import Enum
 from typing import Final, NamedTuple
 
-from consilium.client.sealing import group
+from consilium.client.crypto import group
 from consilium.ledger.crypto import KEY_BYTES
 from consilium.ledger.errors import Refused
 

@@ -26,19 +26,16 @@ import msgspec
 from nacl import exceptions as nacl_errors, pwhash
 from nacl.utils import random
 
-from consilium.client.sealing import (
-    boxes,
-    group,
-)
-from consilium.client.sealing.records import AuthorKeys
-from consilium.client.sealing.sharing import CompartmentSecret
+from consilium.client.crypto import boxes, group
+from consilium.client.crypto.records import AuthorKeys
+from consilium.client.crypto.sharing import CompartmentSecret
 from consilium.client.wallet import did
 from consilium.ledger import codec
 from consilium.ledger.codec import Bytes16, Bytes32, Uint
 from consilium.ledger.crypto import SigningKey, Tag
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import identity_of
-from consilium.storage.files import alone
+from consilium.runtime.files import alone
 
 MAGIC_WORD: Final = b"consilium wallet "
 MAGIC_4: Final = MAGIC_WORD + b"4\n"

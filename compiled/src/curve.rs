@@ -1,4 +1,4 @@
-//! Points of Ed25519's prime-order group (`client/sealing/group.py`). All arithmetic is curve25519-dalek's.
+//! Points of Ed25519's prime-order group (`client/crypto/group.py`). All arithmetic is curve25519-dalek's.
 //!
 //! libsodium tests a point at every multiplication, which doubles its cost. A `Point` is tested once, when it is made.
 //! Every function lets go of the interpreter, and gives None for what is not regular: libsodium then refuses it.

@@ -7,7 +7,7 @@ over their hashes (RFC 6962), and the hash of the last, to which the next batch 
 
 A line has 32 random bytes, so nobody can test a guess against any of this: that an institution works is all that shows.
 The lines themselves are shown to the patient whom they are about, with a proof that leads to the root
-(`client.acts.own_records`).
+(`client.operations.charts.own_records`).
 """
 
 from __future__ import annotations

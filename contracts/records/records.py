@@ -123,7 +123,7 @@ class AnchorRecord(codec.Wire, frozen=True):
     ascending order.
 
     It is number `position`, from 0, of the `count` records in the author's `bundle`, BUNDLE_RECORDS_MAX at most.
-    `anchor` is the commitment of `client.sealing.envelope.anchor_of`, and `envelope` the digest of `envelope_digest`
+    `anchor` is the commitment of `client.crypto.envelope.anchor_of`, and `envelope` the digest of `envelope_digest`
     there.
     """
 

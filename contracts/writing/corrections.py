@@ -2,7 +2,7 @@
 
 Both were recorded by one institution, for one patient, and nobody else corrects them. The versions of a record are a
 chain without branches, of VERSIONS_MAX at most. Nothing of it changes who may read what: each is a record like any
-other, and readers choose the newest (`client.acts.charts`).
+other, and readers choose the newest (`client.operations.charts.charts`).
 
 Who read the outdated version stands in the access log. The author names these decisions, and the ledger checks that
 each opened it: so nobody is told of a chart that they never saw. An erasure of one version erases all, from version 4

@@ -14,22 +14,29 @@ from collections.abc import Mapping, Set
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from consilium.gateway.forms.form import Claim, Resource
-from consilium.gateway.forms.made import Json, sound
-from consilium.gateway.forms.original import kept
-from consilium.gateway.hl7v2 import people
-from consilium.gateway.hl7v2.claims import EVENTS, claims
-from consilium.gateway.hl7v2.form import MEDIA_TYPE
-from consilium.gateway.hl7v2.framing import Message
-from consilium.gateway.hl7v2.identity import About, Words
-from consilium.gateway.hl7v2.messages import Maker, Read, read
-from consilium.gateway.mllp import over
-from consilium.gateway.mllp.naming import ORIGINAL, Names, named
-from consilium.gateway.mllp.standing import Said, Standing
-from consilium.gateway.person import names_nobody
-from consilium.gateway.problems import Problem, refuse
-from consilium.gateway.server.writing.road import Change
-from consilium.gateway.traits import SALT_BYTES, Traits, agree, differences, joined, read_traits
+from consilium.gateway.mllp import retractions as over
+from consilium.gateway.mllp.message_store import Said, Standing
+from consilium.gateway.mllp.record_ids import ORIGINAL, Names, named
+from consilium.ingest.queue.api import Change
+from consilium.ingest.readers.converted import Json, sound
+from consilium.ingest.readers.hl7v2 import patients
+from consilium.ingest.readers.hl7v2.framing import Message
+from consilium.ingest.readers.hl7v2.identity import About, Words
+from consilium.ingest.readers.hl7v2.merge_assertions import EVENTS, claims
+from consilium.ingest.readers.hl7v2.messages import Maker, Read, read
+from consilium.ingest.readers.hl7v2.reader import MEDIA_TYPE
+from consilium.ingest.readers.original import kept
+from consilium.ingest.readers.reader import Claim, Resource
+from consilium.ingest.validation.demographics import (
+    SALT_BYTES,
+    Traits,
+    agree,
+    differences,
+    joined,
+    read_traits,
+)
+from consilium.ingest.validation.patient_identifiers import names_nobody
+from consilium.ingest.validation.problems import Problem, refuse
 from consilium.ledger.errors import Refused
 
 DIFFERENCES_MAX: Final = 1
@@ -70,12 +77,12 @@ class Changes:
         if not persons or (len(persons) > 1 and found.event not in EVENTS):
             code = "bundle.several_patients" if persons else "bundle.no_patient"
             raise refuse([Problem(code, "PID", f"the message has {len(persons)} patients")])
-        numbers = people.numbers(persons[0], found.sender)
-        key = people.key(numbers)
+        numbers = patients.numbers(persons[0], found.sender)
+        key = patients.key(numbers)
         if key is None:
             raise Refused("mllp.nobodys")
         name = self._names.name("Patient", *key)
-        told = people.patient(persons[0], numbers)
+        told = patients.patient(persons[0], numbers)
         if names_nobody(key[1]) and not self._is_described(name, told):
             raise Refused("mllp.nobodys")
         traits, is_same = self._described(name, told)

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
-from consilium.gateway.hl7v2.framing import MESSAGE_BYTES_MAX
+from consilium.ingest.readers.hl7v2.framing import MESSAGE_BYTES_MAX
 from consilium.ledger.errors import Refused
 
 NOISE_BYTES_MAX: Final = 64 * 1024

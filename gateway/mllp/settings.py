@@ -12,7 +12,7 @@ Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 
 class Settings(Protocol):
-    """The keys; `node.config_sections` has their bounds and their sentences."""
+    """The keys; `config.sections` has their bounds and their sentences."""
 
     @property
     def mllp_host(self) -> str:

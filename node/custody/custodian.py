@@ -16,36 +16,26 @@ from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
-from consilium.client.acts.access import release_digest
-from consilium.client.rpc.answers import Released
-from consilium.client.sealing import (
-    boxes,
-    sharing,
-)
-from consilium.client.sealing.envelope import (
+from consilium.client.crypto import boxes, sharing
+from consilium.client.crypto.envelope import (
     Context,
     EnvelopeHead,
     envelope_digest,
     open_header_as_custodian,
     parse_anchored,
 )
-from consilium.client.sealing.obligations import (
-    facts_of,
-    open_conditions,
-)
-from consilium.client.sealing.record_streams import split_head
-from consilium.client.sealing.release import (
+from consilium.client.crypto.obligations import facts_of, open_conditions
+from consilium.client.crypto.record_streams import split_head
+from consilium.client.crypto.release import (
     RELEASE_VERSION,
     RecordPartial,
     Release,
     make_partial,
     seal_release,
 )
-from consilium.client.sealing.sharing import (
-    PARCEL_BYTES_MAX,
-    CompartmentKey,
-    ShareParcel,
-)
+from consilium.client.crypto.sharing import PARCEL_BYTES_MAX, CompartmentKey, ShareParcel
+from consilium.client.operations.charts.access import release_digest
+from consilium.client.rpc.answers import Released
 from consilium.client.wallet import Wallet
 from consilium.contracts.access import access
 from consilium.contracts.access.access import (
@@ -66,8 +56,8 @@ from consilium.node.custody.releasing import (
     from_place,
     place_of,
 )
-from consilium.storage.envelopes import ENVELOPE_BYTES_MAX
 from consilium.storage.releases import ReleaseJournal
+from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
 
 SHARES_CACHED_MAX: Final = 4_096
 
@@ -114,7 +104,7 @@ class Envelopes(Protocol):
 
 @runtime_checkable
 class EnvelopesInPieces(Protocol):
-    """A vault that gives envelopes of any size, as `storage.envelopes.EnvelopeStore` does."""
+    """A vault that gives envelopes of any size, as `storage.vault.port.EnvelopeStore` does."""
 
     def piece(self, digest: bytes, number: int) -> bytes | None: ...
 

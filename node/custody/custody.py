@@ -16,23 +16,23 @@ from consilium.client.wallet import Wallet
 from consilium.contracts.records import records
 from consilium.ledger import codec
 from consilium.ledger.state import StateReader
-from consilium.node.agreement.executor import Executor
+from consilium.node.consensus.executor import Executor
 from consilium.node.custody.custodian import Custodian, OpenedShares
 from consilium.node.custody.eraser import Eraser
 from consilium.node.custody.erasure_guard import ErasureGuard, GuardedShares, GuardedVault
 from consilium.node.custody.ledger_reader import LedgerReader
 from consilium.node.custody.release_reporter import ReleaseReporter
 from consilium.node.custody.replication import KINDS as KINDS, Confirms, Replicator
-from consilium.node.metrics import Metrics
-from consilium.node.peers import Peers
-from consilium.node.submitter import Submitter
-from consilium.storage.anchors import AnchorIndex
-from consilium.storage.envelopes import EnvelopeStore
+from consilium.node.mempool.submitter import Submitter
+from consilium.node.metrics.registry import Metrics
+from consilium.node.peers.port import Peers
 from consilium.storage.kv import KeyValue
-from consilium.storage.letters import LetterIndex
 from consilium.storage.owed import OwedErasures
 from consilium.storage.releases import ReleaseJournal
 from consilium.storage.shares import ShareVault
+from consilium.storage.vault.anchors import AnchorIndex
+from consilium.storage.vault.port import EnvelopeStore
+from consilium.storage.vault.private_data import LetterIndex
 
 LOOK_S: Final = 2.0
 """So often it is looked whether other shares are kept."""

@@ -29,13 +29,13 @@ from consilium.contracts.registry import operation
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX, Event
-from consilium.node.submitter import Submits
-from consilium.node.threads import in_vault_thread
-from consilium.storage.anchors import BEFORE_ALL, AnchorIndex
+from consilium.node.mempool.submitter import Submits
+from consilium.runtime.threads import in_vault_thread
 from consilium.storage.chain import ChainStore
-from consilium.storage.envelopes import EnvelopeStore
 from consilium.storage.events import EVENT_INDEX_LAST, Place
 from consilium.storage.owed import OwedErasures
+from consilium.storage.vault.anchors import BEFORE_ALL, AnchorIndex
+from consilium.storage.vault.port import EnvelopeStore
 
 EVENTS_PAGE: Final = 1_000
 INDEX_PAGE: Final = 1_000

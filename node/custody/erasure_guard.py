@@ -18,8 +18,8 @@ from consilium.contracts.records import (
 )
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
-from consilium.storage.anchors import AnchorIndex
-from consilium.storage.envelopes import LIST_DIGESTS_MAX, EnvelopeStore, Incoming, Totals
+from consilium.storage.vault.anchors import AnchorIndex
+from consilium.storage.vault.port import LIST_DIGESTS_MAX, EnvelopeStore, Incoming, Totals
 
 
 @dataclass(frozen=True, slots=True)

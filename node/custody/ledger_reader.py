@@ -12,9 +12,9 @@ from consilium.ledger.errors import Contradicted, Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX
 from consilium.ledger.state import StateReader
 from consilium.ledger.trie_proof import verify_state
-from consilium.storage.anchors import AnchorIndex
 from consilium.storage.chain import ChainStore, Place
 from consilium.storage.events import EVENT_INDEX_LAST
+from consilium.storage.vault.anchors import AnchorIndex
 
 EVENTS_PAGE: Final = 1_000
 

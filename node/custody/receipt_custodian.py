@@ -36,8 +36,8 @@ from consilium.ledger.receipt_format import decode_receipt
 from consilium.ledger.state import StateReader
 from consilium.ledger.transaction import Operation
 from consilium.node.custody.custodian import Custodian
-from consilium.node.threads import in_vault_thread
-from consilium.storage.envelopes import ENVELOPE_BYTES_MAX
+from consilium.runtime.threads import in_vault_thread
+from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
 
 TIPS_MIN: Final = 2
 """So many nodes must show a certified header: one alone could keep the newest to itself."""

@@ -22,7 +22,7 @@ from consilium.contracts.access.disclosures import (
 )
 from consilium.contracts.registry import operation
 from consilium.ledger.execution import OK
-from consilium.node.submitter import Submits
+from consilium.node.mempool.submitter import Submits
 from consilium.storage.releases import ReleaseJournal, Untold
 
 GATHER_S: Final = 1.0

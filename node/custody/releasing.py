@@ -12,13 +12,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
+from consilium.client.crypto.release import RecordPartial
 from consilium.client.rpc.answers import Withheld
-from consilium.client.sealing.release import RecordPartial
 from consilium.contracts.access.access import Decision
 from consilium.contracts.access.accounting import RELEASED_RECORDS_MAX
 from consilium.ledger.errors import Refused
-from consilium.storage.envelopes import ENVELOPE_BYTES_MAX
 from consilium.storage.releases import ReleaseKey, ReleaseNote
+from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
 
 PAGE_BYTES_MAX: Final = 4 * 1024 * 1024
 """Of envelopes in a page; a longer one comes alone."""

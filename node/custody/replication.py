@@ -18,11 +18,8 @@ from typing import Final, NamedTuple, Protocol
 import msgspec
 import structlog
 
-from consilium.client.sealing.envelope import (
-    HEAD_LENGTH_BYTES,
-    parse_head,
-)
-from consilium.client.sealing.record_streams import head_length
+from consilium.client.crypto.envelope import HEAD_LENGTH_BYTES, parse_head
+from consilium.client.crypto.record_streams import head_length
 from consilium.consensus.freshness import Newest
 from consilium.contracts.erasure import forgetting
 from consilium.contracts.kernel import keys
@@ -39,13 +36,13 @@ from consilium.node.custody.eraser import (
     Eraser,
     recall_erasures,
 )
-from consilium.node.peer_messages import LIMITS, EnvelopePiece, EnvelopeRequest, Kind
-from consilium.node.peers import Peers
-from consilium.node.threads import entered, in_vault_thread
-from consilium.storage.anchors import AnchoredInState, AnchorIndex
+from consilium.node.peers.messages import LIMITS, EnvelopePiece, EnvelopeRequest, Kind
+from consilium.node.peers.port import Peers
+from consilium.runtime.threads import entered, in_vault_thread
 from consilium.storage.chain import ChainStore, Place
-from consilium.storage.envelopes import PIECE_BYTES, EnvelopeStore, is_whole
 from consilium.storage.events import EVENT_INDEX_LAST
+from consilium.storage.vault.anchors import AnchoredInState, AnchorIndex
+from consilium.storage.vault.port import PIECE_BYTES, EnvelopeStore, is_whole
 
 KINDS: Final = (Kind.ENVELOPE_REQUEST, Kind.ENVELOPE_PIECE)
 FOLLOWED: Final = (records.ANCHORED.name, forgetting.CARRIED.name)

@@ -34,12 +34,12 @@ from consilium.ledger.transaction import (
     verify_found,
     verify_transaction,
 )
-from consilium.node.hardening import SECRETS
 from consilium.node.mempool.signature_process import (
     CLAIMS_MAX,
     COUNT_BYTES,
 )
-from consilium.node.threads import checked, entered
+from consilium.runtime.hardening import SECRETS
+from consilium.runtime.threads import checked, entered
 
 PROGRAM: Final = (sys.executable, "-P", "-m", "consilium.node.mempool.signature_process")
 INLINE_TRANSACTIONS_MAX: Final = 2

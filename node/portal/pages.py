@@ -23,10 +23,10 @@ import msgspec
 from aiohttp import web
 from aiohttp.abc import AbstractStreamWriter
 
+from consilium.config.loader import Config
+from consilium.config.portal_address import addresses
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis, genesis_to_json
-from consilium.node.config import Config
-from consilium.node.portal.address import addresses
 from consilium.node.rpc.streams import Route
 
 BUILT: Final = Path(__file__).parent / "built"

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from consilium.client.acts.disclosures import accounting_digest
+from consilium.client.operations.charts.disclosures import accounting_digest
 from consilium.client.rpc.answers import AccountingRow
 from consilium.client.rpc.values import Cursor
 from consilium.contracts.access import (

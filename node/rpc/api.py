@@ -12,7 +12,6 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol
 
-from consilium.client.readings import OwnRequest, ProvedReading
 from consilium.client.rpc.answers import (
     AccountingRow,
     Committed,
@@ -21,16 +20,17 @@ from consilium.client.rpc.answers import (
     StoredBlock,
     Submission,
 )
+from consilium.client.rpc.local_access_log import OwnRequest, ProvedReading
+from consilium.client.rpc.staff_names import Question, SignedNames
 from consilium.client.rpc.values import Cursor
-from consilium.client.staff_names import Question, SignedNames
 from consilium.ledger.genesis import Genesis
-from consilium.node.carrying.api import CarryingDesk
-from consilium.node.emergency.api import EmergencyDesk
-from consilium.node.finding.api import FindingDesk
-from consilium.node.institution_calls.api import CallDesk
-from consilium.node.letters.api import LetterDesk
-from consilium.node.rooms.api import RoomDesk
-from consilium.storage.envelopes import ENVELOPE_BYTES_MAX
+from consilium.node.custody.emergency.api import EmergencyDesk
+from consilium.node.services.patient_index.api import FindingDesk
+from consilium.node.services.private_data.api import LetterDesk
+from consilium.node.services.proxy.api import CallDesk
+from consilium.node.services.relay.api import CarryingDesk
+from consilium.node.services.signaling.api import RoomDesk
+from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
 
 
 class Settled(NamedTuple):

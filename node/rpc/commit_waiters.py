@@ -14,7 +14,7 @@ from consilium.client.rpc.answers import Committed
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import LEAF_BYTES_MAX, POSTPONED, ReceiptLeaf
-from consilium.node.agreement.executor import Commit
+from consilium.node.consensus.executor import Commit
 from consilium.node.rpc.dispatch import (
     BUSY_RETRY_MS,
     Busy,

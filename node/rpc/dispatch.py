@@ -23,7 +23,7 @@ from consilium.client.rpc.values import (
     from_json_value,
 )
 from consilium.ledger.errors import InvariantBroken, Refused
-from consilium.node.metrics import Metrics
+from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc.api import NodeApi
 from consilium.node.rpc.jsonrpc import (
     INTERNAL_ERROR,
@@ -39,7 +39,7 @@ from consilium.node.rpc.jsonrpc import (
     quoted,
     refusal_response,
 )
-from consilium.storage import faults
+from consilium.runtime import disk_errors
 
 METHOD_TIMEOUT_S: Final = 30.0
 BATCH_PARALLEL: Final = 8
@@ -201,7 +201,7 @@ class Dispatcher:
                 Refused("rpc.timeout", f"{method.name} took over {method.timeout_s} s"), call.id
             )
         except Exception as error:  # noqa: BLE001 - the border where the specification wants -32603; it is logged
-            if (disk := faults.refusal_of(error)) is not None:
+            if (disk := disk_errors.refusal_of(error)) is not None:
                 outcome = disk.code
                 _log.error(disk.code, method=method.name, reason=disk.detail)
                 return refusal_response(Refused(disk.code), call.id)  # where it is, is the operator's affair

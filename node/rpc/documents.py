@@ -18,7 +18,7 @@ from typing import Any, Final
 import msgspec
 from aiohttp import hdrs, web
 
-from consilium.client.acts import documents as acts
+from consilium.client.operations.network import documents as acts
 from consilium.client.rpc.values import DocumentsResult, DocumentValue, Hex16, Hex32
 from consilium.contracts.network.documents import Document, piece, places, served
 from consilium.ledger.errors import InvariantBroken, Refused

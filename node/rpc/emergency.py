@@ -14,10 +14,8 @@ from consilium.client.rpc.values import (
 )
 from consilium.contracts.access.emergency import Reason
 from consilium.ledger import codec
-from consilium.node.emergency.api import (
-    Signer,
-)
-from consilium.node.emergency.summaries import SUMMARY_BYTES_MAX
+from consilium.node.custody.emergency.api import Signer
+from consilium.node.custody.emergency.summaries import SUMMARY_BYTES_MAX
 from consilium.node.rpc.dispatch import (
     Context,
     Empty,

@@ -13,7 +13,8 @@ from typing import Annotated, Any, Final
 
 import msgspec
 
-from consilium.client.acts.carrying import CARRY
+from consilium.client.crypto.boxes import BoxKey
+from consilium.client.operations.identity.carrying import CARRY
 from consilium.client.rpc.sealed_calls import (
     ANSWER_BYTES_MAX,
     CALL_BYTES_MAX,
@@ -22,10 +23,9 @@ from consilium.client.rpc.sealed_calls import (
     seal_answer,
 )
 from consilium.client.rpc.values import Hex16
-from consilium.client.sealing.boxes import BoxKey
 from consilium.ledger.errors import InvariantBroken, Refused
-from consilium.node.metrics import Metrics
-from consilium.node.rpc import rooms
+from consilium.node.metrics.registry import Metrics
+from consilium.node.rpc import signaling
 from consilium.node.rpc.api import NodeApi
 from consilium.node.rpc.dispatch import Caller, Context, Dispatcher, Method
 from consilium.node.rpc.jsonrpc import encode_answer, refusal_response
@@ -39,7 +39,7 @@ ANSWERED: Final = frozenset(
         "events.list",
         "node.status",
         "readings.lines",
-        *(row.name for row in rooms.ROWS),
+        *(row.name for row in signaling.ROWS),
         "staff.names",
     }
 )

@@ -26,9 +26,8 @@ from consilium.client.rpc.values import (
 )
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from consilium.node.rpc import emergency, letters, patients, readings, rooms
+from consilium.node.rpc import emergency, local_reads, patients, private_data, signaling
 from consilium.node.rpc.api import Settled
-from consilium.node.rpc.carrying import CARRYING
 from consilium.node.rpc.dispatch import (
     Context,
     Empty,
@@ -62,6 +61,7 @@ from consilium.node.rpc.params import (
     WaitParams,
 )
 from consilium.node.rpc.reasons import REASONS
+from consilium.node.rpc.relay import CARRYING
 from consilium.node.rpc.staff import NAMES
 
 WAIT_SPARE_S: Final = 5.0
@@ -338,10 +338,10 @@ _ROWS: Final = (
     NAMES,
     *emergency.ROWS,
     *patients.ROWS,
-    *readings.ROWS,
-    *letters.ROWS,
+    *local_reads.ROWS,
+    *private_data.ROWS,
     CARRYING,
-    *rooms.ROWS,
+    *signaling.ROWS,
 )
 
 METHODS: Final[dict[str, Method]] = {row.name: row for row in _ROWS}

@@ -9,6 +9,7 @@ from typing import Annotated, Final
 
 import msgspec
 
+from consilium.client.crypto.envelope import ENVELOPE_BYTES_MAX
 from consilium.client.rpc.values import (
     CursorText,
     Hex16,
@@ -16,7 +17,6 @@ from consilium.client.rpc.values import (
     Hex64,
     HexKey,
 )
-from consilium.client.sealing.envelope import ENVELOPE_BYTES_MAX
 from consilium.contracts.access.accounting import (
     RELEASED_RECORDS_MAX,
     VERDICTS_MAX,
@@ -24,7 +24,7 @@ from consilium.contracts.access.accounting import (
 from consilium.ledger import codec
 from consilium.ledger.receipt_format import RECEIPT_BYTES_MAX
 from consilium.ledger.transaction import OPERATIONS_MAX, TRANSACTION_BYTES_MAX
-from consilium.storage.envelopes import STREAM_BYTES_MAX
+from consilium.storage.vault.port import STREAM_BYTES_MAX
 
 SUBMIT_TRANSACTIONS_MAX: Final = 512
 WAIT_MS_MAX: Final = 60_000

@@ -8,8 +8,8 @@ import msgspec
 
 from consilium.client.rpc import patients as values
 from consilium.client.rpc.values import Hex16, Hex32, Hex64
-from consilium.node.finding.api import Question
 from consilium.node.rpc.dispatch import Context, Empty, Method
+from consilium.node.services.patient_index.api import Question
 
 
 class InstallParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -22,8 +22,8 @@ from consilium.client.rpc.streaming import PARTIAL_HEADER, SIGNATURE_HEADER
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.node.custody.custodian import ReleasedFile
 from consilium.node.rpc.streams import BYTES, Route, refused, send
-from consilium.node.threads import in_vault_thread
-from consilium.storage.envelopes import PIECE_BYTES, EnvelopeStore
+from consilium.runtime.threads import in_vault_thread
+from consilium.storage.vault.port import PIECE_BYTES, EnvelopeStore
 
 RELEASE_PATH: Final = "/release/{transaction:[0-9a-f]{64}}/{operation:[0-9]{1,4}}/{record:[0-9a-f]{32}}"
 RELEASES_AT_ONCE: Final = 64

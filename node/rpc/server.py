@@ -24,11 +24,10 @@ from aiohttp import WSCloseCode, hdrs, web
 
 from consilium.client.rpc.streaming import PARTIAL_HEADER, SIGNATURE_HEADER
 from consilium.client.rpc.values import encode_json
+from consilium.config.sections import RPC_RELOADABLE_KEYS, RpcSection
 from consilium.ledger.errors import InvariantBroken, Refused
-from consilium.node.config_sections import RPC_RELOADABLE_KEYS, RpcSection
-from consilium.node.metrics import CONTENT_TYPE, Metrics
+from consilium.node.metrics.registry import CONTENT_TYPE, Metrics
 from consilium.node.rpc.api import NodeApi
-from consilium.node.rpc.certificate import Certificate
 from consilium.node.rpc.clients import Client, Clients
 from consilium.node.rpc.dispatch import (
     Busy,
@@ -36,7 +35,6 @@ from consilium.node.rpc.dispatch import (
     Dispatcher,
     Method,
 )
-from consilium.node.rpc.entrance import Entrance
 from consilium.node.rpc.jsonrpc import refusal_response
 from consilium.node.rpc.methods import METHODS
 from consilium.node.rpc.streams import Route
@@ -45,8 +43,10 @@ from consilium.node.rpc.subscriptions import (
     HEARTBEAT_S,
     Session,
 )
-from consilium.p2p.cutting import cut
-from consilium.p2p.door import is_address
+from consilium.runtime.net.abort import cut
+from consilium.runtime.net.certificate import Certificate
+from consilium.runtime.net.http_listener import Entrance
+from consilium.runtime.net.listener import is_address
 
 PATH: Final = "/rpc"
 KEEPALIVE_TIMEOUT_S: Final = 60.0

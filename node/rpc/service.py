@@ -10,22 +10,17 @@ import asyncio
 from collections.abc import AsyncIterator, Sequence
 from typing import Any, Final
 
-from consilium.client.readings import OwnRequest, ProvedReading
+from consilium.client.crypto.obligations import digest_of_sealed
 from consilium.client.rpc.answers import Committed, EventAt, Released, StoredBlock, Submission
+from consilium.client.rpc.local_access_log import OwnRequest, ProvedReading
+from consilium.client.rpc.staff_names import Question, SignedNames
 from consilium.client.rpc.values import Cursor
-from consilium.client.sealing.obligations import digest_of_sealed
-from consilium.client.staff_names import Question, SignedNames
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
-from consilium.node.carrying.api import CarryingDesk
 from consilium.node.custody.custodian import Custodian, ReleasedFile
 from consilium.node.custody.custody import Custody
-from consilium.node.emergency.api import EmergencyDesk
-from consilium.node.finding.api import FindingDesk
-from consilium.node.institution_calls.api import CallDesk
-from consilium.node.letters.api import LetterDesk
-from consilium.node.own_records.desk import OwnRecordsDesk
-from consilium.node.rooms.api import RoomDesk
+from consilium.node.custody.emergency.api import EmergencyDesk
+from consilium.node.custody.local_reads.service import OwnRecordsDesk
 from consilium.node.rpc.accountant import Accountant
 from consilium.node.rpc.api import AccountingPage, ReleasedPiece, Settled
 from consilium.node.rpc.commit_waiters import CommitWaiters
@@ -33,12 +28,17 @@ from consilium.node.rpc.released_files import part_of
 from consilium.node.rpc.state_reads import StateReads
 from consilium.node.rpc.status import NodeStatus
 from consilium.node.rpc.submissions import Submissions
-from consilium.node.staff.desk import StaffDesk
+from consilium.node.services.patient_index.api import FindingDesk
+from consilium.node.services.private_data.api import LetterDesk
+from consilium.node.services.proxy.api import CallDesk
+from consilium.node.services.relay.api import CarryingDesk
+from consilium.node.services.signaling.api import RoomDesk
+from consilium.node.services.staff_directory.service import StaffDesk
 from consilium.node.stores.receipts import ReceiptBuilder
-from consilium.node.threads import VAULT, Bulkhead
+from consilium.runtime.threads import VAULT, Bulkhead
 from consilium.storage.chain import ChainStore, Place
-from consilium.storage.envelopes import ENVELOPE_BYTES_MAX
 from consilium.storage.events import EVENT_INDEX_LAST
+from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
 
 EVENTS_PAGE: Final = 1_000
 STREAM_PAGE: Final = 128

@@ -7,8 +7,8 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from consilium.client.rpc.staff import NamesValue, NameValue
+from consilium.client.rpc.staff_names import PATIENTS_MAX, PRACTITIONERS_MAX, Question
 from consilium.client.rpc.values import Hex16, Hex32, Hex64
-from consilium.client.staff_names import PATIENTS_MAX, PRACTITIONERS_MAX, Question
 from consilium.ledger import codec
 from consilium.node.rpc.dispatch import Context, Method
 

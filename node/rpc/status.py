@@ -11,9 +11,9 @@ import consilium
 from consilium.applications import differing
 from consilium.consensus.replica import Replica
 from consilium.ledger.genesis import Genesis
-from consilium.node.agreement.executor import Executor
-from consilium.node.agreement.membership import absent, needed, reached, waiting
-from consilium.node.agreement.ports import Follower
+from consilium.node.consensus.executor import Executor
+from consilium.node.consensus.membership import absent, needed, reached, waiting
+from consilium.node.consensus.ports import Follower
 from consilium.node.custody.custody import Custody
 from consilium.node.mempool.pool import Mempool
 from consilium.p2p.mesh import Mesh

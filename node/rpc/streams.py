@@ -24,15 +24,12 @@ from typing import Final, NamedTuple
 import structlog
 from aiohttp import hdrs, web
 
-from consilium.client.sealing.envelope import (
-    HEAD_LENGTH_BYTES,
-    parse_head,
-)
-from consilium.client.sealing.record_streams import head_length
+from consilium.client.crypto.envelope import HEAD_LENGTH_BYTES, parse_head
+from consilium.client.crypto.record_streams import head_length
 from consilium.ledger.errors import InvariantBroken, Refused
-from consilium.node.threads import InThread, entered, in_vault_thread
-from consilium.p2p.cutting import cut
-from consilium.storage.envelopes import STREAM_BYTES_MAX, EnvelopeStore, Incoming
+from consilium.runtime.net.abort import cut
+from consilium.runtime.threads import InThread, entered, in_vault_thread
+from consilium.storage.vault.port import STREAM_BYTES_MAX, EnvelopeStore, Incoming
 
 PIECE_TIMEOUT_S: Final = 60.0
 BACKUP_PATH: Final = "/backup"

@@ -18,11 +18,11 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import LEAF_BYTES_MAX, ReceiptLeaf
 from consilium.ledger.transaction import Transaction, Verified
-from consilium.node.agreement.driver import Driver
-from consilium.node.agreement.executor import Commit, Executor
+from consilium.node.consensus.driver import Driver
+from consilium.node.consensus.executor import Commit, Executor
 from consilium.node.mempool.pool import Mempool
 from consilium.node.mempool.signatures import Checker
-from consilium.node.metrics import Metrics
+from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc.api import Settled
 from consilium.node.rpc.commit_waiters import CommitWaiters, Gathering, Taker
 from consilium.node.rpc.latency import Latency
@@ -34,7 +34,7 @@ asks for it a moment later."""
 
 
 class Submissions:
-    """See the module; the node itself submits here too (`node.submitter.Entrance`). Lives on one event loop."""
+    """See the module; the node itself submits here too (`node.mempool.submitter.Entrance`). Lives on one event loop."""
 
     def __init__(
         self,

@@ -32,7 +32,7 @@ from consilium.client.rpc.values import (
     event_value,
 )
 from consilium.ledger.errors import Refused
-from consilium.node.metrics import Metrics
+from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc.api import NodeApi
 from consilium.node.rpc.dispatch import (
     Busy,

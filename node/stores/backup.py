@@ -19,12 +19,12 @@ from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
 from consilium import applications
+from consilium.config.loader import Config
+from consilium.config.sections import PORTS_FILE
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.genesis import Genesis, genesis_block
-from consilium.node.config import Config
-from consilium.node.config_sections import PORTS_FILE
 from consilium.node.stores import disk
 from consilium.node.stores.backup_format import (
     STORES,
@@ -35,16 +35,17 @@ from consilium.node.stores.backup_format import (
 )
 from consilium.node.stores.disk import Stores
 from consilium.node.stores.promises import promise_owner
-from consilium.storage import faults, schema, verify
+from consilium.runtime import disk_errors
+from consilium.runtime.files import NAMES_OF_DISKS, load_node_key, names_in, sync_folder
+from consilium.storage import schema, verify
 from consilium.storage.chain import ChainStore
-from consilium.storage.envelopes import check_all
-from consilium.storage.files import NAMES_OF_DISKS, load_node_key, names_in, sync_folder
 from consilium.storage.height import TIP_BYTES_MAX, Tip
 from consilium.storage.kv import KeyValue, KeyValueReader, Write
 from consilium.storage.leveldb import LevelKV
 from consilium.storage.migration import KINDS, OLD_TIP_FORMAT, OldTip
 from consilium.storage.promise import PromiseStore
 from consilium.storage.shares import ShareVault
+from consilium.storage.vault.port import check_all
 
 RESTORING_FOLDER: Final = "restoring"
 """In the data folder: what is not checked yet."""
@@ -204,7 +205,7 @@ def _check_restored(
         try:
             applications.rulebook().at(chain.state, tip.time_ms)
         except InvariantBroken as broken:
-            raise faults.damage(broken) from None
+            raise disk_errors.damage(broken) from None
         _check_contents(config, levels, genesis, progress)
 
 
@@ -231,7 +232,7 @@ def _check_contents(
     try:
         verify.check_chain(chain, genesis_block(genesis).header, lambda done, _: progress("headers", done))
     except InvariantBroken as broken:
-        raise faults.damage(broken) from None
+        raise disk_errors.damage(broken) from None
     with ExitStack() as stack:
         envelopes = disk.open_envelopes(config, levels[1], stack)
         damaged = check_all(envelopes, count)

@@ -16,24 +16,19 @@ from pathlib import Path
 from typing import Final
 
 from consilium import applications
-from consilium.client.sealing.envelope import (
-    envelope_digest,
-    envelope_hasher,
-)
+from consilium.client.crypto.envelope import envelope_digest, envelope_hasher
+from consilium.config.loader import Config
 from consilium.ledger import codec
 from consilium.ledger.block import BLOCK_BYTES_MAX, Block
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.execution import Outcome, execute_genesis
 from consilium.ledger.genesis import GENESIS_BYTES_MAX, Genesis, genesis_block, genesis_from_json
 from consilium.ledger.state import MemoryState
-from consilium.node.config import Config
 from consilium.node.stores.promises import promise_owner
-from consilium.storage import faults, schema, verify
-from consilium.storage.chain import ChainStore, create_chain
-from consilium.storage.clock import wall_ms
-from consilium.storage.edited import read_edited
-from consilium.storage.envelopes import EnvelopeStore
-from consilium.storage.files import (
+from consilium.runtime import disk_errors
+from consilium.runtime.clock import wall_ms
+from consilium.runtime.edited_files import read_edited
+from consilium.runtime.files import (
     load_node_key,
     names_in,
     read_secret,
@@ -41,16 +36,19 @@ from consilium.storage.files import (
     unmounted,
     write_atomically,
 )
+from consilium.runtime.locks import folder_lock
+from consilium.storage import schema, verify
+from consilium.storage.chain import ChainStore, create_chain
 from consilium.storage.kv import KeyValue
 from consilium.storage.leveldb import DAMAGED_FILE, LevelKV
-from consilium.storage.locks import folder_lock
 from consilium.storage.migration import Progress, migrate
-from consilium.storage.object_store import Bucket, BucketAddress
 from consilium.storage.promise import Promises, PromiseStore
-from consilium.storage.s3 import S3Vault
-from consilium.storage.salvage import open_vault
 from consilium.storage.shares import ShareVault
-from consilium.storage.vault import Vault
+from consilium.storage.vault.disk import Vault
+from consilium.storage.vault.object_store import Bucket, BucketAddress
+from consilium.storage.vault.port import EnvelopeStore
+from consilium.storage.vault.s3 import S3Vault
+from consilium.storage.vault.salvage import open_vault
 
 CHAIN_FOLDER: Final = "chain"
 PROMISE_FOLDER: Final = "promise"
@@ -88,7 +86,8 @@ def init_stores(config: Config) -> None:
     """Make the stores of a new node: the chain with its genesis block executed, promise, vault and shares.
 
     Raises Refused `store.exists` where there is something already, `rules.missing`, `genesis.malformed`, `config.*`,
-    and the codes of `storage.faults`. Where it fails, what it made is taken away again: it can be called once more.
+    and the codes of `runtime.disk_errors`. Where it fails, what it made is taken away again: it can be called once
+    more.
     """
     made = [config.data_dir / name for name in FOLDERS if not names_in(config.data_dir / name)]
     try:
@@ -218,7 +217,7 @@ def renew_stores(
     A chain that is sound stays too. It counts as damaged where the network has certified another state than its own
     (`note_contradiction`). Raises Refused `store.sound` where nothing is damaged, unless the operator insists with
     `even_if_sound`; `store.locked` while the node runs, `rules.missing`, `genesis.malformed`, `config.*`, and whatever
-    keeps a sound store from being opened (`storage.faults`, `store.wrong_chain`, `store.missing`).
+    keeps a sound store from being opened (`runtime.disk_errors`, `store.wrong_chain`, `store.missing`).
     """
     genesis = read_genesis(config)
     owner = promise_owner(genesis.chain_id, load_node_key(config.key_path).public)
@@ -285,7 +284,7 @@ def _is_sound(config: Config, chain: Path, genesis: Genesis, progress: Progress 
             store.check()
             verify.check_chain(ChainStore(store, genesis.chain_id), genesis_block(genesis).header, progress)
         except InvariantBroken as broken:
-            raise faults.damage(broken) from None
+            raise disk_errors.damage(broken) from None
         finally:
             store.close()
     except Refused as refusal:

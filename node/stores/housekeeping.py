@@ -19,7 +19,7 @@ import structlog
 from consilium.ledger.errors import Refused
 from consilium.node.stores.disk import CHAIN_FOLDER, FOLDERS
 from consilium.node.stores.space import Merging, look
-from consilium.node.threads import Bulkhead, in_thread
+from consilium.runtime.threads import Bulkhead, in_thread
 from consilium.storage import schema
 from consilium.storage.chain import ChainStore
 from consilium.storage.kv import KeyValue

@@ -13,8 +13,8 @@ from typing import Any, Final
 
 from consilium.ledger import codec
 from consilium.ledger.errors import PeerFault, Refused
-from consilium.node.peer_messages import LIMITS, Kind, Send
-from consilium.node.snapshot_messages import (
+from consilium.node.peers.messages import LIMITS, Kind, Send
+from consilium.node.peers.snapshot_messages import (
     LeavesAnswer,
     LeavesRequest,
     PartAnswer,
@@ -24,7 +24,7 @@ from consilium.node.snapshot_messages import (
     SnapshotOffer,
     SnapshotRequest,
 )
-from consilium.node.threads import checked
+from consilium.runtime.threads import checked
 
 FAULT_WEIGHT: Final = 50
 UNASKED_WEIGHT: Final = 5

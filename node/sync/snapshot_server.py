@@ -24,9 +24,9 @@ from consilium.ledger.snapshot import (
     Manifest,
 )
 from consilium.ledger.trie_parts import is_prefix
-from consilium.node.agreement.executor import Commit
-from consilium.node.peer_messages import LIMITS, Kind, Send
-from consilium.node.snapshot_messages import (
+from consilium.node.consensus.executor import Commit
+from consilium.node.peers.messages import LIMITS, Kind, Send
+from consilium.node.peers.snapshot_messages import (
     LEAVES_ANSWER_BYTES,
     LEAVES_BYTES_MAX,
     LeavesAnswer,

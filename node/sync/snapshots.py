@@ -17,13 +17,13 @@ from typing import Any, Final
 import structlog
 
 from consilium import applications
+from consilium.config.loader import Config
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.execution import execute_genesis
 from consilium.ledger.genesis import Genesis, genesis_block
 from consilium.ledger.state import MemoryState
-from consilium.node.agreement.executor import Commit, Executor
-from consilium.node.config import Config
-from consilium.node.peers import Peers
+from consilium.node.consensus.executor import Commit, Executor
+from consilium.node.peers.port import Peers
 from consilium.node.stores.disk import (
     LITTLE_HEIGHTS,
     complete_staging,
@@ -37,7 +37,7 @@ from consilium.node.sync.requests import SHAPES, Requests
 from consilium.node.sync.snapshot_server import SnapshotServer
 from consilium.node.sync.state_sync import StateSync
 from consilium.node.sync.synchroniser import Synchroniser
-from consilium.node.threads import in_thread
+from consilium.runtime.threads import in_thread
 from consilium.storage.staging import Staging
 
 KINDS: Final = (*snapshot_server.KINDS, *SHAPES)

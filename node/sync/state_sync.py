@@ -32,10 +32,10 @@ from consilium.ledger.snapshot import (
     check_run,
     decode_manifest,
 )
-from consilium.node.peers import Peers
-from consilium.node.snapshot_messages import LEAVES_HEIGHTS_MAX, LeavesRequest, PartRequest, RunRequest
+from consilium.node.peers.port import Peers
+from consilium.node.peers.snapshot_messages import LEAVES_HEIGHTS_MAX, LeavesRequest, PartRequest, RunRequest
 from consilium.node.sync.requests import FAULT_WEIGHT, Requests
-from consilium.node.threads import checked, in_thread
+from consilium.runtime.threads import checked, in_thread
 from consilium.storage.staging import Staging, Wanted
 
 OFFER_TIMEOUT_S: Final = 5.0

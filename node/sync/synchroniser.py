@@ -1,6 +1,6 @@
 """Catching up: asking peers for decided blocks, checking them, handing them to the driver.
 
-No peer has to be trusted, only asked (`node.agreement.decided_blocks`, `node.sync.peer_tips`): one after the other in
+No peer has to be trusted, only asked (`node.consensus.decided_blocks`, `node.sync.peer_tips`): one after the other in
 turn. One that sends what does not check is at fault and scored; one that is silent is not waited for alone: another
 is asked as well. Blocks that nobody asked for are refused before they are decoded.
 
@@ -19,14 +19,14 @@ from consilium.consensus.context import HeightContext
 from consilium.ledger import codec
 from consilium.ledger.batch import VerifiedBatch
 from consilium.ledger.errors import PeerFault, Refused
-from consilium.node.agreement.decided_blocks import (
+from consilium.node.consensus.decided_blocks import (
     FAULT_WEIGHT,
     VerifiedDecision,
     check_run,
     open_some,
     sealed_by,
 )
-from consilium.node.peer_messages import (
+from consilium.node.peers.messages import (
     BLOCKS_BYTES_MAX,
     BLOCKS_PER_RESPONSE_MAX,
     Blocks,
@@ -34,9 +34,9 @@ from consilium.node.peer_messages import (
     DecidedBlock,
     Kind,
 )
-from consilium.node.peers import Peers
+from consilium.node.peers.port import Peers
 from consilium.node.sync.peer_tips import PeerTips
-from consilium.node.threads import checked
+from consilium.runtime.threads import checked
 
 RESPONSE_TIMEOUT_S: Final = 4.0
 HEDGE_S: Final = 1.0

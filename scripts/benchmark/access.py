@@ -25,24 +25,13 @@ from typing import Any, Final
 
 import aiohttp
 
-from consilium.client.acts import (
-    access as reading,
-    consent,
-    records as recording,
-)
-from consilium.client.acts.records import Payload
-from consilium.client.sealing import (
-    group,
-    records as sealing,
-    release,
-    sharing,
-)
-from consilium.client.sealing.boxes import new_box_key
-from consilium.client.sealing.envelope import (
-    Context,
-    HeaderFields,
-    parse,
-)
+from consilium.client.crypto import group, records as sealing, release, sharing
+from consilium.client.crypto.boxes import new_box_key
+from consilium.client.crypto.envelope import Context, HeaderFields, parse
+from consilium.client.operations.charts import access as reading
+from consilium.client.operations.consent import consent
+from consilium.client.operations.records import records as recording
+from consilium.client.operations.records.records import Payload
 from consilium.client.session import Session, new_id, slices
 from consilium.client.wallet import Wallet
 from consilium.contracts.access import (
@@ -53,7 +42,7 @@ from consilium.contracts.records import records
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.receipt import verify_receipt
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from scripts.benchmark import ceiling, waits
 from scripts.benchmark.probe import glance
 from scripts.benchmark.report import given

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from consilium import applications
-from consilium.client.sealing.sharing import make_compartment
+from consilium.client.crypto.sharing import make_compartment
 from consilium.client.wallet import Wallet
 from consilium.consensus.context import make_block
 from consilium.contracts.kernel.classes import (
@@ -27,11 +27,8 @@ from consilium.ledger.genesis import GENESIS_VERSION, Genesis, genesis_block
 from consilium.ledger.state import MemoryState
 from consilium.ledger.transaction import VALIDITY_MAX_MS, Operation, Transaction, Verified, sign_transaction
 from consilium.ledger.validators import Validator
-from consilium.node.agreement.executor import (
-    Commit,
-    Executor,
-)
-from consilium.node.founding.network import first_rules
+from consilium.node.consensus.executor import Commit, Executor
+from consilium.node.membership.genesis.ceremony import first_rules
 from consilium.storage.chain import ChainStore, create_chain
 from consilium.storage.kv import KeyValue
 from consilium.storage.leveldb import LevelKV

@@ -13,7 +13,7 @@ import subprocess
 import sys
 from typing import Final
 
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 
 INSIDE: Final = "CONSILIUM_BENCH_NAMESPACE"
 _BAND: Final = "1:3"

@@ -17,18 +17,18 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from consilium.applications.devices import holding
-from consilium.applications.devices.book import Book
-from consilium.applications.devices.deciding import Binding
-from consilium.applications.devices.kinds import GLUCOSE
-from consilium.applications.devices.moments import DAY_MS
-from consilium.applications.devices.readings import Reading, Value
-from consilium.applications.devices.recording import record_due
-from consilium.applications.devices.simulate import EVERY_MINUTES, Size, simulate
-from consilium.client.acts import records
+from consilium.applications.devices.model.acceptance import Binding
+from consilium.applications.devices.model.measurements import GLUCOSE
+from consilium.applications.devices.model.readings import Reading, Value
+from consilium.applications.devices.model.timestamps import DAY_MS
+from consilium.applications.devices.store import assignments
+from consilium.applications.devices.store.database import Book
+from consilium.applications.devices.tests.simulate import EVERY_MINUTES, Size, simulate
+from consilium.applications.devices.workflows.recording import record_due
+from consilium.client.operations.records import records
 from consilium.client.rpc import RpcClient, Submission
 from consilium.client.wallet import Wallet
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from scripts.benchmark import ceiling
 
 QUIET: Final = {"log": {"level": "warning"}}
@@ -130,7 +130,7 @@ async def _patient(cluster: LocalCluster, number: int) -> bytes:
 
 def _bind(file: Any, patients: Sequence[bytes]) -> None:
     for number, who in enumerate(patients):
-        holding.bind(file, holding.new_device(file, (f"sensor {number}",)), Binding(who, 0), 0)
+        assignments.bind(file, assignments.new_device(file, (f"sensor {number}",)), Binding(who, 0), 0)
 
 
 def _day(number: int, midnight_ms: int) -> Sequence[Reading]:

@@ -27,10 +27,10 @@ from urllib.parse import urlencode
 
 import aiohttp
 
-from consilium.client import sdk
+from consilium import sdk
 from consilium.client.wallet import Wallet
-from consilium.gateway.synthetic import generate_bundle
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
+from consilium.testkit.synthetic.patients import generate_bundle
 from scripts import _portal
 from scripts.benchmark.report import given
 from scripts.benchmark.rounds import at

@@ -22,15 +22,17 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
-from consilium.client.acts import consent, history, records
+from consilium.client.crypto.envelope import envelope_digest, envelope_hasher
+from consilium.client.operations.consent import consent
+from consilium.client.operations.network import history
+from consilium.client.operations.records import records
 from consilium.client.rpc.streaming import received_of
-from consilium.client.sealing.envelope import envelope_digest, envelope_hasher
 from consilium.client.wallet import Wallet
 from consilium.node.stores.disk import VAULT_FOLDER
 from consilium.node.stores.housekeeping import folder_bytes
-from consilium.node.testing import LocalCluster
 from consilium.storage.leveldb import LevelKV
-from consilium.storage.vault import Vault
+from consilium.storage.vault.disk import Vault
+from consilium.testkit.local_cluster import LocalCluster
 from scripts.benchmark.report import given
 
 CUSTODIAN: Final = 0
@@ -40,7 +42,7 @@ POLL_S: Final = 0.05
 TIMEOUT_S: Final = 3_600.0
 HOUR_MS: Final = 3_600_000
 BLOCK_BYTES: Final = 1024 * 1024
-COMMAND: Final = (sys.executable, "-m", "consilium.node.cli.main")
+COMMAND: Final = (sys.executable, "-m", "consilium.cli.main")
 
 Progress = Callable[[str], None]
 

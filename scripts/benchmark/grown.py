@@ -21,19 +21,19 @@ from consilium.ledger.crypto import SigningKey
 from consilium.ledger.execution import Outcome
 from consilium.ledger.merkle import EMPTY_ROOT
 from consilium.ledger.state import Change
-from consilium.node.agreement.executor import Executor
+from consilium.node.consensus.executor import Executor
 from consilium.node.stores.disk import (
     CHAIN_FOLDER,
     PROMISE_FOLDER,
 )
 from consilium.node.stores.promises import promise_owner
-from consilium.node.testing import LocalCluster
+from consilium.runtime.files import load_node_key
 from consilium.storage.chain import ChainStore
-from consilium.storage.files import load_node_key
 from consilium.storage.leveldb import LevelKV
 from consilium.storage.promise import PromiseStore
 from consilium.storage.schema import BRANCH_HEIGHTS_MAX
 from consilium.storage.state import NODE_CACHE_BYTES
+from consilium.testkit.local_cluster import LocalCluster
 
 KEYS_PER_BLOCK: Final = 20_000
 VALUE_BYTES: Final = 120

@@ -18,7 +18,7 @@ from typing import Any, Final
 import aiohttp
 import psutil  # type: ignore[import-untyped]
 
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from scripts.benchmark.load import Client, Tally
 from scripts.benchmark.probe import cpu_s, family
 from scripts.benchmark.report import given

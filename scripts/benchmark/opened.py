@@ -11,8 +11,8 @@ import json
 import sys
 from typing import Final
 
-from consilium.gateway.synthetic import generate_bundle
-from tests.unit.gateway.server.endpoints import PATIENT, TOKEN, FakeCharts, chart_of, served
+from consilium.testkit.synthetic.patients import generate_bundle
+from tests.unit.gateway.endpoints import PATIENT, TOKEN, FakeCharts, chart_of, served
 
 BUNDLE_RECORDS: Final = 5_000
 

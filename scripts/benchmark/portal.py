@@ -17,15 +17,15 @@ from typing import Any, Final
 
 from playwright.async_api import Browser, async_playwright
 
-from consilium.client.acts import records as recording
-from consilium.client.acts.records import Payload
-from consilium.client.sealing.envelope import HeaderFields
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.operations.records import records as recording
+from consilium.client.operations.records.records import Payload
 from consilium.client.wallet import Wallet
 from consilium.contracts.access.disclosures import ConsultAccounting
 from consilium.contracts.registry import operation
-from consilium.gateway.fhir import open_chart
+from consilium.ingest.importer import open_chart
 from consilium.ledger.errors import Refused
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from scripts import _portal
 from scripts.benchmark.access import Progress
 from scripts.benchmark.report import given

@@ -17,11 +17,8 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from consilium.node.local.links import (
-    Network,
-    dial_through,
-)
-from consilium.node.testing import LocalCluster
+from consilium.testkit.cluster.links import Network, dial_through
+from consilium.testkit.local_cluster import LocalCluster
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 ANSWER_TIMEOUT_S: Final = 30.0

@@ -20,7 +20,7 @@ from typing import Any, Final
 
 import aiohttp
 
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from scripts.benchmark import ceiling, delays, probe
 from scripts.benchmark.load import Client, Tally
 from scripts.benchmark.relay import Relay

@@ -22,7 +22,7 @@ import aiohttp
 from consilium.client.session import Session
 from consilium.contracts.records import records
 from consilium.ledger.receipt import verify_receipt
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from scripts.benchmark import ceiling
 from scripts.benchmark.report import given
 from scripts.benchmark.rounds import at

@@ -19,7 +19,7 @@ from typing import Any, Final
 
 import aiohttp
 
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from scripts.benchmark import grown, probe, rounds
 from scripts.benchmark.load import Client, Tally
 from scripts.benchmark.report import given

@@ -26,7 +26,7 @@ from consilium.client.rpc import RpcClient
 from consilium.ledger.errors import Refused
 from consilium.ledger.receipt import verify_receipt
 from consilium.node.stores.disk import request_staging
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from scripts.benchmark import grown
 from scripts.benchmark.load import Client, Tally
 from scripts.benchmark.probe import cpu_s

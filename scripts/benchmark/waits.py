@@ -28,11 +28,12 @@ from typing import Any, Final
 import aiohttp
 
 from consilium.client import wallet as wallets
-from consilium.client.acts import charts, consent
-from consilium.gateway.synthetic import generate_bundle
-from consilium.node.intake.bundles import PASSPHRASE_FILE
-from consilium.node.testing import LocalCluster
-from consilium.storage.files import read_secret
+from consilium.client.operations.charts import charts
+from consilium.client.operations.consent import consent
+from consilium.ingest.intake import PASSPHRASE_FILE
+from consilium.runtime.files import read_secret
+from consilium.testkit.local_cluster import LocalCluster
+from consilium.testkit.synthetic.patients import generate_bundle
 from scripts.benchmark import ceiling
 from scripts.benchmark.probe import glance
 

@@ -15,14 +15,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from consilium.client.acts import records as recording
-from consilium.client.sealing.envelope import HeaderFields
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.operations.records import records as recording
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.records import records
 from consilium.contracts.registry import operation
 from consilium.ledger.transaction import VALIDITY_MAX_MS, Operation, sign_transaction
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 
 VALIDITY_MARGIN_MS: Final = 20_000
 PATIENTS_PER_INSTITUTION: Final = 8

@@ -17,13 +17,13 @@ from typing import Any, Final
 
 import aiohttp
 
-from consilium.client import sdk
-from consilium.client.sealing.envelope import Context, HeaderFields
-from consilium.client.sealing.records import AuthorKeys, seal
-from consilium.client.sealing.sharing import make_compartment
+from consilium import sdk
+from consilium.client.crypto.envelope import Context, HeaderFields
+from consilium.client.crypto.records import AuthorKeys, seal
+from consilium.client.crypto.sharing import make_compartment
 from consilium.client.wallet import Wallet
-from consilium.gateway.synthetic import generate_bundle
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
+from consilium.testkit.synthetic.patients import generate_bundle
 from scripts.benchmark.report import given
 from scripts.benchmark.rounds import at
 from tests.cluster.endpoint import Endpoint, endpoint_of

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from consilium.client.sealing.envelope import envelope_digest
+from consilium.client.crypto.envelope import envelope_digest
 from consilium.ledger.errors import Refused
-from consilium.node.local.cluster import NodeFolder
 from consilium.node.stores.disk import (
     CHAIN_FOLDER,
     VAULT_FOLDER,
 )
 from consilium.storage.chain import ChainStore
 from consilium.storage.leveldb import LevelKV
-from consilium.storage.vault import Vault
+from consilium.storage.vault.disk import Vault
+from consilium.testkit.cluster.folder import NodeFolder
 from scripts.crash_matrix.load import Acknowledged
 from scripts.crash_matrix.report import Report
 

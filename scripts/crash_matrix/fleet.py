@@ -11,9 +11,9 @@ from typing import Final
 import msgspec
 
 from consilium.ledger.errors import Refused
-from consilium.node.local import cluster as clusters, processes
-from consilium.node.local.processes import ProcessMark
-from consilium.node.testing import LocalCluster
+from consilium.testkit.cluster import folder as clusters, processes
+from consilium.testkit.cluster.processes import ProcessMark
+from consilium.testkit.local_cluster import LocalCluster
 from scripts.crash_matrix.runner import fork_node
 from scripts.crash_matrix.strike import STRIKE_FILE, Strike
 

@@ -10,14 +10,11 @@ from typing import Final
 
 import aiohttp
 
-from consilium.client.acts import records
-from consilium.client.acts.records import enrolment
-from consilium.client.sealing.envelope import (
-    Context,
-    HeaderFields,
-)
-from consilium.client.sealing.records import seal
-from consilium.client.sealing.sharing import make_compartment
+from consilium.client.crypto.envelope import Context, HeaderFields
+from consilium.client.crypto.records import seal
+from consilium.client.crypto.sharing import make_compartment
+from consilium.client.operations.records import records
+from consilium.client.operations.records.records import enrolment
 from consilium.client.session import Session, new_id
 from consilium.client.wallet import Wallet
 from consilium.ledger.errors import Refused

@@ -11,11 +11,11 @@ from pathlib import Path
 
 import typer
 
-from consilium.client.terminal.output import reporting
-from consilium.node.config import load_config
-from consilium.node.local.folders import CONFIG_FILE
-from consilium.node.peer_messages import Kind
-from consilium.node.running import run_in_foreground
+from consilium.appkit.cli.output import reporting
+from consilium.config.layout import CONFIG_FILE
+from consilium.config.loader import load_config
+from consilium.node.app.process import run_in_foreground
+from consilium.node.peers.messages import Kind
 from consilium.p2p.frame import Lane
 from consilium.p2p.mesh import Mesh
 

@@ -18,16 +18,16 @@ from multiprocessing.process import BaseProcess
 from pathlib import Path
 from typing import Final
 
+from consilium.config.layout import CONFIG_FILE
+from consilium.config.loader import Config, load_config
 from consilium.ledger.errors import InvariantBroken, Refused
-from consilium.node.config import Config, load_config
-from consilium.node.local.folders import CONFIG_FILE
-from consilium.node.local.processes import LOG_FILE
-from consilium.node.logs import configure_logging
+from consilium.node.app.wiring import run_node
 from consilium.node.stores.disk import (
     Stores,
     open_stores,
 )
-from consilium.node.wire import run_node
+from consilium.runtime.logging.setup import configure_logging
+from consilium.testkit.cluster.processes import LOG_FILE
 from scripts.crash_matrix.overheard import Overheard
 from scripts.crash_matrix.strike import Striker, struck
 

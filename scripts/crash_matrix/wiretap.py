@@ -22,7 +22,7 @@ from consilium.consensus.messages import (
     prepared_at,
 )
 from consilium.ledger.crypto import SigningKey
-from consilium.node.peer_messages import LIMITS, Kind
+from consilium.node.peers.messages import LIMITS, Kind
 from consilium.p2p.mesh import Address, Mesh, MeshPolicy
 
 HEIGHTS_KEPT: Final = 5_000

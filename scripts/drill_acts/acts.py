@@ -12,14 +12,14 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Any, Final
 
-from consilium.client.acts import rules
+from consilium.cli.node.commands import summary
+from consilium.client.operations.network import rules
 from consilium.contracts.network.rules import SHARED
 from consilium.ledger.errors import Refused
-from consilium.node.cli.node import summary
-from consilium.node.local.cluster import NodeFolder
-from consilium.node.local.ports import LOOPBACK, Reservation
-from consilium.node.testing import LocalCluster
-from consilium.storage.files import load_node_key
+from consilium.runtime.files import load_node_key
+from consilium.runtime.net.ports import LOOPBACK, Reservation
+from consilium.testkit.cluster.folder import NodeFolder
+from consilium.testkit.local_cluster import LocalCluster
 from scripts.drill_acts.people import Reader
 from scripts.drill_acts.programs import OLDER
 from scripts.drill_acts.record import Transcript

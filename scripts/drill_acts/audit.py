@@ -8,7 +8,7 @@ from typing import Final
 
 from consilium.ledger.errors import Refused
 from consilium.ledger.receipt import verify_receipt
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 
 ASKED_AT_ONCE: Final = 8
 FINAL_TIMEOUT_S: Final = 60.0

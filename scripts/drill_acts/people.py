@@ -9,10 +9,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from consilium.client import sdk
+from consilium import sdk
 from consilium.client.wallet import Wallet
 from consilium.ledger.errors import Refused
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 
 RAW: Final = b'{"resourceType": "Observation", "status": "final"}'
 PAUSE_S: Final = 0.5

@@ -13,8 +13,8 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
 
-from consilium.node.local.clock import CLOCK_FILE
-from consilium.storage.clock import CLOCK_VARIABLE
+from consilium.config.simulated_clock import CLOCK_FILE
+from consilium.runtime.clock import CLOCK_VARIABLE
 from scripts.drill_acts.people import Reader
 
 COMMAND_TIMEOUT_S: Final = 120.0

@@ -15,10 +15,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from consilium.node.local.folders import CONFIG_FILE
-from consilium.node.local.processes import Child
+from consilium.config.layout import CONFIG_FILE
 from consilium.node.stores.disk import CHAIN_FOLDER, VAULT_FOLDER
-from consilium.storage.files import create_secret
+from consilium.runtime.files import create_secret
+from consilium.testkit.cluster.processes import Child
 from scripts.fault_matrix.struck_node import FAULT_FILE
 
 NOBODY: Final = 65_534
@@ -138,7 +138,7 @@ def _genesis(change: Callable[[bytes], bytes]) -> Callable[[Place], Mend]:
 
 
 def _of_another_network(own: bytes) -> bytes:
-    from consilium.node.local.cluster import GENESIS_FILE, create_cluster
+    from consilium.testkit.cluster.folder import GENESIS_FILE, create_cluster
 
     with tempfile.TemporaryDirectory() as folder:
         create_cluster(Path(folder) / "other", 1)

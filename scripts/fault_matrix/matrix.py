@@ -14,11 +14,11 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from consilium.config.simulated_clock import clock_environment
 from consilium.ledger.errors import Refused
-from consilium.node.local import cluster as clusters, processes
-from consilium.node.local.clock import clock_environment
-from consilium.node.local.processes import Child
-from consilium.node.testing import LocalCluster
+from consilium.testkit.cluster import folder as clusters, processes
+from consilium.testkit.cluster.processes import Child
+from consilium.testkit.local_cluster import LocalCluster
 from scripts.fault_matrix import struck_node
 from scripts.fault_matrix.faults import Fault, Mend, Place
 

@@ -69,7 +69,7 @@ def main() -> None:
         _drop_overrides()
         os.execv(sys.executable, [sys.executable, "-P", __file__, "none", *sys.argv[2:]])
     signal.signal(signal.SIGUSR1, lambda *_: FAULTS[(folder / FAULT_FILE).read_text("utf-8")]())
-    from consilium.node.cli import main as product
+    from consilium.cli import main as product
 
     sys.argv = ["consilium", "node", "start", *sys.argv[2:]]
     FAULTS[fault]()

@@ -19,8 +19,8 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, Final
 
-from consilium.client.replay import Adapter, Case, NotReplayable, Step
 from consilium.ledger.errors import Refused
+from consilium.testkit.cases import Adapter, Case, NotReplayable, Step
 
 CASES_FILE: Final = "cases.json"
 LARGE_STEPS: Final = 500

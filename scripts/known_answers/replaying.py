@@ -18,10 +18,10 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
-from consilium.client.refusing import refused_by
-from consilium.client.replay import Adapter, Case, NotReplayable, Step
+from consilium.client.transactions.error_origin import refused_by
 from consilium.ledger.errors import Refused
-from consilium.node.testing import LocalCluster
+from consilium.testkit.cases import Adapter, Case, NotReplayable, Step
+from consilium.testkit.local_cluster import LocalCluster
 from scripts.known_answers.comparing import Answer, differences, judge
 from scripts.known_answers.reading import Asked, KnownCase
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from rich.console import Console
 
-from consilium.client.terminal.output import table
+from consilium.appkit.cli.output import table
 from scripts.known_answers.replaying import Outcome
 
 

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Collection, Hashable, Mapping, Sequence
 from typing import Any, ClassVar, Final
 
-from consilium.client.replay import Adapter, Case, Network, NotReplayable, Step
+from consilium.testkit.cases import Adapter, Case, Network, NotReplayable, Step
 
 _WHOSE: Final = "whose"
 """Under this note a case has its adapter."""

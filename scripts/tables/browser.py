@@ -19,8 +19,9 @@ import msgspec
 from msgspec import inspect
 
 from consilium import applications
-from consilium.client import guest_letters, readings
-from consilium.client.sealing import envelope, release, sharing
+from consilium.client.crypto import envelope, release, sharing
+from consilium.client.documents import share_link
+from consilium.client.rpc import local_access_log
 from consilium.client.wallet import classes, file
 from consilium.contracts.access import accounting
 from consilium.contracts.kernel import keys
@@ -38,10 +39,10 @@ FURTHER: Final[dict[str, type[msgspec.Struct]]] = {
     "ClassMap": classes.ClassMap,
     "Context": envelope.Context,
     "EnvelopeHead": envelope.EnvelopeHead,
-    "GuestLetter": guest_letters.GuestLetter,
-    "GuestLetterOwn": guest_letters.Own,
-    "GuestLetterShared": guest_letters.Shared,
-    "ProvedReading": readings.ProvedReading,
+    "GuestLetter": share_link.GuestLetter,
+    "GuestLetterOwn": share_link.Own,
+    "GuestLetterShared": share_link.Shared,
+    "ProvedReading": local_access_log.ProvedReading,
     "Release": release.Release,
     "ShareParcel": sharing.ShareParcel,
     "SignedHeader": envelope.SignedHeader,

@@ -1,4 +1,4 @@
-"""docs/cli.md, README.md and node/cli/described.json: every command, read from the program's own tree."""
+"""docs/cli.md, README.md and cli/help_index.json: every command, read from the program's own tree."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from typing import Any, Final
 
 import typer
 
-from consilium.node.cli import described as descriptions
-from consilium.node.cli.main import app
+from consilium.cli import help_index as descriptions
+from consilium.cli.main import app
 from scripts.tables.markdown import code, prose, table
 
 OF_ALL: Final = ("--help", "--json", "--long", "--node", "--passphrase-file", "--yes")

@@ -7,7 +7,7 @@ from typing import Any, Literal, get_args, get_origin, get_type_hints
 
 import msgspec
 
-from consilium.node.config_sections import SECTIONS, Section
+from consilium.config.sections import SECTIONS, Section
 from scripts.tables.markdown import code, prose, table
 
 UNITS = (("GiB", 2**30), ("MiB", 2**20), ("KiB", 2**10))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consilium.node.doctor.examination import CHECKS
+from consilium.cli.doctor.examination import CHECKS
 from scripts.tables.markdown import prose
 
 

@@ -1,4 +1,4 @@
-"""What `consilium inspect` knows of the code: `node/inspection/shapes.json`, written whole.
+"""What `consilium inspect` knows of the code: `cli/inspect/shapes.json`, written whole.
 
 Types are written as browsers have them (`browser`), with one form more: `["row", type, …]` is an array of just these.
 """
@@ -12,9 +12,12 @@ from typing import Any, Final
 import msgspec
 
 from consilium import applications
-from consilium.client import guest_letters, sealed_files
-from consilium.client.acts import attestation, carried, disclosures, erasure_certificate
-from consilium.client.sealing import envelope, obligations, release, sharing, tag_keys
+from consilium.client.crypto import envelope, obligations, release, sharing, tag_keys
+from consilium.client.custody import encrypted_files
+from consilium.client.documents import share_link
+from consilium.client.operations.charts import disclosures
+from consilium.client.operations.identity import attestation, carried
+from consilium.client.operations.records import erasure_certificate
 from consilium.client.wallet import file
 from consilium.consensus import evidence, freshness, messages, promise, restart
 from consilium.contracts.registry import SHARED
@@ -29,9 +32,9 @@ from consilium.ledger import (
     transaction,
     trie_proof,
 )
-from consilium.node import peer_messages, snapshot_messages
-from consilium.node.emergency import summary_log
-from consilium.node.founding import network
+from consilium.node.custody.emergency import summary_log
+from consilium.node.membership.genesis import ceremony
+from consilium.node.peers import messages as peer_messages, snapshot_messages
 from consilium.node.stores import backup_format, promises
 from consilium.storage import height
 from scripts.tables.browser import Shapes
@@ -55,7 +58,7 @@ KINDS: Final[Mapping[str, type[msgspec.Struct]]] = {
     "share of a tag key": tag_keys.Deal,
     "released parts of records": release.Release,
     "emergency opening": summary_log.Logged,
-    "note on a sealed file": sealed_files.Note,
+    "note on a sealed file": encrypted_files.Note,
     "manifest of a snapshot": snapshot.Manifest,
     "newest block of a node": peer_messages.Tip,
     "offer of a snapshot": snapshot_messages.SnapshotOffer,
@@ -80,7 +83,7 @@ PARTS: Final[Sequence[type[msgspec.Struct]]] = (
     envelope.EnvelopeHead,
     erasure_certificate.Certificate,
     file._File,
-    guest_letters.GuestLetter,
+    share_link.GuestLetter,
     height.Tip,
     obligations._Sealed,
     snapshot.StateRow,
@@ -97,7 +100,7 @@ VERSIONS: Final[Mapping[type[msgspec.Struct], int]] = {
     envelope.EnvelopeHead: envelope.ENVELOPE_VERSION,
     erasure_certificate.Certificate: erasure_certificate.CERTIFICATE_VERSION,
     release.Release: release.RELEASE_VERSION,
-    sealed_files.Note: sealed_files.NOTE_VERSION,
+    encrypted_files.Note: encrypted_files.NOTE_VERSION,
     sharing.ShareParcel: sharing.PARCEL_VERSION,
     tag_keys.Deal: tag_keys.DEAL_VERSION,
 }
@@ -111,7 +114,7 @@ DOCUMENTS: Final[Mapping[str, int]] = {
                 attestation.DRAFT_FORMAT,
                 carried.FORMAT,
                 genesis.GENESIS_FORMAT,
-                network.CARD_FORMAT,
+                ceremony.CARD_FORMAT,
             )
         )
     },

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from consilium.node.metrics import Metrics
-from consilium.node.series import SERIES
+from consilium.node.metrics.descriptions import SERIES
+from consilium.node.metrics.registry import Metrics
 from consilium.p2p.metrics import MeshMetrics
-from consilium.storage.letters import LetterTotals
+from consilium.storage.vault.private_data import LetterTotals
 from scripts.tables.markdown import prose, table
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consilium.client.official_numbers import ANYWHERE, SCHEMES
+from consilium.formats.national_identifiers import ANYWHERE, SCHEMES
 from scripts.tables.markdown import prose, table
 
 

@@ -1,12 +1,12 @@
-"""docs/sdk.md, and the names of applications in client/sdk.py: which function and which command does each operation."""
+"""docs/sdk.md, and the names of applications in sdk/__init__.py: which function and which command does each
+operation."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from consilium import applications
-from consilium.client import sdk
-from consilium.node.cli.operations import COMMANDS
+from consilium import applications, sdk
+from consilium.cli.operations import COMMANDS
 from scripts.tables.markdown import prose, table
 
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from consilium.gateway.server.search import including, query
-from consilium.gateway.server.search.parameters import COMMON, parameters, types
+from consilium.gateway.search import includes, query
+from consilium.gateway.search.parameters import COMMON, parameters, types
 from scripts.tables.markdown import code, table
 
 
@@ -28,9 +28,9 @@ def limits() -> str:
             (f"{query.QUERY_BYTES_MAX:,} bytes", "names and values together, in an address or in a form"),
             ("1", "reference that a chain or `_has` follows"),
             (
-                f"{including.ROUNDS_MAX}",
+                f"{includes.ROUNDS_MAX}",
                 "references that `_include:iterate` and `_revinclude:iterate` follow",
             ),
-            (f"{including.INCLUDED_MAX:,}", "resources that go along with a page"),
+            (f"{includes.INCLUDED_MAX:,}", "resources that go along with a page"),
         ],
     )

@@ -1,6 +1,10 @@
-"""A permissioned peer-to-peer ledger for health records. Each floor is a package below this name.
+"""A permissioned peer-to-peer ledger for health records. Programs start with `consilium.sdk`.
 
-PYTEST_DONT_REWRITE: a program may import it before it runs pytest, which finds a plugin here.
+PYTEST_DONT_REWRITE: a program may import this package before it runs pytest, which finds a plugin here.
 """
 
+from consilium import _aliases
+
 __version__ = "0.1.0"
+
+_aliases.install()

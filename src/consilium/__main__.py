@@ -1,5 +1,5 @@
 """`python -m consilium` is the command `consilium`."""
 
-from consilium.node.cli.start import run
+from consilium.cli.start import run
 
 run()

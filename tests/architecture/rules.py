@@ -17,7 +17,25 @@ from typing import NamedTuple
 from consilium import applications
 
 PROJECT = Path(__file__).resolve().parent.parent.parent
-FLOORS = ("ledger", "consensus", "storage", "p2p", "contracts", "client", "gateway", "applications", "node")
+FLOORS = (
+    "ledger",
+    "runtime",
+    "consensus",
+    "storage",
+    "p2p",
+    "contracts",
+    "formats",
+    "client",
+    "config",
+    "appkit",
+    "ingest",
+    "applications",
+    "gateway",
+    "node",
+    "testkit",
+    "sdk",
+    "cli",
+)
 AGREED_PATH = ("ledger", "contracts", "consensus")
 """And the contract of every application, with what it imports of its own: `agreed_files`."""
 

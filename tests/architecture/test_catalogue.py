@@ -59,12 +59,17 @@ def test_every_code_that_is_raised_is_in_the_catalogue() -> None:
     assert sorted((path, code) for path, code in raised if code not in CATALOGUE) == []
 
 
+def _part_of(name, path):
+    parts = path.relative_to(applications.FOLDER / name).with_suffix("").parts
+    return ".".join(parts).removesuffix(".__init__")
+
+
 @pytest.mark.parametrize("name", applications.names())
 def test_an_application_declares_every_refusal_and_raises_it(name: str) -> None:
     contract = applications.module(name, "contract")
     found: dict[str, Refusal] = {}
     for path in applications.agreed_files(name):
-        found |= _refusals(applications.module(name, path.stem))
+        found |= _refusals(applications.module(name, _part_of(name, path)))
     assert sorted(found.values()) == sorted(contract.CONTRACT.refusals)
     reached = {code for one in contract.CONTRACT.operations for code in outcomes(one.handler).refusals}
     assert [constant for constant, refusal in found.items() if refusal.code not in reached] == []
@@ -72,15 +77,15 @@ def test_an_application_declares_every_refusal_and_raises_it(name: str) -> None:
 
 @pytest.mark.parametrize("name", applications.names())
 def test_what_an_application_s_clients_refuse_is_declared_and_raised(name: str) -> None:
-    if not (applications.FOLDER / name / "refusals.py").is_file():
+    if not (applications.FOLDER / name / "errors.py").is_file():
         return
-    module = applications.module(name, "refusals")
+    module = applications.module(name, "errors")
     found = _refusals(module)
     assert sorted(found.values()) == sorted(module.REFUSALS)
     own = "\n".join(
         text
         for path, text in SOURCES.items()
-        if ("applications", name) == path.relative_to(PROJECT).parts[:2] and path.name != "refusals.py"
+        if ("applications", name) == path.relative_to(PROJECT).parts[:2] and path.name != "errors.py"
     )
     # Or it is handed to a shared reader, which raises it: `Document(raw, BAD_DOCUMENT)`.
     raised = r"raise {0}\(|\([^()]*, {0}\)"

@@ -10,7 +10,7 @@ from typing import get_type_hints
 import msgspec
 import pytest
 
-from consilium.node.config_sections import SECTIONS, Config
+from consilium.config.sections import SECTIONS, Config
 from tests.architecture.rules import parse, product_files
 
 TAKES_CONFIG = re.compile(r"\bconfig: Config\b")
@@ -23,7 +23,12 @@ def _attributes(tree: ast.AST) -> set[str]:
 @cache
 def _read() -> set[str]:
     """Attributes that the node and its FHIR endpoint read, and those that the sections' own properties read."""
-    return set().union(*(_attributes(parse(path)) for path in product_files("node", "gateway")))
+    return set().union(
+        *(
+            _attributes(parse(path))
+            for path in product_files("node", "gateway", "config", "ingest", "cli", "runtime", "testkit")
+        )
+    )
 
 
 def test_every_section_that_is_read_exists() -> None:
@@ -31,7 +36,7 @@ def test_every_section_that_is_read_exists() -> None:
     names = set(Config.__struct_fields__)
     read = {
         node.attr
-        for path in product_files("node")
+        for path in product_files("node", "config")
         if TAKES_CONFIG.search(path.read_text(encoding="utf-8"))
         for node in ast.walk(parse(path))
         if isinstance(node, ast.Attribute) and ast.unparse(node.value) in ("config", "self._config")

@@ -28,11 +28,18 @@ def test_every_folder_of_code_is_on_a_floor() -> None:
 
 def test_floors_are_in_the_order_of_the_house() -> None:
     assert CONTRACTS["floors"]["layers"] == [
+        "cli",
+        "sdk",
+        "testkit",
         "node",
-        "gateway | applications",
+        "gateway",
+        "applications",
+        "ingest | appkit",
+        "config",
         "client",
-        "contracts",
+        "contracts | formats",
         "consensus | storage | p2p",
+        "runtime",
         "ledger",
     ]
 
@@ -97,6 +104,8 @@ def small_house(tmp_path: Path) -> Path:
         folder = tmp_path / "consilium" / name
         folder.mkdir()
         (folder / "__init__.py").touch()
+    for name in ("charts", "connector", "mllp", "rest", "search", "writes"):
+        (tmp_path / "consilium" / "gateway" / f"{name}.py").touch()
     for name in ("alpha", "beta"):
         folder = tmp_path / "consilium" / "applications" / name
         folder.mkdir()
@@ -124,7 +133,7 @@ def _lint(house: Path) -> subprocess.CompletedProcess[str]:
 
 def test_the_contracts_allow_what_the_house_allows(small_house: Path) -> None:
     (small_house / "consilium" / "node" / "wire.py").write_text(
-        "import asyncio\nfrom consilium import client, consensus, contracts, gateway, ledger, p2p, storage\n",
+        "import asyncio\nfrom consilium import client, consensus, contracts, ledger, p2p, storage\n",
         "utf-8",
     )
     done = _lint(small_house)

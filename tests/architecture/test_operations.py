@@ -8,11 +8,10 @@ from typing import Any
 
 import typer
 
-from consilium import applications
-from consilium.client import sdk
+from consilium import applications, sdk
+from consilium.cli.main import app
+from consilium.cli.operations import COMMANDS
 from consilium.contracts.registry import CONTRACTS
-from consilium.node.cli.main import app
-from consilium.node.cli.operations import COMMANDS
 from tests.tables import for_each
 
 SHARED = sorted(spec.name for contract in CONTRACTS for spec in contract.operations)

@@ -128,7 +128,7 @@ def test_the_code_of_an_exception_is_left_alone(use: str) -> None:
             "from ledger.codec import decode",
             "from consilium.ledger.codec import decode",
         ),
-        (rules.bare_floor_imports, "import node.wire", "import consilium.node.wire"),
+        (rules.bare_floor_imports, "import node.wire", "import consilium.node.app.wiring"),
     ],
 )
 def test_rules_for_all_product_code(rule: Rule, bad: str, good: str) -> None:

@@ -6,7 +6,7 @@ import re
 
 from tests.architecture.rules import PROJECT
 
-FOLDERS = ("storage", "node", "gateway", "client", "applications")
+FOLDERS = ("runtime", "storage", "node", "gateway", "ingest", "client", "appkit", "cli", "applications")
 NEWER = re.compile(
     r"\) STRICT\b|\bRETURNING\b|\bDROP COLUMN\b|\bunixepoch\(|\bRIGHT JOIN\b|\bFULL JOIN\b|->>|\bIS (?:NOT )?DISTINCT\b"
 )

@@ -19,10 +19,10 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from consilium.ledger.errors import Refused
-from consilium.node.founding.network import Place
-from consilium.node.local.cluster import NodeFolder
-from consilium.node.local.processes import PROGRAM
-from consilium.node.testing import LocalCluster
+from consilium.node.membership.genesis.ceremony import Place
+from consilium.testkit.cluster.folder import NodeFolder
+from consilium.testkit.cluster.processes import PROGRAM
+from consilium.testkit.local_cluster import LocalCluster
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 

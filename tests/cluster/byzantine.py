@@ -25,6 +25,7 @@ from typing import Any
 
 import msgspec
 
+from consilium.config.loader import load_config
 from consilium.consensus.messages import (
     Commit,
     Message,
@@ -44,11 +45,10 @@ from consilium.ledger.batch import VerifiedBatch, seal_batch
 from consilium.ledger.block import BLOCK_TRANSACTIONS_MAX, Block, batches_root
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.transaction import Operation, identity_of, sign_transaction
-from consilium.node import startup
-from consilium.node.config import load_config
+from consilium.node.app import startup
+from consilium.node.app.process import run_in_foreground
 from consilium.node.mempool.pool import Mempool
-from consilium.node.peer_messages import BlocksRequest, Kind, Tip
-from consilium.node.running import run_in_foreground
+from consilium.node.peers.messages import BlocksRequest, Kind, Tip
 from consilium.p2p.mesh import Lane, Mesh
 
 UNKNOWN_KIND = 99

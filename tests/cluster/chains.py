@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 
 
 async def common_chain(cluster: LocalCluster, nodes: Sequence[int] | None = None) -> list[bytes]:

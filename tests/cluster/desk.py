@@ -9,10 +9,10 @@ from typing import Any
 
 from typer.testing import CliRunner
 
-from consilium.node.cli.main import app
-from consilium.node.local.clock import CLOCK_FILE
-from consilium.node.testing import LocalCluster
-from consilium.storage.clock import CLOCK_VARIABLE
+from consilium.cli.main import app
+from consilium.config.simulated_clock import CLOCK_FILE
+from consilium.runtime.clock import CLOCK_VARIABLE
+from consilium.testkit.local_cluster import LocalCluster
 
 WARD = 0
 

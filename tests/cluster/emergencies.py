@@ -7,15 +7,13 @@ import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
-from consilium.client.acts import (
-    credentials,
-    records,
-)
-from consilium.client.acts.records import Payload
-from consilium.client.sealing.envelope import HeaderFields
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.operations.network import credentials
+from consilium.client.operations.records import records
+from consilium.client.operations.records.records import Payload
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 
 WAIT_S = 120.0
 POLL_S = 0.1

@@ -16,12 +16,12 @@ from typing import Any
 import aiohttp
 from typer.testing import CliRunner
 
-from consilium.node.cli.main import app
-from consilium.node.local import processes
-from consilium.node.local.clock import clock_environment
-from consilium.node.testing import LocalCluster
+from consilium.cli.main import app
+from consilium.config.simulated_clock import clock_environment
+from consilium.testkit.cluster import processes
+from consilium.testkit.local_cluster import LocalCluster
 
-COMMAND = (sys.executable, "-P", "-m", "consilium.node.cli.main", "gateway", "start")
+COMMAND = (sys.executable, "-P", "-m", "consilium.cli.main", "gateway", "start")
 END_S = 10.0
 
 

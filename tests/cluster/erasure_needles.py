@@ -9,15 +9,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from consilium.client.sealing import (
-    group,
-    wrapping,
-)
-from consilium.client.sealing.envelope import (
-    Context,
-    parse,
-)
-from consilium.client.sealing.wrapping import Recipient
+from consilium.client.crypto import group, wrapping
+from consilium.client.crypto.envelope import Context, parse
+from consilium.client.crypto.wrapping import Recipient
 from consilium.client.wallet import Wallet
 from consilium.node.stores.backup_format import BackupReader
 from consilium.storage import schema

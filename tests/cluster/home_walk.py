@@ -9,14 +9,14 @@ from typing import Any
 import pytest
 
 from consilium.applications.talks import contract as talks
-from consilium.client.acts import carried
-from consilium.client.acts.carrying import carry
-from consilium.client.rooms import Room
+from consilium.client.operations.identity import carried
+from consilium.client.operations.identity.carrying import carry
 from consilium.client.session import new_id
+from consilium.client.signaling import Room
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
-from consilium.node.testing import LocalCluster
-from consilium.storage.files import create_secret
+from consilium.runtime.files import create_secret
+from consilium.testkit.local_cluster import LocalCluster
 
 RELAY = "turn:127.0.0.1:3478"
 

@@ -7,12 +7,12 @@ import asyncio
 import pytest
 
 from consilium.applications.slips import contract as slips
-from consilium.client.acts import carried
-from consilium.client.letters import fetch, leave, letter_digest
+from consilium.client.operations.identity import carried
+from consilium.client.private_data import fetch, leave, letter_digest
 from consilium.client.session import new_id
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 
 TEXT = b"sealed for whoever has the slip"
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from types import TracebackType
 
 from consilium.ledger.errors import Refused
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.chains import common_chain
 
 RESUME_S_MAX = float(os.environ.get("CONSILIUM_RESUME_S_MAX", "30"))

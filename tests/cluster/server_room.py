@@ -17,9 +17,9 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
-from consilium.node.config import load_config
-from consilium.node.peer_messages import Kind
-from consilium.node.running import run_in_foreground
+from consilium.config.loader import load_config
+from consilium.node.app.process import run_in_foreground
+from consilium.node.peers.messages import Kind
 from consilium.p2p.mesh import Mesh
 
 CLOCK_FILE: Final = "clock.off"

@@ -7,7 +7,7 @@ import socket
 import threading
 from typing import Any
 
-from consilium.node.cli import main
+from consilium.cli import main
 
 
 def silent(*_: Any, **__: Any) -> None:

@@ -13,15 +13,13 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
+from consilium.cli.main import app
 from consilium.client import wallet as wallets
-from consilium.client.acts import (
-    access,
-    consent,
-    disclosures,
-    records,
-)
-from consilium.client.acts.records import Payload
-from consilium.client.sealing.envelope import HeaderFields
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.operations.charts import access, disclosures
+from consilium.client.operations.consent import consent
+from consilium.client.operations.records import records
+from consilium.client.operations.records.records import Payload
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.access import accounting
@@ -30,8 +28,7 @@ from consilium.contracts.access.accounting import (
     Decided,
     Released,
 )
-from consilium.node.cli.main import app
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 
 pytestmark = pytest.mark.cluster
 

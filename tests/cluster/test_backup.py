@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from consilium.node.stores.disk import CHAIN_FOLDER
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.chains import common_chain
 
 pytestmark = pytest.mark.cluster
@@ -24,7 +24,7 @@ async def consilium(*arguments: str) -> tuple[int, Any]:
     process = await asyncio.create_subprocess_exec(
         sys.executable,
         "-m",
-        "consilium.node.cli.main",
+        "consilium.cli.main",
         *arguments,
         "--json",
         stdout=asyncio.subprocess.PIPE,

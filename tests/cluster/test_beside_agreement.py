@@ -11,8 +11,8 @@ import threading
 import time
 from pathlib import Path
 
-from consilium.node.signals import END_WITHIN_S
-from consilium.node.testing import LocalCluster
+from consilium.runtime.signals import END_WITHIN_S
+from consilium.testkit.local_cluster import LocalCluster
 
 COMMIT_S = 10.0
 STUCK = (sys.executable, "-P", str(Path(__file__).with_name("stuck.py")), "node", "start")

@@ -19,10 +19,10 @@ import pytest
 from consilium.consensus.evidence import verify_evidence
 from consilium.contracts.network import ballot
 from consilium.ledger import codec
-from consilium.node.founding import network
-from consilium.node.local.cluster import NodeFolder
-from consilium.node.local.processes import PROGRAM
-from consilium.node.testing import LocalCluster
+from consilium.node.membership.genesis import ceremony
+from consilium.testkit.cluster.folder import NodeFolder
+from consilium.testkit.cluster.processes import PROGRAM
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.chains import common_chain
 from tests.cluster.load import RESUME_S_MAX, Load, stands
 
@@ -39,7 +39,7 @@ Note = Callable[[str, object], None]
 
 def is_first_primary(node: NodeFolder) -> bool:
     """Whether height 1 is this node's to propose: the first in the order of keys."""
-    genesis = network.read_genesis(node.config().genesis_path)
+    genesis = ceremony.read_genesis(node.config().genesis_path)
     return genesis.validator_set.keys[0] == node.card().node_key
 
 

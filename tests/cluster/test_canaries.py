@@ -15,23 +15,20 @@ from typing import Any
 
 import pytest
 
-from consilium.client.acts import (
-    access,
-    consent,
-    guests,
-    records,
-)
-from consilium.client.acts.records import class_map_from
+from consilium.cli.demo.canaries import STEM, files_below, find, needles_of, plant
+from consilium.client.operations.charts import access, guests
+from consilium.client.operations.consent import consent
+from consilium.client.operations.records import records
+from consilium.client.operations.records.records import class_map_from
 from consilium.client.wallet import Wallet
-from consilium.gateway.bundle import parse_bundle
-from consilium.gateway.consent_fhir import Known
-from consilium.gateway.consent_intake import take_consent
-from consilium.gateway.importing import prepare
-from consilium.gateway.synthetic import generate_bundle
-from consilium.gateway.synthetic_labelled import generate_labelled
+from consilium.gateway.consent.fhir_import import Known
+from consilium.gateway.consent.intake import take_consent
+from consilium.ingest.payloads import prepare
+from consilium.ingest.validation.bundle import parse_bundle
 from consilium.ledger.errors import Refused
-from consilium.node.demo.canaries import STEM, files_below, find, needles_of, plant
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
+from consilium.testkit.synthetic.labelled import generate_labelled
+from consilium.testkit.synthetic.patients import generate_bundle
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 

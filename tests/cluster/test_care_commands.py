@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from consilium.node.cli.main import app
-from consilium.node.testing import LocalCluster
+from consilium.cli.main import app
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import WARD, Desk
 from tests.cluster.emergencies import until
 
@@ -281,6 +281,6 @@ async def test_a_summary_by_command_with_two_of_three_nodes_gone(tmp_path: Path)
 
 
 def _bundle() -> bytes:
-    from consilium.gateway.synthetic import generate_bundle
+    from consilium.testkit.synthetic.patients import generate_bundle
 
     return generate_bundle(11)

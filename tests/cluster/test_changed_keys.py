@@ -16,15 +16,15 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-from consilium.client import sdk
-from consilium.client.acts.charts import read_chart
+from consilium import sdk
+from consilium.cli import main
+from consilium.client.operations.charts.charts import read_chart
 from consilium.client.wallet import Wallet
-from consilium.gateway.fhir import open_chart
-from consilium.gateway.synthetic import generate_bundle
+from consilium.config.editor import change_config
+from consilium.ingest.importer import open_chart
 from consilium.ledger.errors import Refused
-from consilium.node.cli import main
-from consilium.node.config_edit import change_config
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
+from consilium.testkit.synthetic.patients import generate_bundle
 from tests.certificates import self_signed
 from tests.cluster.load import RESUME_S_MAX, Load
 

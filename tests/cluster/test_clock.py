@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from consilium.client import sdk
+from consilium import sdk
 from consilium.client.wallet import Wallet
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-from consilium.node.cli import main
-from consilium.node.doctor import surroundings
-from consilium.node.local.cluster import create_cluster, start_cluster, stop_cluster
+from consilium.cli import main
+from consilium.cli.doctor import surroundings
+from consilium.testkit.cluster.folder import create_cluster, start_cluster, stop_cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

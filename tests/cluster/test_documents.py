@@ -7,7 +7,7 @@ from pathlib import Path
 import aiohttp
 
 from consilium.client.rpc import RpcClient
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 
 RULES = bytes(range(32, 127)) * 2_000

@@ -5,13 +5,9 @@ from __future__ import annotations
 import aiohttp
 import pytest
 
-from consilium.client.acts import (
-    access,
-    emergency,
-    preferences,
-    sessions,
-    summaries,
-)
+from consilium.client.operations.charts import access
+from consilium.client.operations.consent import emergency, preferences, summaries
+from consilium.client.operations.identity import sessions
 from consilium.client.rpc import RpcClient
 from consilium.client.rpc.emergency import (
     alarms,
@@ -21,7 +17,7 @@ from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.access import summaries as contract
 from consilium.ledger.errors import Refused
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.chains import common_chain
 from tests.cluster.emergencies import RECORDS, Person, admit, employ, now_ms, until
 

@@ -18,25 +18,13 @@ from pathlib import Path
 import pytest
 
 from consilium import applications
-from consilium.client.acts import (
-    access,
-    consent,
-    erasure as erasing,
-    records as recording,
-)
-from consilium.client.acts.erasure_certificate import (
-    Certified,
-    verify_certificate,
-)
-from consilium.client.acts.records import (
-    Imported,
-    Payload,
-)
+from consilium.client.crypto.envelope import Context, HeaderFields
+from consilium.client.operations.charts import access
+from consilium.client.operations.consent import consent
+from consilium.client.operations.records import erasure as erasing, records as recording
+from consilium.client.operations.records.erasure_certificate import Certified, verify_certificate
+from consilium.client.operations.records.records import Imported, Payload
 from consilium.client.rpc.streaming import download
-from consilium.client.sealing.envelope import (
-    Context,
-    HeaderFields,
-)
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.classes import (
@@ -50,16 +38,16 @@ from consilium.ledger.execution import execute_genesis
 from consilium.ledger.genesis import genesis_block
 from consilium.ledger.receipt import verify_receipt
 from consilium.ledger.state import MemoryState
-from consilium.node.agreement.executor import Executor
+from consilium.node.consensus.executor import Executor
 from consilium.node.stores.backup import (
     check_stores,
     restore,
 )
 from consilium.node.stores.disk import CHAIN_FOLDER
-from consilium.node.testing import LocalCluster
 from consilium.storage.chain import ChainStore, create_chain
 from consilium.storage.kv import MemoryKV
 from consilium.storage.leveldb import LevelKV
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster import erasure_needles as needles
 from tests.cluster.erasure_needles import Needles
 

@@ -15,21 +15,15 @@ from typing import Any
 
 import pytest
 
-from consilium.client.acts import (
-    erasure,
-    records as recording,
-)
-from consilium.client.acts.records import Payload
-from consilium.client.acts.studies import record_study
-from consilium.client.sealing.envelope import (
-    Context,
-    HeaderFields,
-)
+from consilium.client.crypto.envelope import Context, HeaderFields
+from consilium.client.operations.records import erasure, records as recording
+from consilium.client.operations.records.records import Payload
+from consilium.client.operations.records.studies import record_study
 from consilium.client.wallet import Wallet
 from consilium.contracts.records import records
-from consilium.node.testing import LocalCluster
-from consilium.storage.object_store import PART_BYTES, Bucket, BucketAddress
-from consilium.storage.s3 import name_of
+from consilium.storage.vault.object_store import PART_BYTES, Bucket, BucketAddress
+from consilium.storage.vault.s3 import name_of
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster import erasure_needles as needles
 from tests.cluster.erasure_needles import Needles
 from tests.cluster.test_erasure import (

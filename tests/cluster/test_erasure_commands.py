@@ -11,15 +11,15 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
+from consilium.cli.main import app
 from consilium.client import wallet as wallets
-from consilium.client.acts import records
-from consilium.client.acts.records import Payload
-from consilium.client.sealing.envelope import HeaderFields
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.operations.records import records
+from consilium.client.operations.records.records import Payload
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.file import LOCAL_COST
-from consilium.gateway.synthetic import generate_bundle
-from consilium.node.cli.main import app
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
+from consilium.testkit.synthetic.patients import generate_bundle
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 

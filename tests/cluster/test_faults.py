@@ -10,7 +10,7 @@ from functools import partial
 import pytest
 
 from consilium.ledger.errors import Refused
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.chains import common_chain, primary_of
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]

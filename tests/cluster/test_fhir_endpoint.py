@@ -8,11 +8,11 @@ import time
 
 import pytest
 
-from consilium.client import sdk
+from consilium import sdk
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.classes import GENERAL
-from consilium.gateway.synthetic import generate_bundle
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
+from consilium.testkit.synthetic.patients import generate_bundle
 from tests.cluster.endpoint import Endpoint, endpoint_of
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

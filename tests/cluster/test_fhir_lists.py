@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from consilium.client import sdk
+from consilium import sdk
 from consilium.client.wallet import Wallet
-from consilium.gateway.server.lists.match.others import CARD_SYSTEM
-from consilium.node.testing import LocalCluster
+from consilium.gateway.bulk.match.others import CARD_SYSTEM
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 from tests.cluster.endpoint import Endpoint, endpoint_of
 from tests.cluster.test_fhir_endpoint import CLINIC, Ward

@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from consilium.client import sdk
+from consilium import sdk
 from consilium.client.wallet import Wallet
-from consilium.gateway.synthetic import generate_bundle
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
+from consilium.testkit.synthetic.patients import generate_bundle
 from tests.cluster.endpoint import Endpoint, endpoint_of
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

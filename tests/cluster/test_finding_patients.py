@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
-from consilium.client.sealing import group
-from consilium.client.sealing.release import Partial
-from consilium.node.demo.canaries import find, needles_of
-from consilium.node.finding.api import Question
-from consilium.node.finding.desk import DIRECTORY_FILE
-from consilium.node.finding.directory import Directory
-from consilium.node.finding.key_file import PATIENTS_FOLDER
-from consilium.node.testing import LocalCluster
+from consilium.cli.demo.canaries import find, needles_of
+from consilium.client.crypto import group
+from consilium.client.crypto.release import Partial
+from consilium.node.services.patient_index.api import Question
+from consilium.node.services.patient_index.directory import Directory
+from consilium.node.services.patient_index.key_file import PATIENTS_FOLDER
+from consilium.node.services.patient_index.service import DIRECTORY_FILE
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 from tests.unit.node.fake_node import FakeNode, served
 

@@ -13,9 +13,9 @@ from typing import Any
 
 import aiohttp
 
-from consilium.node.local.clock import clock_environment
-from consilium.node.local.ports import Reservation
-from consilium.node.testing import LocalCluster
+from consilium.config.simulated_clock import clock_environment
+from consilium.runtime.net.ports import Reservation
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 from tests.hospital_server import Hospital
 
@@ -149,7 +149,7 @@ async def test_nothing_is_lost_or_doubled_by_ten_kills(tmp_path: Path) -> None:
         command = ("gateway", "follow", url, "--node", desk.node(0))
         environment = clock_environment(cluster.folder, cluster.nodes[0].config())
         server = Killed("-m", "tests.hospital_server", str(file), str(port))
-        follower = Killed("-P", "-m", "consilium.node.cli.main", *command, environment=environment)
+        follower = Killed("-P", "-m", "consilium.cli.main", *command, environment=environment)
         async with server, follower:
             ward = Ward(url, http, chance)
             for number in range(PATIENTS):

@@ -7,13 +7,14 @@ import time
 
 import pytest
 
-from consilium.client import sdk
-from consilium.client.acts import access, records
-from consilium.client.acts.records import Payload
-from consilium.client.sealing.envelope import HeaderFields
+from consilium import sdk
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.operations.charts import access
+from consilium.client.operations.records import records
+from consilium.client.operations.records.records import Payload
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.classes import CLASSES
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 

@@ -11,12 +11,14 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
+from consilium.cli.main import app
 from consilium.client import wallet as wallets
-from consilium.client.acts import governance
+from consilium.client.operations.network import governance
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.file import LOCAL_COST
+from consilium.config.layout import WALLET_FILE
 from consilium.consensus.evidence import Evidence, make_evidence
 from consilium.consensus.messages import sign_commit
 from consilium.contracts.network import ballot
@@ -29,20 +31,15 @@ from consilium.contracts.network.ballot import (
 from consilium.contracts.registry import operation
 from consilium.ledger.errors import Refused
 from consilium.ledger.receipt import verify_receipt
-from consilium.node.cli.main import app
-from consilium.node.founding import network
-from consilium.node.founding.network import Place
-from consilium.node.local import cluster as clusters
-from consilium.node.local.cluster import NodeFolder
-from consilium.node.local.folders import WALLET_FILE
-from consilium.node.local.ports import (
-    LOOPBACK,
-    Reservation,
-)
+from consilium.node.membership.genesis import ceremony
+from consilium.node.membership.genesis.ceremony import Place
 from consilium.node.stores.disk import init_stores
-from consilium.node.testing import LocalCluster
-from consilium.storage import files
-from consilium.storage.files import load_node_key
+from consilium.runtime import files
+from consilium.runtime.files import load_node_key
+from consilium.runtime.net.ports import LOOPBACK, Reservation
+from consilium.testkit.cluster import folder as clusters
+from consilium.testkit.cluster.folder import NodeFolder
+from consilium.testkit.local_cluster import LocalCluster
 
 pytestmark = pytest.mark.cluster
 
@@ -85,7 +82,7 @@ def newcomer_folder(cluster: LocalCluster) -> tuple[NodeFolder, Wallet]:
     with Reservation(2) as reserved:
         p2p, rpc = reserved.ports
     place = Place(f"{LOOPBACK}:{p2p}", (LOOPBACK, p2p), (LOOPBACK, rpc))
-    network.make_folder(
+    ceremony.make_folder(
         path,
         "node-4",
         place,
@@ -95,7 +92,7 @@ def newcomer_folder(cluster: LocalCluster) -> tuple[NodeFolder, Wallet]:
     )
     files.create_secret(path / clusters.PASSPHRASE_FILE, passphrase)
     cards = [node.card() for node in cluster.nodes]
-    init_stores(network.join(path, cluster.genesis, cards, {}, newcomer=True))
+    init_stores(ceremony.join(path, cluster.genesis, cards, {}, newcomer=True))
     return NodeFolder(4, path), wallets.load(path / WALLET_FILE, passphrase)
 
 

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-from consilium.node.cli.main import app
-from consilium.node.testing import LocalCluster
+from consilium.cli.main import app
+from consilium.testkit.local_cluster import LocalCluster
 
 pytestmark = pytest.mark.cluster
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from consilium.client.rpc.letters import TRIES_MAX
-from consilium.gateway.synthetic import generate_bundle
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
+from consilium.testkit.synthetic.patients import generate_bundle
 from tests.cluster.desk import WARD, Desk
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(200)]

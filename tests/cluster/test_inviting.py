@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from consilium.ledger.errors import Refused
-from consilium.node.local.ports import Reservation
-from consilium.node.testing import LocalCluster
+from consilium.runtime.net.ports import Reservation
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.test_governance_commands import run
 
 pytestmark = pytest.mark.cluster

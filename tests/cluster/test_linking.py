@@ -6,8 +6,8 @@ import json
 from pathlib import Path
 from typing import Any
 
-from consilium.gateway.synthetic import generate_bundle
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
+from consilium.testkit.synthetic.patients import generate_bundle
 from tests.cluster.desk import Desk
 
 NORTH, SOUTH, READER = 0, 1, 2

@@ -12,22 +12,18 @@ from pathlib import Path
 import pytest
 
 from consilium.ledger.errors import Refused
-from consilium.node.founding.network import Place
-from consilium.node.local import cluster as clusters
-from consilium.node.local.cluster import NodeFolder
-from consilium.node.local.processes import (
-    PROGRAM,
-    ProcessMark,
-    running,
-)
-from consilium.node.testing import LocalCluster
+from consilium.node.membership.genesis.ceremony import Place
+from consilium.testkit.cluster import folder as clusters
+from consilium.testkit.cluster.folder import NodeFolder
+from consilium.testkit.cluster.processes import PROGRAM, ProcessMark, running
+from consilium.testkit.local_cluster import LocalCluster
 
 pytestmark = pytest.mark.cluster
 
 OWNER = """
 import asyncio, sys
 from pathlib import Path
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 
 async def main() -> None:
     async with LocalCluster(nodes=1, folder=Path(sys.argv[1]), keep=True) as cluster:

@@ -12,17 +12,17 @@ from pathlib import Path
 import hl7
 from hl7.mllp import open_hl7_connection
 
-from consilium.client import sdk
+from consilium import sdk
 from consilium.client.rpc import NOW
 from consilium.client.wallet import Wallet, load
 from consilium.contracts.records import records
-from consilium.gateway.server.subscriptions import asked, topics
+from consilium.gateway.subscriptions import requests, topics
 from consilium.ledger.receipt import verify_receipt
-from consilium.node.local.ports import Reservation
-from consilium.node.testing import LocalCluster
+from consilium.runtime.net.ports import Reservation
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.endpoint import Endpoint, endpoint_of
-from tests.unit.gateway.hl7v2.messages import admission, result
-from tests.unit.gateway.server.subscriptions.desk import hook
+from tests.unit.gateway.subscriptions.desk import hook
+from tests.unit.ingest.readers.hl7v2.messages import admission, result
 
 HOSPITAL, CLINIC = 0, 1
 RECORDED_S = 60.0
@@ -45,9 +45,9 @@ async def recorded(cluster: LocalCluster, patient: bytes, after: str | None = No
 
 async def subscribed(endpoint: Endpoint, address: str) -> None:
     """To results in every chart that the practitioner may read."""
-    wanted = asked.Asked(topics.RECORD.url, address, asked.FULL, ("Observation?code=718-7",))
+    wanted = requests.Asked(topics.RECORD.url, address, requests.FULL, ("Observation?code=718-7",))
     headers = {"Authorization": f"Bearer {endpoint.token}", "Content-Type": "application/fhir+json"}
-    body = json.dumps(asked.written(wanted, "x", "requested", ""))
+    body = json.dumps(requests.written(wanted, "x", "requested", ""))
     async with endpoint.http.post(f"{endpoint.url}/Subscription", data=body, headers=headers) as answer:
         assert answer.status == 201, await answer.text()
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from consilium.client.terminal.address_book import AddressBook
-from consilium.node.config import read_peers, write_peers
-from consilium.node.testing import LocalCluster
+from consilium.client.address_book import AddressBook
+from consilium.config.loader import read_peers, write_peers
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 from tests.cluster.test_whose_commands import chart
 

@@ -12,8 +12,8 @@ from pathlib import Path
 import aiohttp
 
 from consilium.client.rpc import RpcClient
-from consilium.node.local.ports import Reservation
-from consilium.node.testing import LocalCluster
+from consilium.runtime.net.ports import Reservation
+from consilium.testkit.local_cluster import LocalCluster
 from tests.certificates import self_signed
 from tests.cluster.endpoint import endpoint_of
 from tests.deployed import nginx_for, program

@@ -7,16 +7,16 @@ from typing import Any
 
 import pytest
 
-from consilium.client.acts import records
+from consilium.client.operations.records import records
 from consilium.client.wallet import Wallet
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.receipt import verify_receipt
-from consilium.node.peer_messages import LIMITS, BlocksRequest, Kind
-from consilium.node.snapshot_messages import LeavesRequest, PartRequest, RunRequest, SnapshotRequest
-from consilium.node.testing import LocalCluster
+from consilium.node.peers.messages import LIMITS, BlocksRequest, Kind
+from consilium.node.peers.snapshot_messages import LeavesRequest, PartRequest, RunRequest, SnapshotRequest
 from consilium.p2p.mesh import Address, Lane, Mesh, MeshPolicy
-from consilium.storage.files import load_node_key
+from consilium.runtime.files import load_node_key
+from consilium.testkit.local_cluster import LocalCluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
-from tests.unit.gateway.cda.documents import document
-from tests.unit.gateway.hl7v2.messages import PERSON, message, result, segment
+from tests.unit.ingest.readers.cda.documents import document
+from tests.unit.ingest.readers.hl7v2.messages import PERSON, message, result, segment
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

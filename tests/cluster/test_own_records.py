@@ -8,12 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from consilium.client import part2, sdk
+from consilium import sdk
+from consilium.client.documents import part2_notice
 from consilium.client.wallet import Wallet, load, save
 from consilium.contracts.access import consent
 from consilium.contracts.kernel.classes import GENERAL, SUBSTANCE_USE
 from consilium.ledger.errors import Refused
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
@@ -63,7 +64,7 @@ async def test_the_curious_colleague_is_seen_by_the_patient(tmp_path: Path) -> N
         found = await desk.run(*read, "--out", desk.file("chart"))
         assert [(tmp_path / "chart" / Path(one["file"]).name).read_bytes() for one in found["records"]] == RAW
         index = json.loads((tmp_path / "chart" / "index.json").read_bytes())
-        assert [one["notice"] for one in index] == [None, part2.NOTICE]
+        assert [one["notice"] for one in index] == [None, part2_notice.NOTICE]
         await committed(cluster, 1)
         cluster.heal()
 

@@ -17,11 +17,12 @@ from typing import Any
 
 import pytest
 
-from consilium.client import sdk, wallet
+from consilium import sdk
+from consilium.client import wallet
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
-from consilium.gateway.synthetic import generate_bundle
-from consilium.node.shared_cluster import SharedCluster
+from consilium.testkit.shared_cluster import SharedCluster
+from consilium.testkit.synthetic.patients import generate_bundle
 from tests.architecture.rules import PROJECT
 
 PASSPHRASE = "a sentence of several words"

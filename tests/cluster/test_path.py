@@ -14,13 +14,13 @@ from typing import Any
 
 import pytest
 
-from consilium.gateway.bundle import parse_bundle
-from consilium.gateway.synthetic import generate_bundle
-from consilium.gateway.synthetic_labelled import generate_labelled
+from consilium.ingest.validation.bundle import parse_bundle
+from consilium.testkit.synthetic.labelled import generate_labelled
+from consilium.testkit.synthetic.patients import generate_bundle
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 
-COMMAND = [sys.executable, "-P", "-m", "consilium.node.cli.main"]
+COMMAND = [sys.executable, "-P", "-m", "consilium.cli.main"]
 ENVIRONMENT = {
     **{name: value for name, value in os.environ.items() if not name.startswith("CONSILIUM_")},
     "CONSILIUM_PASSPHRASE": "a sentence of several words",
@@ -263,7 +263,7 @@ def _wait_started(process: subprocess.Popen[str]) -> None:
 
 
 def _port() -> int:
-    from consilium.node.local.ports import Reservation
+    from consilium.runtime.net.ports import Reservation
 
     with Reservation(1) as reserved:
         return reserved.ports[0]

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from consilium.node.local.processes import ProcessMark
+from consilium.testkit.cluster.processes import ProcessMark
 
 OPTIONS = """
 import pytest
@@ -60,7 +60,7 @@ def _run(folder: Path, test: str, *options: str) -> subprocess.Popen[str]:
 
 
 def test_nothing_heavy_is_imported_for_those_who_do_not_use_it() -> None:
-    program = "import json, sys, consilium.node.pytest_plugin; print(json.dumps(list(sys.modules)))"
+    program = "import json, sys, consilium.testkit.pytest_plugin; print(json.dumps(list(sys.modules)))"
     done = subprocess.run([sys.executable, "-P", "-c", program], check=True, capture_output=True, text=True)
     assert {*json.loads(done.stdout)} & {*HEAVY} == set()
 

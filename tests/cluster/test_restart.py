@@ -10,16 +10,16 @@ from typing import Any
 
 import pytest
 
+from consilium.config.loader import Config
 from consilium.ledger.block import CommitCertificate
-from consilium.node.config import Config
 from consilium.node.stores.disk import (
     CHAIN_FOLDER,
     init_stores,
     read_genesis,
 )
-from consilium.node.testing import LocalCluster
 from consilium.storage.chain import ChainStore
 from consilium.storage.leveldb import LevelKV
+from consilium.testkit.local_cluster import LocalCluster
 
 pytestmark = pytest.mark.cluster
 

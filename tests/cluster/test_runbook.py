@@ -14,14 +14,14 @@ import aiohttp
 import msgspec
 import pytest
 
-from consilium.client.sealing.envelope import envelope_digest
-from consilium.node.cli.keys import NEW_VARIABLE
-from consilium.node.config_sections import SECTIONS as CONFIG_SECTIONS
-from consilium.node.local.processes import LOG_FILE
-from consilium.node.testing import LocalCluster
+from consilium.cli.identity.keys import NEW_VARIABLE
+from consilium.client.crypto.envelope import envelope_digest
+from consilium.config.sections import SECTIONS as CONFIG_SECTIONS
 from consilium.storage.leveldb import LevelKV
 from consilium.storage.shares import ShareVault
-from consilium.storage.vault import Vault
+from consilium.storage.vault.disk import Vault
+from consilium.testkit.cluster.processes import LOG_FILE
+from consilium.testkit.local_cluster import LocalCluster
 from tests.architecture.rules import PROJECT
 from tests.cluster.server_room import CLOCK_FILE, FREE_FILE
 

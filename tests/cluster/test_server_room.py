@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from consilium.client import sdk
+from consilium import sdk
 from consilium.client.wallet import Wallet
 from consilium.ledger.errors import Refused
-from consilium.node.founding import network
-from consilium.node.local.cluster import NodeFolder
-from consilium.node.local.processes import LOG_FILE, PROGRAM
-from consilium.node.testing import LocalCluster
+from consilium.node.membership.genesis import ceremony
+from consilium.testkit.cluster.folder import NodeFolder
+from consilium.testkit.cluster.processes import LOG_FILE, PROGRAM
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.server_room import CLOCK_FILE, HELD_FILE
 from tests.cluster.test_upgrade import forget_later_sections, node_of
 from tests.copying import released
@@ -108,7 +108,7 @@ async def test_wrong_clocks_close_no_record_and_late_blocks_open_none() -> None:
 async def test_custodians_ask_validators_of_the_first_release_what_those_know(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(network, "first_rules", list)  # founded as the first release founded
+    monkeypatch.setattr(ceremony, "first_rules", list)  # founded as the first release founded
     old = node_of(released(tmp_path))
 
     def program(node: NodeFolder) -> Sequence[str]:

@@ -10,12 +10,11 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
+from consilium.cli.main import app
 from consilium.client import wallet as wallets
-from consilium.client.acts import (
-    disclosures,
-    history,
-    records,
-)
+from consilium.client.operations.charts import disclosures
+from consilium.client.operations.network import history
+from consilium.client.operations.records import records
 from consilium.client.rpc import RpcClient
 from consilium.client.rpc.values import Cursor
 from consilium.client.session import Session
@@ -25,17 +24,16 @@ from consilium.ledger import codec
 from consilium.ledger.block import BLOCK_BYTES_MAX, Block
 from consilium.ledger.errors import Refused
 from consilium.ledger.receipt import verify_receipt
-from consilium.node.cli.main import app
 from consilium.node.stores.disk import (
     CHAIN_FOLDER,
     SYNCED_FOLDER,
     SYNCING_FOLDER,
     request_staging,
 )
-from consilium.node.testing import LocalCluster
 from consilium.storage import schema
 from consilium.storage.leveldb import LevelKV
 from consilium.storage.pruning import lowest_writes, prune_writes
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.newcomers import until_base
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from consilium.client import sdk
+from consilium import sdk
 from consilium.client.wallet import load
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 from tests.cluster.test_whose_commands import chart
 

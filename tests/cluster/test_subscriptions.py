@@ -12,23 +12,25 @@ from contextlib import closing
 
 import pytest
 
-from consilium.client import sdk
+from consilium import sdk
 from consilium.client.rpc import Cursor
 from consilium.contracts.kernel.classes import GENERAL
-from consilium.gateway.server.settings import FOLDER
-from consilium.gateway.server.subscriptions import asked, topics
-from consilium.gateway.server.subscriptions.store import STORE_FILE
-from consilium.node.testing import LocalCluster
+from consilium.gateway.core.settings import FOLDER
+from consilium.gateway.subscriptions import requests, topics
+from consilium.gateway.subscriptions.store import STORE_FILE
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.endpoint import Endpoint, endpoint_of
 from tests.cluster.test_fhir_endpoint import CLINIC, Ward
-from tests.unit.gateway.server.subscriptions.desk import Hook, hook
+from tests.unit.gateway.subscriptions.desk import Hook, hook
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 
 async def subscribed(endpoint: Endpoint, address: str) -> str:
     """Subscribe to every chart that the practitioner may read, and wait until the hook was shaken hands with."""
-    resource = asked.written(asked.Asked(topics.RECORD.url, address, asked.FULL), "x", "requested", "")
+    resource = requests.written(
+        requests.Asked(topics.RECORD.url, address, requests.FULL), "x", "requested", ""
+    )
     headers = {"Authorization": f"Bearer {endpoint.token}", "Content-Type": "application/fhir+json"}
     async with endpoint.http.post(
         f"{endpoint.url}/Subscription", data=json.dumps(resource), headers=headers

@@ -11,17 +11,17 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-from consilium.client.acts import records
-from consilium.client.acts.records import class_map_from
+from consilium.cli import main
+from consilium.cli.demo.canaries import STEM, plant, words_in
+from consilium.client.operations.records import records
+from consilium.client.operations.records.records import class_map_from
 from consilium.client.wallet import Wallet
-from consilium.gateway.bundle import parse_bundle
-from consilium.gateway.importing import prepare
-from consilium.gateway.synthetic import generate_bundle
+from consilium.ingest.payloads import prepare
+from consilium.ingest.validation.bundle import parse_bundle
 from consilium.ledger.errors import Refused
-from consilium.node.cli import main
-from consilium.node.demo.canaries import STEM, plant, words_in
-from consilium.node.testing import LocalCluster
-from tests.unit.node.support.leaks import contents, leaks
+from consilium.testkit.local_cluster import LocalCluster
+from consilium.testkit.synthetic.patients import generate_bundle
+from tests.unit.cli.support.leaks import contents, leaks
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 

@@ -11,14 +11,11 @@ from pathlib import Path
 import pytest
 
 from consilium.client import wallet as wallets
-from consilium.client.acts import (
-    access,
-    epochs,
-    records,
-    representation,
-)
-from consilium.client.acts.records import Payload
-from consilium.client.sealing.envelope import HeaderFields
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.operations.charts import access
+from consilium.client.operations.consent import representation
+from consilium.client.operations.records import epochs, records
+from consilium.client.operations.records.records import Payload
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet, recovery_words
 from consilium.contracts.kernel.classes import (
@@ -26,7 +23,7 @@ from consilium.contracts.kernel.classes import (
     HIV,
 )
 from consilium.ledger.errors import Refused
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 
 HOSPITAL, OTHER = 0, 1
 RAW = b'{"resourceType": "Observation", "status": "final"}'

@@ -16,17 +16,17 @@ from pathlib import Path
 import pytest
 
 from consilium.applications.recovery.contract import VetoRecovery
-from consilium.client.acts import rules
+from consilium.client.operations.network import rules
+from consilium.config.layout import CONFIG_FILE
 from consilium.contracts.network.rules import SHARED, Rules
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import Operation
-from consilium.node.founding import network
-from consilium.node.local.cluster import NodeFolder
-from consilium.node.local.folders import CONFIG_FILE
-from consilium.node.local.processes import LOG_FILE
+from consilium.node.membership.genesis import ceremony
 from consilium.node.stores.disk import request_staging
-from consilium.node.testing import LocalCluster
+from consilium.testkit.cluster.folder import NodeFolder
+from consilium.testkit.cluster.processes import LOG_FILE
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.load import Load
 from tests.cluster.newcomers import until_base
 from tests.copying import PROJECT, program_with, released
@@ -80,7 +80,7 @@ async def outcome(cluster: LocalCluster, index: int) -> str:
 async def test_a_network_of_the_first_release_learns_an_application(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, measured: Callable[[str, object], None]
 ) -> None:
-    monkeypatch.setattr(network, "first_rules", list)  # founded as the first release founded
+    monkeypatch.setattr(ceremony, "first_rules", list)  # founded as the first release founded
     old, new = node_of(released(tmp_path / "old")), node_of(program_with(tmp_path / "new", NAME))
     without = node_of(PROJECT / "src")
     programs: dict[int, Sequence[str]] = dict.fromkeys(range(4), old)

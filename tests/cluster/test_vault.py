@@ -10,31 +10,22 @@ from pathlib import Path
 
 import pytest
 
-from consilium.client.acts import (
-    access,
-    consent,
-    records as recording,
-)
-from consilium.client.acts.records import Payload
-from consilium.client.acts.studies import (
-    read_study,
-    record_study,
-)
+from consilium.client.crypto.envelope import HeaderFields, envelope_digest, envelope_hasher
+from consilium.client.operations.charts import access
+from consilium.client.operations.consent import consent
+from consilium.client.operations.records import records as recording
+from consilium.client.operations.records.records import Payload
+from consilium.client.operations.records.studies import read_study, record_study
 from consilium.client.rpc.streaming import get_envelope
-from consilium.client.sealing.envelope import (
-    HeaderFields,
-    envelope_digest,
-    envelope_hasher,
-)
 from consilium.client.wallet import Wallet
 from consilium.contracts.records import records
 from consilium.ledger.errors import Refused
 from consilium.node.stores.disk import VAULT_FOLDER
-from consilium.node.testing import LocalCluster
 from consilium.storage import schema
-from consilium.storage.envelopes import check_all
 from consilium.storage.leveldb import LevelKV
-from consilium.storage.vault import Vault
+from consilium.storage.vault.disk import Vault
+from consilium.storage.vault.port import check_all
+from consilium.testkit.local_cluster import LocalCluster
 
 pytestmark = pytest.mark.cluster
 

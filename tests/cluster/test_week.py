@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]

@@ -13,18 +13,16 @@ from collections.abc import Callable
 
 import pytest
 
-from consilium.client.acts import (
-    access,
-    consent as consenting,
-    records,
-)
-from consilium.client.acts.records import Payload
-from consilium.client.sealing.envelope import HeaderFields
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.operations.charts import access
+from consilium.client.operations.consent import consent as consenting
+from consilium.client.operations.records import records
+from consilium.client.operations.records.records import Payload
 from consilium.client.wallet import Wallet
 from consilium.ledger.errors import Refused
 from consilium.ledger.validators import PRIMARY_HEIGHTS
-from consilium.node.agreement.censorship import UNDECIDED_HEIGHTS_MAX
-from consilium.node.testing import LocalCluster
+from consilium.node.consensus.censorship import UNDECIDED_HEIGHTS_MAX
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.chains import common_chain
 from tests.cluster.load import Load, until
 from tests.cluster.test_byzantine import key_of, lies, sides, with_liar

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from consilium.client import sdk
-from consilium.client.acts.records import Payload
-from consilium.client.sealing.envelope import HeaderFields
+from consilium import sdk
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.operations.records.records import Payload
 from consilium.client.wallet import Wallet, save
 from consilium.ledger.errors import Refused
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

@@ -7,10 +7,10 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
-from consilium.client import sdk
+from consilium import sdk
 from consilium.client.wallet import Wallet
-from consilium.gateway.synthetic import generate_bundle
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
+from consilium.testkit.synthetic.patients import generate_bundle
 from tests.cluster.endpoint import Endpoint, endpoint_of
 
 HOSPITAL, CLINIC = 0, 1

@@ -38,7 +38,7 @@ def drawn_files(root: Path) -> list[str]:
     """Where faults are drawn: the machine, the promise's file, the driver and what it has others do for it."""
     found = [
         *(root / "consensus").glob("*.py"),
-        *(root / "node" / "agreement" / name for name in ("driver.py", "inbox.py", "lagging_peers.py")),
+        *(root / "node" / "consensus" / name for name in ("driver.py", "inbox.py", "lagging_peers.py")),
         root / "storage" / "promise.py",
     ]
     return sorted(path.relative_to(root).as_posix() for path in found)

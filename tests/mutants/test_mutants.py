@@ -84,7 +84,7 @@ def test_all_faults_of_the_project_compile_and_have_names_of_their_own() -> None
     assert dict(places(found)).keys() >= {
         "consensus/replica.py",
         "storage/promise.py",
-        "node/agreement/driver.py",
+        "node/consensus/driver.py",
     }
 
 

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from typing import Any, Final
 
-from consilium.client import sdk
+from consilium import sdk
 from consilium.client.wallet import Wallet
 from tests.cluster.endpoint import Endpoint, endpoint_of, gateway_command
 from tests.portal.visitor import Visitor

@@ -9,9 +9,9 @@ from typing import Any, Final
 
 import pytest
 
-from consilium.client import sdk
+from consilium import sdk
 from consilium.client.wallet import Wallet
-from consilium.gateway.server.lists.wards.kept import KeptLists
+from consilium.gateway.bulk.wards.kept import KeptLists
 from tests.cluster.desk import Desk
 from tests.portal.at_work import endpoint_with, log_in
 from tests.portal.test_links_page import findings

@@ -12,13 +12,13 @@ from typing import Any, Final
 import pytest
 from playwright.async_api import Page, Route, expect
 
-from consilium.client import sdk
+from consilium import sdk
 from consilium.client.wallet import Wallet
-from consilium.gateway.server.smart.provider import LOGOUT
+from consilium.gateway.smart.provider import LOGOUT
 from tests.portal.at_work import endpoint_with, log_in
 from tests.portal.test_ward import DAY_MS, chart, sign
 from tests.portal.visitor import Visitor
-from tests.unit.gateway.server.smart.hospital import RSA, Provider, serving, signed
+from tests.unit.gateway.smart.hospital import RSA, Provider, serving, signed
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

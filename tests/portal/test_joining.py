@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from consilium.client import sdk
+from consilium import sdk
 from consilium.client.wallet import recovery_words
 from tests.portal.visitor import PASSPHRASE, Visitor
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from consilium.client import sdk
+from consilium import sdk
 from consilium.contracts.kernel.classes import GENERAL, RESTRICTED
 from tests.cluster.emergencies import until
 from tests.portal.test_records import chart, saved

@@ -7,11 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from consilium.client.acts import disclosures, emergency, erasure
+from consilium.client.operations.charts import disclosures
+from consilium.client.operations.consent import emergency
+from consilium.client.operations.records import erasure
 from consilium.client.wallet import Wallet
 from consilium.contracts.access.emergency import GLASSES
 from consilium.node.portal.pages import single_file
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.emergencies import admit, employ
 from tests.portal.at_work import endpoint_with, log_in
 from tests.portal.visitor import Visitor

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from consilium.client import sdk
-from consilium.client.acts.erasure_certificate import verify_certificate
+from consilium import sdk
+from consilium.client.operations.records.erasure_certificate import verify_certificate
 from tests.portal.visitor import Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

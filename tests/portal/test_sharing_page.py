@@ -9,15 +9,16 @@ from typing import Any
 import pytest
 from playwright.async_api import Route
 
-from consilium.client import sdk
-from consilium.client.acts import emergency, records, representation
-from consilium.client.acts.records import Payload
-from consilium.client.sealing.envelope import HeaderFields
+from consilium import sdk
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.operations.consent import emergency, representation
+from consilium.client.operations.records import records
+from consilium.client.operations.records.records import Payload
 from consilium.client.wallet import Wallet
+from consilium.config.staff_names import book_of
 from consilium.contracts.access.disclosures import ConsultAccounting
 from consilium.contracts.registry import operation
-from consilium.gateway.synthetic import generate_bundle
-from consilium.node.staff.names_file import book_of
+from consilium.testkit.synthetic.patients import generate_bundle
 from tests.cluster.emergencies import RECORDS, employ, until
 from tests.portal.visitor import PASSPHRASE, Visitor
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from playwright.async_api import Page, expect
 
-from consilium.client import sdk
+from consilium import sdk
 from consilium.client.wallet import Wallet
 from tests.portal.at_work import endpoint_with, log_in
 from tests.portal.visitor import CHEAP, PASSPHRASE, Visitor

@@ -32,11 +32,11 @@ from typing import Any
 
 from typer.testing import CliRunner
 
-from consilium.client import sdk
-from consilium.client.envelope import HeaderFields
+from consilium import sdk
+from consilium.cli.main import app, run
+from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.wallet import Wallet, save
-from consilium.node.cli.main import app, run
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from tests.released import offered
 
 STORE = Path(__file__).resolve().with_name("store.tar.xz")
@@ -46,25 +46,25 @@ CONSENT_ENDS_MS = 2_524_608_000_000
 PASSPHRASE = "these keys open a test and nothing else"
 NODE = ("--node", "network/node-0")
 NAMED = """
-consilium.client.envelope.HeaderFields
+consilium.client.crypto.envelope.HeaderFields
 consilium.client.rpc.RpcClient
-consilium.client.sdk.connect
+consilium.sdk.connect
 consilium.client.session.Session
 consilium.client.wallet.Wallet
 consilium.client.wallet.load
 consilium.client.wallet.save
-consilium.gateway.accounting_fhir.to_fhir
-consilium.gateway.bundle.parse_bundle
-consilium.gateway.consent_fhir.read_consent
-consilium.gateway.consent_fhir_out.write_consent
-consilium.gateway.consent_intake.take_consent
-consilium.gateway.importing.prepare
-consilium.gateway.synthetic.generate_bundle
-consilium.gateway.synthetic.generate_population
+consilium.gateway.consent.audit_events.to_fhir
+consilium.ingest.validation.bundle.parse_bundle
+consilium.gateway.consent.fhir_import.read_consent
+consilium.gateway.consent.fhir_export.write_consent
+consilium.gateway.consent.intake.take_consent
+consilium.ingest.payloads.prepare
+consilium.testkit.synthetic.patients.generate_bundle
+consilium.testkit.synthetic.patients.generate_population
 consilium.ledger.errors.Refused
-consilium.node.processes.PROGRAM
-consilium.node.testing.LocalCluster
-consilium.node.wire.run_node
+consilium.testkit.cluster.processes.PROGRAM
+consilium.testkit.local_cluster.LocalCluster
+consilium.node.app.wiring.run_node
 """
 """What the pages for applications name beside the subjects of the SDK."""
 RAW = [

@@ -2,7 +2,7 @@
 
 A program that was written then relies on names, and on what it passes by place or by name. So a line says no more:
 
-    function await consilium.client.sdk.consenting.revoke: session consent
+    function await consilium.sdk.consenting.revoke: session consent
     command consent revoke: <1> * --node=X [--wallet=X] [--json]
     method state.get: key
     key rpc.port
@@ -27,8 +27,8 @@ import aiohttp
 import typer
 from typer.testing import CliRunner
 
-from consilium.node.cli.main import app
-from consilium.node.testing import LocalCluster
+from consilium.cli.main import app
+from consilium.testkit.local_cluster import LocalCluster
 
 RECORDED = Path(__file__).with_name("offered.txt")
 Offered = dict[str, str]

@@ -13,8 +13,9 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-from consilium.client import sdk, wallet
-from consilium.node.cli.main import app
+from consilium import sdk
+from consilium.cli.main import app
+from consilium.client import wallet
 from scripts._unpack import unpack
 from tests.released.corrected import broken
 

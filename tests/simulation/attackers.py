@@ -38,7 +38,7 @@ from consilium.node.mempool.pool import (
     Mempool,
     MempoolLimits,
 )
-from consilium.node.peer_messages import Blocks, BlocksRequest, DecidedBlock, Kind, Tip
+from consilium.node.peers.messages import Blocks, BlocksRequest, DecidedBlock, Kind, Tip
 from consilium.p2p.frame import Lane
 from tests.simulation.founding import contracts
 from tests.simulation.host import Host, Packet

@@ -20,8 +20,8 @@ from consilium.consensus.round import Phase
 from consilium.ledger.batch import verify_batch
 from consilium.ledger.block import check_certified
 from consilium.ledger.errors import Refused
-from consilium.node.agreement import executor
-from consilium.node.agreement.batch_fetcher import BATCH_RETRY_S
+from consilium.node.consensus import executor
+from consilium.node.consensus.batch_fetcher import BATCH_RETRY_S
 from consilium.storage import schema
 from tests.simulation.disk import SYNC_MS
 from tests.simulation.founding import Founding, replayed

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from consilium.consensus.messages import Commit, Prepare, PrePrepare, ViewChange
-from consilium.node.peer_messages import Kind
+from consilium.node.peers.messages import Kind
 from tests.simulation.cluster import Cluster
 from tests.simulation.disk import SYNC_MS
 from tests.simulation.host import Host, Packet

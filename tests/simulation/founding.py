@@ -23,7 +23,7 @@ from consilium.ledger.state import MemoryState
 from consilium.ledger.transaction import Operation, Transaction, Verified, identity_of, sign_transaction
 from consilium.ledger.validators import Validator
 from consilium.ledger.weight import TRANSACTION_WEIGHT_MAX
-from consilium.node.agreement.executor import Executor
+from consilium.node.consensus.executor import Executor
 from consilium.storage.chain import ChainStore, create_chain
 from consilium.storage.kv import MemoryKV
 from tests.simulation.keys import Keyring, point_of

@@ -22,26 +22,23 @@ from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import InvariantBroken, PeerFault, Refused
 from consilium.ledger.transaction import Operation, Transaction, Verified
-from consilium.node.agreement.broadcast import Broadcasts
-from consilium.node.agreement.driver import Driver
-from consilium.node.agreement.evidence_reporter import EvidenceQueue, EvidenceReporter
-from consilium.node.agreement.executor import Commit
-from consilium.node.agreement.inbox import Inbox
-from consilium.node.agreement.joining import Joining
-from consilium.node.agreement.membership import may_change_members
-from consilium.node.agreement.restart import KINDS, Restart
+from consilium.node.app.router import Router
+from consilium.node.app.startup import refill
+from consilium.node.consensus.broadcast import Broadcasts
+from consilium.node.consensus.driver import Driver
+from consilium.node.consensus.evidence_reporter import EvidenceQueue, EvidenceReporter
+from consilium.node.consensus.executor import Commit
+from consilium.node.consensus.inbox import Inbox
+from consilium.node.consensus.joining import Joining
+from consilium.node.consensus.membership import may_change_members
+from consilium.node.consensus.restart import KINDS, Restart
 from consilium.node.mempool.pool import Mempool, MempoolLimits
-from consilium.node.peer_messages import Kind, Tip
-from consilium.node.peers import BulkLane
-from consilium.node.router import Router
-from consilium.node.startup import refill
+from consilium.node.mempool.submitter import SUBMIT_TIMEOUT_S, Submitter
+from consilium.node.peers.messages import Kind, Tip
+from consilium.node.peers.port import BulkLane
 from consilium.node.stores.promises import (
     PromiseKeeper,
     recall,
-)
-from consilium.node.submitter import (
-    SUBMIT_TIMEOUT_S,
-    Submitter,
 )
 from consilium.node.sync.synchroniser import Synchroniser
 from consilium.p2p.frame import Lane

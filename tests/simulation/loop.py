@@ -15,7 +15,7 @@ from contextvars import Context
 from functools import partial
 from typing import Any
 
-from consilium.node import threads
+from consilium.runtime import threads
 from tests.simulation.world import World
 
 BACKLOG_MAX = 600

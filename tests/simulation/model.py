@@ -24,7 +24,7 @@ from consilium.ledger.execution import (
 )
 from consilium.ledger.state import Change, MemoryState, Overlay
 from consilium.ledger.transaction import VALIDITY_MAX_MS, Transaction, Verified
-from consilium.node.agreement.executor import Commit
+from consilium.node.consensus.executor import Commit
 from consilium.storage.chain import ChainStore
 from tests.simulation.founding import Founding, contracts
 

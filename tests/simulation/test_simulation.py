@@ -19,7 +19,7 @@ from consilium.consensus.restart import Memory, Verdict
 from consilium.ledger.batch import VerifiedBatch
 from consilium.ledger.execution import OperationContext
 from consilium.ledger.transaction import Operation
-from consilium.node.agreement.executor import SeenWindow
+from consilium.node.consensus.executor import SeenWindow
 from consilium.node.stores.promises import PromiseKeeper
 from consilium.storage.chain import Tip
 from scripts._simulate import regressions

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from consilium.consensus.limits import ReplicaConfig
-from consilium.node.agreement import censorship
-from consilium.node.peer_messages import Kind
+from consilium.node.consensus import censorship
+from consilium.node.peers.messages import Kind
 from consilium.p2p.frame import Lane
 from tests.simulation.attackers import Attacker
 from tests.simulation.cluster import Cluster

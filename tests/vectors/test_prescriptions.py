@@ -5,8 +5,8 @@ from __future__ import annotations
 from decimal import Decimal
 from pathlib import Path
 
-from consilium.applications.prescription import fhir
-from consilium.applications.prescription.limits import limits_of, rules_of
+from consilium.applications.prescription.formats import fhir
+from consilium.applications.prescription.model.limits import limits_of, rules_of
 from consilium.ledger.errors import Refused
 
 REFUSED = {

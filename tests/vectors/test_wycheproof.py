@@ -8,7 +8,7 @@ import pytest
 from nacl import bindings
 from nacl.exceptions import RuntimeError as SodiumError
 
-from consilium.client.sealing import boxes
+from consilium.client.crypto import boxes
 from consilium.ledger import crypto
 from consilium.ledger.crypto import Digest
 from consilium.ledger.errors import Refused

@@ -10,14 +10,14 @@ from typing import Any
 import msgspec
 
 from consilium.applications.prescription import contract as prescription
-from consilium.client.acts import carried
+from consilium.client.operations.identity import carried
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.genesis import genesis_to_json
 from scripts.tables.browser import Shapes
 from tests.unit.contracts.samples import talks
-from tests.unit.node.carrying.talking import HOUR_MS, Network, served, talking
 from tests.unit.node.harness import some
+from tests.unit.node.services.relay.talking import HOUR_MS, Network, served, talking
 
 SEED = some("at home", 32)
 

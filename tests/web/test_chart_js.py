@@ -7,8 +7,8 @@ import base64
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from consilium.client.acts.corrections import newest_lines
-from consilium.client.acts.history import records_of
+from consilium.client.operations.network.history import records_of
+from consilium.client.operations.records.corrections import newest_lines
 from consilium.client.rpc import RpcClient
 from consilium.contracts.erasure import forgetting
 from consilium.contracts.records import records

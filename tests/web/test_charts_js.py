@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 import msgspec
 
-from consilium.gateway.server.charts.arranging import Written, arrange
-from consilium.gateway.server.web.bundles import bundle_entry, searchset
+from consilium.gateway.charts.assembly import Written, arrange
+from consilium.gateway.rest.bundles import bundle_entry, searchset
 
 ADA, CLINIC, HOSPITAL = b"A" * 16, b"C" * 16, b"H" * 16
 BASE = "http://localhost:1/fhir"

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from consilium.client import guest_letters
-from consilium.client.sealing import boxes
+from consilium.client.crypto import boxes
+from consilium.client.documents import share_link
 from consilium.contracts.access import consent
 from consilium.contracts.people import guests
 from consilium.contracts.records import takeover
@@ -42,12 +42,10 @@ def test_both_clients_read_each_others_letters(client: Callable[..., Any], link:
     }
 
     again, first = bytes.fromhex(found["again"]), bytes.fromhex(link["letter"])
-    secret, answer = guest_letters.secret_in(link["token"]), bytes.fromhex(link["answer"])
+    secret, answer = share_link.secret_in(link["token"]), bytes.fromhex(link["answer"])
     patient = boxes.box_key_of(bytes.fromhex(link["patient_secret"]))
-    assert guest_letters.open_own(again, patient) == guest_letters.open_own(first, patient)
-    assert guest_letters.open_shared(again, secret, answer) == guest_letters.open_shared(
-        first, secret, answer
-    )
+    assert share_link.open_own(again, patient) == share_link.open_own(first, patient)
+    assert share_link.open_shared(again, secret, answer) == share_link.open_shared(first, secret, answer)
 
 
 @pytest.mark.parametrize(
@@ -56,8 +54,8 @@ def test_both_clients_read_each_others_letters(client: Callable[..., Any], link:
 def test_a_link_that_a_mail_program_wrote_opens(
     client: Callable[..., Any], link: dict[str, Any], before: str, after: str
 ) -> None:
-    secret = guest_letters.secret_in(link["token"])
-    assert guest_letters.secret_in(f"{before}{link['token']}{after}") == secret
+    secret = share_link.secret_in(link["token"])
+    assert share_link.secret_in(f"{before}{link['token']}{after}") == secret
     given = {name: link[name] for name in ("passcode", "letter", "patient_secret")}
     found = client("guest_letter", token=f"{link['token']}{after}", **given)
     assert found["door"] == link["door"]
@@ -79,7 +77,7 @@ def test_a_link_that_a_mail_program_wrote_opens(
 def test_a_passcode_opens_as_people_write_and_paste_it(
     client: Callable[..., Any], link: dict[str, Any], passcode: str
 ) -> None:
-    assert guest_letters.answer_of(guest_letters.secret_in(link["token"]), passcode).hex() == link["answer"]
+    assert share_link.answer_of(share_link.secret_in(link["token"]), passcode).hex() == link["answer"]
     given = {name: link[name] for name in ("token", "letter", "patient_secret")}
     assert client("guest_letter", passcode=passcode, **given)["answer"] == link["answer"]
 

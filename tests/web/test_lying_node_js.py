@@ -16,7 +16,7 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from consilium.client import sdk
+from consilium import sdk
 from consilium.client.wallet import Wallet
 
 PASSPHRASE = "a sentence of several words"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 
-from consilium.applications.supply.codes import scanned
+from consilium.applications.supply.formats.codes import scanned
 
 GOOD = (
     "(01)09521001123457(21)7RKX2M",

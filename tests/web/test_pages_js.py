@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from consilium.client import sdk
+from consilium import sdk
 from consilium.client.wallet import Wallet
-from consilium.gateway.synthetic import generate_bundle
+from consilium.testkit.synthetic.patients import generate_bundle
 
 PROJECT = Path(__file__).resolve().parents[2]
 BLOCK = re.compile(r"^```js\n(.*?)^```$", re.DOTALL | re.MULTILINE)

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from consilium.client import sdk
+from consilium import sdk
 from consilium.client.wallet import Wallet
-from consilium.gateway.synthetic import generate_bundle
 from consilium.ledger.errors import Refused
+from consilium.testkit.synthetic.patients import generate_bundle
 
 PASSPHRASE = "a sentence of several words"
 SEVERAL_CLASSES_MAX = 5

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from consilium.gateway.synthetic import generate_bundle
+from consilium.testkit.synthetic.patients import generate_bundle
 
 FOLDERS = ("synthea", "fhir-exports")
 PLAIN = (

@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from consilium.client.rooms import Room
+from consilium.client.signaling import Room
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.genesis import genesis_to_json
 from tests.unit.contracts.samples import talks
-from tests.unit.node.carrying.talking import DESK, HOME, Network, served, talking
+from tests.unit.node.services.relay.talking import DESK, HOME, Network, served, talking
 from tests.web.test_carrying_js import SEED
 
 TEXTS = ["an offer: čaj", "v=0\r\n" * 4_000]

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from consilium.client.sealing import sharing
+from consilium.client.crypto import sharing
 from consilium.ledger import codec
 
 GOLDEN = Path(__file__).resolve().parents[1] / "golden" / "client" / "sealing.json"

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from consilium.client.sealing.sharing import make_compartment
+from consilium.client.crypto.sharing import make_compartment
 from consilium.client.wallet import Cost, KeptCompartment, Wallet, recovery_words
 from consilium.ledger.transaction import Operation, sign_transaction
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from consilium.applications.accounts import client, contract
 from consilium.applications.accounts.contract import Part
-from consilium.applications.accounts.looking import Currency
+from consilium.applications.accounts.operations.queries import Currency
 from consilium.client.session import Session
 from tests.unit.client.acting import network
 from tests.unit.node.care import Ward

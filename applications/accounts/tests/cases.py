@@ -8,7 +8,7 @@ from typing import Any
 
 from consilium.applications.accounts import contract
 from consilium.applications.accounts.contract import currency_of, programme_of
-from consilium.client.acts import carried
+from consilium.client.operations.identity import carried
 from consilium.contracts.kernel import facts
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.earning import grant

@@ -20,7 +20,7 @@ import pytest
 from consilium.applications.accounts import contract
 from consilium.applications.accounts.tests import cases
 from consilium.applications.accounts.tests.twin import No, Twin
-from consilium.client.acts import carried
+from consilium.client.operations.identity import carried
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.earning import grant
 from consilium.contracts.kernel.facts import FACTS, Fact, FactKind, meant_for

@@ -13,26 +13,29 @@ import msgspec
 import pytest
 
 from consilium import applications
-from consilium.applications.accounts import client, contract, offers, statement, voucher
+from consilium.appkit.cli.output import Report
+from consilium.appkit.hooks import Waits
+from consilium.applications.accounts import client, contract, hooks
+from consilium.applications.accounts.cli.context import Desk
 from consilium.applications.accounts.contract import Awaited, Part
-from consilium.applications.accounts.desk import Desk
-from consilium.applications.accounts.statement import to_csv
+from consilium.applications.accounts.model import voucher
+from consilium.applications.accounts.operations import statement
+from consilium.applications.accounts.operations.statement import to_csv
 from consilium.applications.accounts.tests.bank import A_WHILE_MS, LIMIT, bank
 from consilium.applications.accounts.tests.cases import KEPT
-from consilium.client.acts import carried, records
-from consilium.client.jointly import as_one
-from consilium.client.judging import CertifiedState
-from consilium.client.offers import Waits
+from consilium.client.certified_state import CertifiedState
+from consilium.client.operations.identity import carried
+from consilium.client.operations.records import records
 from consilium.client.rpc import Committed, EventAt
-from consilium.client.terminal.output import Report
+from consilium.client.transactions.atomic import as_one
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.payments import PAID, payment
 from consilium.ledger import codec
 from consilium.ledger.codec import UINT_MAX
 from consilium.ledger.errors import Refused
+from tests.unit.appkit.cli.memory import MemoryNode
 from tests.unit.client.acting import code_of, later
-from tests.unit.client.terminal.memory import MemoryNode
 from tests.unit.contracts.world import some
 
 
@@ -208,14 +211,14 @@ async def test_who_has_no_account_gets_nothing_and_nothing_is_sent(to: str) -> N
 
 async def test_the_currency_is_the_one_that_both_have() -> None:
     async with bank() as here:
-        assert (await offers.currency(here.north, "USD", here.south.identity)).digits == 2
-        assert await code_of(offers.currency(here.north, "EUR", here.south.identity)) == "accounts.no_money"
+        assert (await hooks.currency(here.north, "USD", here.south.identity)).digits == 2
+        assert await code_of(hooks.currency(here.north, "EUR", here.south.identity)) == "accounts.no_money"
         await client.open(here.south, "USD", LIMIT)
         other = contract.currency_of(here.south.identity, "USD")
         await client.transfer(here.south, other, [Part(here.north.identity, 1, None)])
-        assert (await offers.currency(here.north, "USD", here.west.identity)).id == here.usd.id
+        assert (await hooks.currency(here.north, "USD", here.west.identity)).id == here.usd.id
         with pytest.raises(Refused, match=r"USD of .*, USD of ") as refused:
-            await offers.currency(here.north, "USD", here.south.identity)
+            await hooks.currency(here.north, "USD", here.south.identity)
         assert refused.value.code == "accounts.several_currencies"
         assert (await client.currency(here.north, "USD", issuer=here.south.identity)).id == other
 
@@ -270,26 +273,26 @@ async def test_a_fee_waits_for_the_clinic_alone_until_that_gives_it_up() -> None
         (paper,), _ = await client.give(here.north, here.usd.id, [40_00], now_ms + DAY_MS)
 
         async def there() -> int:
-            found = await offers.funds(clinic, paper.code)
+            found = await hooks.funds(clinic, paper.code)
             assert found is not None
             assert (found.code, found.currency.id) == ("USD", here.usd.id)
             return found.amount
 
         assert await there() == 40_00
         waits = Waits(clinic.identity, 25_00, KEPT.name, visit, now_ms + DAY_MS // 2)
-        signed = offers.pledge(paper.code, clinic.chain_id, waits, now_ms + DAY_MS // 2)
+        signed = hooks.pledge(paper.code, clinic.chain_id, waits, now_ms + DAY_MS // 2)
         done = await carried.hand_in(clinic, signed)
         await clinic.rpc.wait(done.id, certified=True)
         assert await there() == 15_00
         with pytest.raises(Refused, match="1500 minor units are left, and 2500 minor units wait for others"):
             await client.take(clinic, paper, 15_01)
         with pytest.raises(Refused, match=r"accounts\.unseen"):
-            await offers.collect(clinic, visit)
-        assert not await offers.collect(here.west, visit)  # nothing waits for it
+            await hooks.collect(clinic, visit)
+        assert not await hooks.collect(here.west, visit)  # nothing waits for it
         await client.take(clinic, paper)
         assert await here.has(clinic) == 65_00
         assert await there() == 0
-        assert await offers.waive(clinic, visit)
+        assert await hooks.waive(clinic, visit)
         assert await there() == 25_00
 
 

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from rich.console import Console
 
+from consilium.appkit.demo_output import Stage, Teller
 from consilium.applications.accounts import demo
-from consilium.client.terminal.telling import Stage, Teller
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

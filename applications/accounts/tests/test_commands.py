@@ -9,21 +9,24 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.accounts import client, contract, looking, typed, voucher
-from consilium.applications.accounts.commands import app
-from consilium.applications.accounts.commands_waiting import app as waiting
+from consilium.appkit.cli import inputs, signing
+from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
+from consilium.applications.accounts import client, contract
+from consilium.applications.accounts.cli import parsers as typed
+from consilium.applications.accounts.cli.commands import app
+from consilium.applications.accounts.cli.context import Desk
+from consilium.applications.accounts.cli.holds import app as waiting
 from consilium.applications.accounts.contract import Awaited, Part
-from consilium.applications.accounts.desk import Desk
+from consilium.applications.accounts.model import voucher
+from consilium.applications.accounts.model.voucher import Voucher
+from consilium.applications.accounts.operations import queries
 from consilium.applications.accounts.tests.bank import A_WHILE_MS, fund
-from consilium.applications.accounts.voucher import Voucher
 from consilium.client import wallet as wallets
-from consilium.client.terminal import inputs, signing
-from consilium.client.terminal.inputs import PASSPHRASE_VARIABLE
 from consilium.client.wallet import Cost
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
+from tests.unit.appkit.cli.memory import MemoryNode
 from tests.unit.client.acting import later
-from tests.unit.client.terminal.memory import MemoryNode
 from tests.unit.node.care import Ward
 from tests.unit.node.harness import START_MS, wallet_of
 
@@ -173,7 +176,7 @@ def test_after_a_lost_answer_it_is_paid_once() -> None:
     [
         (("transfer", "5", "--to", SOUTH), typed, "name_programmes"),
         (("hold", "5", "--to", SOUTH, "--until", "2030-01-01"), typed, "name_programmes"),
-        (("take", PAPER.code, "--amount", "8"), looking, "moves"),
+        (("take", PAPER.code, "--amount", "8"), queries, "moves"),
         (("transfer", "5", "--to", SOUTH, "--note", "Rent"), Desk, "_write"),
     ],
 )

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from consilium import applications
+from consilium.appkit.hooks import Waits
 from consilium.applications.accounts import client as accounts
 from consilium.applications.accounts.contract import currency_of
 from consilium.applications.accounts.tests.bank import fund
-from consilium.applications.prescription import client, slip
+from consilium.applications.prescription import client
+from consilium.applications.prescription.model import slip
 from consilium.applications.prescription.tests.test_client import given, town
-from consilium.client.acts.carrying import carry
-from consilium.client.jointly import as_one
-from consilium.client.offers import Waits
+from consilium.client.operations.identity.carrying import carry
+from consilium.client.transactions.atomic import as_one
 from tests.unit.client.acting import later
 from tests.unit.contracts.world import some
 

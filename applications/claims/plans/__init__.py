@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import cache
 from importlib.resources import files
 
-from consilium.applications.claims.terms import Plan, read
+from consilium.applications.claims.model.plan_terms import Plan, read
 
 
 @cache

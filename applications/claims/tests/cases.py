@@ -8,7 +8,7 @@ from typing import Any
 
 from consilium.applications.claims import contract
 from consilium.applications.claims.contract import Corrects, Entry, Used
-from consilium.client.acts import carried
+from consilium.client.operations.identity import carried
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey

@@ -14,11 +14,11 @@ from decimal import Decimal
 from typing import Any, Final, Literal, NamedTuple
 
 from consilium.applications.claims import client
-from consilium.applications.claims.cards import Card
 from consilium.applications.claims.contract import Entry, Used
-from consilium.applications.claims.forms import Bill, Decided, Paid, Remittance, Reply
-from consilium.applications.claims.marks import marked
-from consilium.applications.claims.sealed import BillText, CoverText, PaymentText, signed
+from consilium.applications.claims.model.cards import Card
+from consilium.applications.claims.model.documents import Bill, Decided, Paid, Remittance, Reply
+from consilium.applications.claims.model.nullifiers import marked
+from consilium.applications.claims.model.private_data import BillText, CoverText, PaymentText, signed
 from consilium.applications.claims.tests.test_plan import bill, cover, line
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet

@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from consilium.applications.claims import client, fhir
+from consilium.applications.claims import client
 from consilium.applications.claims.contract import SERVICES_MAX, units_left
+from consilium.applications.claims.formats import fhir
 from consilium.applications.claims.tests.resources import Json, answer, coded, item, money, raw
 from consilium.applications.claims.tests.town import CLINIC, PLAN, Town, asked, billed, day, insured, town
 from consilium.ledger.errors import Refused

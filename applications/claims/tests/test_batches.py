@@ -6,9 +6,9 @@ import asyncio
 
 import pytest
 
-from consilium.applications.claims import batches
-from consilium.applications.claims.batches import Outcome
-from consilium.client.terminal.output import ExitStatus
+from consilium.appkit.cli.output import ExitStatus
+from consilium.applications.claims.cli import batches
+from consilium.applications.claims.cli.batches import Outcome
 from consilium.ledger.errors import Refused
 
 

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from consilium.applications.claims import book as books
-from consilium.applications.claims.book import Book, KnownClaim
-from consilium.applications.claims.forms import Reply
-from consilium.applications.claims.sealed import BillText, SignedReply
+from consilium.applications.claims import store as books
+from consilium.applications.claims.model.documents import Reply
+from consilium.applications.claims.model.private_data import BillText, SignedReply
+from consilium.applications.claims.store import Book, KnownClaim
 from consilium.applications.claims.tests.test_plan import bill, line
 from consilium.ledger.errors import Refused
 

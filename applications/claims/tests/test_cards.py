@@ -7,10 +7,10 @@ from datetime import date
 import pytest
 from hypothesis import given, strategies as st
 
-from consilium.applications.claims import cards
-from consilium.applications.claims.cards import Card, Shown
-from consilium.client import codes
+from consilium.applications.claims.model import cards
+from consilium.applications.claims.model.cards import Card, Shown
 from consilium.client.wallet import Wallet
+from consilium.formats import secret_codes
 from consilium.ledger.errors import Refused
 
 PAYER = bytes(16)
@@ -48,6 +48,6 @@ def test_every_card_has_two_codes(secret: bytes) -> None:
 
 
 def test_the_code_of_something_else_is_none() -> None:
-    for kind in (codes.SLIP, codes.VOUCHER):
+    for kind in (secret_codes.SLIP, secret_codes.VOUCHER):
         with pytest.raises(Refused, match="something else"):
-            cards.read(codes.write(kind, bytes(16)))
+            cards.read(secret_codes.write(kind, bytes(16)))

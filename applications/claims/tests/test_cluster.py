@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 from rich.console import Console
 
+from consilium.appkit.demo_output import Stage, Teller
 from consilium.applications.claims import demo
-from consilium.applications.claims.fhir import read_bills
-from consilium.applications.claims.sums import require_bill
-from consilium.client.terminal.telling import Stage, Teller
-from consilium.node.testing import LocalCluster
+from consilium.applications.claims.formats.fhir import read_bills
+from consilium.applications.claims.model.totals import require_bill
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 
 README = (Path(__file__).parents[1] / "README.md").read_text()

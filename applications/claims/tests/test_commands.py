@@ -11,16 +11,13 @@ from typing import Any
 import pytest
 from typer import Typer
 
+from consilium.appkit.cli import signing
+from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
 from consilium.applications.accounts import client as accounts
 from consilium.applications.accounts.contract import Part, currency_of
-from consilium.applications.claims import (
-    cards,
-    commands_looking,
-    commands_patient,
-    commands_payer,
-    commands_provider,
-)
-from consilium.applications.claims.cards import Card
+from consilium.applications.claims.cli import patient, payer as commands_payer, provider, queries
+from consilium.applications.claims.model import cards
+from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.tests.resources import (
     Json,
     answer,
@@ -52,17 +49,15 @@ from consilium.applications.claims.tests.town import (
     town,
     visit,
 )
-from consilium.client.terminal import signing
-from consilium.client.terminal.inputs import PASSPHRASE_VARIABLE
 from consilium.ledger.errors import Refused
-from tests.unit.client.terminal.memory import MemoryNode
+from tests.unit.appkit.cli.memory import MemoryNode
 from tests.unit.node.care import Ward
 from tests.unit.node.harness import START_MS, wallet_of
 
 IDS = tuple(wallet_of(f"institution {place}").identity for place in range(3))
 PETRA = wallet_of("petra").identity.hex()
-LOOKING, PATIENT = commands_looking.app, commands_patient.app
-PAYER, PROVIDER = commands_payer.app, commands_provider.app
+LOOKING, PATIENT = queries.app, patient.app
+PAYER, PROVIDER = commands_payer.app, provider.app
 
 NOW = [START_MS]
 """By that clock, when a command begins."""
@@ -239,7 +234,7 @@ def test_a_payment_s_document_is_paid_once() -> None:
     assert done["payments"][0]["total"] == "100.00"
 
     async def before(there: Town) -> None:
-        from consilium.applications.claims import fhir
+        from consilium.applications.claims.formats import fhir
 
         await granted(there)
         (remittance,) = fhir.read_remittances(raw(said))
@@ -261,7 +256,7 @@ def test_a_payment_s_document_is_paid_once() -> None:
 
 async def covered_alone(there: Town) -> None:
     """A payer covers Pat, and no clinic has seen the card."""
-    from consilium.applications.claims import fhir
+    from consilium.applications.claims.formats import fhir
 
     (cover,) = fhir.read_covers(raw(covered()))
     await there.payer().cover(cover, PAT, await there.publish())

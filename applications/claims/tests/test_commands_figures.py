@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from consilium.applications.claims.commands_figures import app
+from consilium.applications.claims.cli.figures import app
 from consilium.applications.claims.contract import claim_of
-from consilium.applications.claims.figures import figures, to_csv
+from consilium.applications.claims.model.figures import figures, to_csv
 from consilium.applications.claims.tests.cases import answering, submitting
-from tests.unit.client.terminal.memory import MemoryNode
+from tests.unit.appkit.cli.memory import MemoryNode
 from tests.unit.contracts.world import some
 from tests.unit.node.care import Ward
 from tests.unit.node.harness import wallet_of

@@ -9,18 +9,18 @@ from typing import Any
 
 import pytest
 
+from consilium.appkit.cli import inputs, signing
+from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
 from consilium.applications.claims import client
-from consilium.applications.claims.book import Book, KnownClaim, KnownCover
-from consilium.applications.claims.cards import Card
-from consilium.applications.claims.commands_moving import app
-from consilium.applications.claims.forms import Decided, Reply
-from consilium.applications.claims.sealed import BillText, CoverText, signed
+from consilium.applications.claims.cli.payer_transfer import app
+from consilium.applications.claims.model.cards import Card
+from consilium.applications.claims.model.documents import Decided, Reply
+from consilium.applications.claims.model.private_data import BillText, CoverText, signed
+from consilium.applications.claims.store import Book, KnownClaim, KnownCover
 from consilium.applications.claims.tests.test_plan import bill, cover, line
 from consilium.client import wallet as wallets
-from consilium.client.terminal import inputs, signing
-from consilium.client.terminal.inputs import PASSPHRASE_VARIABLE
 from consilium.client.wallet import Cost
-from tests.unit.client.terminal.memory import MemoryNode
+from tests.unit.appkit.cli.memory import MemoryNode
 from tests.unit.node.care import Ward
 from tests.unit.node.harness import START_MS, wallet_of
 

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from consilium.applications.claims import contract
 from consilium.applications.claims.contract import CLAIMS, LINES, Corrects, Entry, units_left
-from consilium.applications.claims.paying import TOGETHER_MAX
 from consilium.applications.claims.tests.cases import (
     ASKED,
     AUTHORISED,
@@ -21,6 +20,7 @@ from consilium.applications.claims.tests.cases import (
     submitting,
     using,
 )
+from consilium.applications.claims.workflows.payer import TOGETHER_MAX
 from consilium.contracts.kernel import facts
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger import codec

@@ -10,14 +10,14 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from consilium.applications.claims import eligibility
-from consilium.applications.claims.eligibility import Eligibility, Limit, Offer, judge
-from consilium.applications.claims.forms import Cover
-from consilium.applications.claims.plan import Plan, decide, used
+from consilium.applications.claims.model.adjudication import Plan, decide, used
+from consilium.applications.claims.model.documents import Cover
 from consilium.applications.claims.plans import examples
 from consilium.applications.claims.tests.test_plan import SERVICE, bill, cover, line
-from consilium.client.fhir.strict_json import read_json
-from consilium.gateway.structure import check_resource
+from consilium.applications.claims.workflows import eligibility
+from consilium.applications.claims.workflows.eligibility import Eligibility, Limit, Offer, judge
+from consilium.formats.fhir.strict_json import read_json
+from consilium.ingest.validation.structure import check_resource
 from tests.conftest import test_data as test_data
 
 PLAN = examples()["employer"]

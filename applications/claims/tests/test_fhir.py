@@ -13,9 +13,17 @@ from typing import Any
 import pytest
 from hypothesis import given, strategies as st
 
-from consilium.applications.claims import fhir, fhir_resource
 from consilium.applications.claims.contract import LINES_MAX
-from consilium.applications.claims.forms import Bill, Cover, Insurance, Line, Remittance, Reply, same
+from consilium.applications.claims.formats import fhir, fhir_resource
+from consilium.applications.claims.model.documents import (
+    Bill,
+    Cover,
+    Insurance,
+    Line,
+    Remittance,
+    Reply,
+    same,
+)
 from consilium.applications.claims.tests.resources import (
     HERE,
     HL7,
@@ -35,8 +43,8 @@ from consilium.applications.claims.tests.resources import (
     reviewed,
     transfer,
 )
-from consilium.client.fhir.xml import xml_of
-from consilium.client.money import written
+from consilium.formats.fhir.xml import xml_of
+from consilium.formats.money import written
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from tests.conftest import test_data as test_data

@@ -12,19 +12,20 @@ import pytest
 from hypothesis import given
 from msgspec.structs import replace
 
-from consilium.applications.claims import fhir, sums
-from consilium.applications.claims.fhir_out import (
+from consilium.applications.claims.formats import fhir
+from consilium.applications.claims.formats.fhir_export import (
     write_cover,
     write_explanation,
     write_remittance,
     write_reply,
 )
-from consilium.applications.claims.forms import Bill, Decided, Paid, Remittance, Reply, same
-from consilium.applications.claims.plan import Plan, decide
+from consilium.applications.claims.model import totals as sums
+from consilium.applications.claims.model.adjudication import Plan, decide
+from consilium.applications.claims.model.documents import Bill, Decided, Paid, Remittance, Reply, same
 from consilium.applications.claims.plans import examples
 from consilium.applications.claims.tests.test_plan import DAY, any_plan, bill, bills, cover, line
-from consilium.client.fhir.strict_json import read_json
-from consilium.gateway.structure import check_resource
+from consilium.formats.fhir.strict_json import read_json
+from consilium.ingest.validation.structure import check_resource
 from tests.conftest import test_data as test_data
 
 PLAN = examples()["employer"]

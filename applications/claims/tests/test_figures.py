@@ -13,7 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from consilium.applications.claims import contract
-from consilium.applications.claims.figures import Figures, differing, figures, to_csv, to_json
+from consilium.applications.claims.model.figures import Figures, differing, figures, to_csv, to_json
 from consilium.applications.claims.tests.cases import answering, appealing, submitting
 from consilium.client.session import Session
 from consilium.ledger.errors import Refused

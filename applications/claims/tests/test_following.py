@@ -10,11 +10,9 @@ from unittest.mock import AsyncMock
 import pytest
 from msgspec.structs import replace
 
-from consilium.applications.claims import client, paying
-from consilium.applications.claims.billing import finish
-from consilium.applications.claims.book import Book, KnownPayment
-from consilium.applications.claims.following import catch_up
-from consilium.applications.claims.forms import Paid, Remittance
+from consilium.applications.claims import client
+from consilium.applications.claims.model.documents import Paid, Remittance
+from consilium.applications.claims.store import Book, KnownPayment
 from consilium.applications.claims.tests.town import (
     CLINIC,
     OTHER,
@@ -29,7 +27,10 @@ from consilium.applications.claims.tests.town import (
     town,
     visit,
 )
-from consilium.client.acts.history import certified_height
+from consilium.applications.claims.workflows import payer
+from consilium.applications.claims.workflows.billing import finish
+from consilium.applications.claims.workflows.sync import catch_up
+from consilium.client.operations.network.history import certified_height
 from consilium.ledger.errors import Refused
 from tests.unit.client.acting import network
 
@@ -169,7 +170,7 @@ async def test_more_than_a_transaction_holds_is_paid_by_several(
     parts = tuple(Paid(claim=one.claim.text.bill.names, amount=one.amount) for one in due)
     total = sum(one.amount for one in due)
     said = Remittance(document=b"", names=("Transfer|1",), payer=(), currency="USD", total=total, parts=parts)
-    monkeypatch.setattr(paying, "TOGETHER_MAX", 2)
+    monkeypatch.setattr(payer, "TOGETHER_MAX", 2)
     settle = desk._settle
 
     async def once(*given: Any) -> list[KnownPayment]:

@@ -21,12 +21,13 @@ from typing import Any, NamedTuple
 import pytest
 from msgspec.structs import replace
 
-from consilium.applications.claims import contract, marks
-from consilium.applications.claims.cards import Card, View, _view
-from consilium.applications.claims.marks import Proof, mark_of
+from consilium.applications.claims import contract
+from consilium.applications.claims.model import nullifiers
+from consilium.applications.claims.model.cards import Card, View, _view
+from consilium.applications.claims.model.nullifiers import Proof, mark_of
 from consilium.applications.claims.tests.region import CLINICS, CODES, OPEN, PAYERS, Act, Region
 from consilium.applications.claims.tests.test_plan import bill, line
-from consilium.client.sealing import group
+from consilium.client.crypto import group
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 
@@ -139,10 +140,10 @@ def powers(who: Who) -> list[bytes]:
 
 @functools.cache
 def point_of(person: bytes, code: str, day: int) -> bytes:
-    (said,) = marks._said(
+    (said,) = nullifiers._said(
         lived().world.chain_id, person, bill(line(code, first_day=OPEN[0].fromordinal(day)))
     )
-    return group.hash_to_point(marks._LINE, said)
+    return group.hash_to_point(nullifiers._LINE, said)
 
 
 def tried(person: bytes, code: str, day: int, clinic: Wallet | None) -> set[bytes]:

@@ -7,8 +7,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from consilium.applications.claims import client, kept
-from consilium.applications.claims.kept import Copy
+from consilium.applications.claims import client
+from consilium.applications.claims.model import archive
+from consilium.applications.claims.model.archive import Copy
 from consilium.applications.claims.tests.resources import adjudication, item
 from consilium.applications.claims.tests.test_moving import Move, bill, move as move, response
 from consilium.ledger import codec
@@ -22,24 +23,24 @@ async def test_a_copy_is_what_the_ledger_had(move: Move, tmp_path: Path) -> None
     cover = await move.clinic.book.cover(sent.look)
     assert cover is not None
     clinic, view, genesis = move.clinic.session, cover.view, move.clinic.session.genesis
-    early = await kept.keep(clinic, view, sent.id)
+    early = await archive.keep(clinic, view, sent.id)
     await client.appeal(clinic, view, sent.id, "It took an hour.")
     assert sent.reply is not None
     await client.answer(move.old.session, view, sent.id, sent.reply, "upheld")
     await move.old.pay_due(await move.old.due())
-    copy = await kept.keep(clinic, view, sent.id)
-    proofs = [await kept.proof(clinic, sent.id)]
+    copy = await archive.keep(clinic, view, sent.id)
+    proofs = [await archive.proof(clinic, sent.id)]
     await move.network.pass_time(seconds=401 * 86_400)
     await client.clear(move.new.session, [sent.id])
     await move.network.pass_time(seconds=60)
-    assert await code_of(kept.keep(clinic, view, sent.id)) == "claims.unknown"
-    proofs.append(await kept.proof(clinic, sent.id))
+    assert await code_of(archive.keep(clinic, view, sent.id)) == "claims.unknown"
+    proofs.append(await archive.proof(clinic, sent.id))
     for receipt in proofs:
-        known = kept.checked(copy, receipt, genesis)
+        known = archive.checked(copy, receipt, genesis)
         assert (known.bill, known.reply) == (sent.text, sent.reply)
         assert known.appeal is not None
         assert known.appeal.reason == "It took an hour."
-        said = codec.decode(copy, Copy, kept.COPY_BYTES_MAX)
+        said = codec.decode(copy, Copy, archive.COPY_BYTES_MAX)
         for other in (
             early,
             codec.encode(replace(said, state=replace(said.state, state="denied"))),
@@ -48,5 +49,5 @@ async def test_a_copy_is_what_the_ledger_had(move: Move, tmp_path: Path) -> None
             codec.encode(replace(said, claim=bytes(16))),
         ):
             with pytest.raises(Refused) as refused:
-                kept.checked(other, receipt, genesis)
+                archive.checked(other, receipt, genesis)
             assert refused.value.code == "claims.other_copy"

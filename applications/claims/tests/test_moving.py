@@ -12,12 +12,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from consilium.applications.claims import fhir, moving
-from consilium.applications.claims.billing import Billing
-from consilium.applications.claims.book import Book, KnownClaim, KnownCover
-from consilium.applications.claims.cards import Card
-from consilium.applications.claims.fhir_moving import read_bundle
-from consilium.applications.claims.paying import Paying
+from consilium.applications.claims.formats import fhir
+from consilium.applications.claims.formats.fhir_payer_transfer import read_bundle
+from consilium.applications.claims.model.cards import Card
+from consilium.applications.claims.store import Book, KnownClaim, KnownCover
 from consilium.applications.claims.tests.resources import (
     HERE,
     adjudication,
@@ -27,9 +25,12 @@ from consilium.applications.claims.tests.resources import (
     item,
     party,
 )
-from consilium.client.fhir.strict_json import read_json
+from consilium.applications.claims.workflows import payer_transfer
+from consilium.applications.claims.workflows.billing import Billing
+from consilium.applications.claims.workflows.payer import Paying
 from consilium.client.wallet import Wallet
-from consilium.gateway.structure import check_resource
+from consilium.formats.fhir.strict_json import read_json
+from consilium.ingest.validation.structure import check_resource
 from consilium.ledger.crypto import verify
 from tests.unit.client.acting import DAY_MS, code_of
 from tests.unit.client.one_node import OneNode
@@ -85,13 +86,15 @@ class Move:
         return await self.clinic.read_reply(sent)
 
     async def ask(self, to: Paying | None = None) -> bytes:
-        return await moving.ask(self.patient, self.card, (to or self.new).session.identity, self.until_ms)
+        return await payer_transfer.ask(
+            self.patient, self.card, (to or self.new).session.identity, self.until_ms
+        )
 
     async def hand_over(self, asked: bytes) -> bytes:
-        return await moving.hand_over(self.old.session, self.old.book, asked)
+        return await payer_transfer.hand_over(self.old.session, self.old.book, asked)
 
-    async def take(self, history: bytes, cover: KnownCover) -> moving.Moved:
-        return await moving.take(self.new.session, self.new.book, history, cover)
+    async def take(self, history: bytes, cover: KnownCover) -> payer_transfer.Moved:
+        return await payer_transfer.take(self.new.session, self.new.book, history, cover)
 
 
 def response(name: str, *items: dict[str, Any], **other: Any) -> dict[str, Any]:
@@ -155,7 +158,7 @@ async def test_the_new_payer_knows_what_the_old_one_answered_and_what_is_still_a
     assert [one.denied for one in known["visit"].reply.lines] == [False, True]
     assert known["visit"].reply.lines[1].reasons == (f"{HERE}/reason|why",)
     histories = await move.new.book.moved(cover.view.look)
-    (left,) = moving.running(histories, TODAY)
+    (left,) = payer_transfer.running(histories, TODAY)
     assert (left.payer, left.number, left.service.names) == (
         move.old.session.identity,
         "AUTH-7",
@@ -163,7 +166,7 @@ async def test_the_new_payer_knows_what_the_old_one_answered_and_what_is_still_a
     )
     assert (left.service.units, left.service.last_day) == (6, date(2026, 6, 30))
     assert left.provider == (f"{HERE}/party|clinic",)
-    assert moving.running(histories, date(2026, 7, 1)) == []
+    assert payer_transfer.running(histories, date(2026, 7, 1)) == []
 
 
 async def test_it_is_one_valid_bundle_without_what_payer_and_patient_paid(move: Move) -> None:
@@ -213,9 +216,9 @@ async def test_what_another_patient_or_payer_has_is_refused_by_name(move: Move) 
     history = await move.hand_over(asked)
     stranger = await move.covered(move.new, OTHER, "stranger")
     assert await code_of(move.take(history, stranger)) == "claims.move_of_another"
-    back = moving.take(move.old.session, move.old.book, history, cover)
+    back = payer_transfer.take(move.old.session, move.old.book, history, cover)
     assert await code_of(back) == "claims.move_elsewhere"
-    theirs = moving.hand_over(move.new.session, move.new.book, asked)
+    theirs = payer_transfer.hand_over(move.new.session, move.new.book, asked)
     assert await code_of(theirs) == "claims.move_elsewhere"
     assert await code_of(move.take(history[:-1], cover)) == "claims.bad_move"
     assert await code_of(move.take(asked, cover)) == "claims.bad_move"
@@ -230,11 +233,14 @@ async def test_nobody_asks_in_the_patient_s_place(move: Move) -> None:
     for changed in ({"to": clinic}, {"until_ms": move.until_ms + 1}):
         assert await code_of(move.hand_over(json.dumps(said | changed).encode())) == "claims.move_not_asked"
     of_another = Card(move.card.payer, bytes(16))
-    by_another = await moving.ask(move.patient, of_another, move.new.session.identity, move.until_ms)
+    by_another = await payer_transfer.ask(move.patient, of_another, move.new.session.identity, move.until_ms)
     assert await code_of(move.hand_over(by_another)) == "claims.unknown_card"
     await move.network.pass_time(seconds=30 * 86_400)
     assert await code_of(move.hand_over(asked)) == "claims.move_not_asked"
-    assert await code_of(moving.ask(move.patient, move.card, PERSON, move.until_ms)) == "identity.unknown"
+    assert (
+        await code_of(payer_transfer.ask(move.patient, move.card, PERSON, move.until_ms))
+        == "identity.unknown"
+    )
 
 
 async def test_a_request_says_nothing_of_the_patient(move: Move) -> None:
@@ -246,10 +252,10 @@ async def test_a_request_says_nothing_of_the_patient(move: Move) -> None:
 
 async def test_another_payer_cannot_sign_for_the_old_one(move: Move) -> None:
     cover = await move.covered(move.new)
-    history = moving._unseal(move.new.session, await move.hand_over(await move.ask()))
-    assert verify(history.key, moving._history_digest(history), history.signature)
+    history = payer_transfer._unseal(move.new.session, await move.hand_over(await move.ask()))
+    assert verify(history.key, payer_transfer._history_digest(history), history.signature)
     forger = move.clinic.session.wallet
     bare = replace(history, key=forger.signing.public)
-    forged = replace(bare, signature=forger.signing.sign(moving._history_digest(bare)))
-    sealed = moving._seal(move.new.session.wallet.encryption.public, forged)
+    forged = replace(bare, signature=forger.signing.sign(payer_transfer._history_digest(bare)))
+    sealed = payer_transfer._seal(move.new.session.wallet.encryption.public, forged)
     assert await code_of(move.take(sealed, cover)) == "claims.move_not_signed"

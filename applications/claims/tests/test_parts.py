@@ -7,9 +7,9 @@ import json
 import pytest
 from hypothesis import given, strategies as st
 
-from consilium.applications.claims.fhir_bills import bill_of
-from consilium.applications.claims.parts import Parts
-from consilium.applications.claims.places import lines_of
+from consilium.applications.claims.formats.fhir_claims import bill_of
+from consilium.applications.claims.formats.input_items import Parts
+from consilium.applications.claims.model.json_positions import lines_of
 from consilium.applications.claims.tests.resources import bundle, claim, coverage, item, money, raw
 from consilium.ledger.errors import Refused
 

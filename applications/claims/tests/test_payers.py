@@ -7,10 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from consilium.applications.claims import client, fhir, typed
-from consilium.applications.claims.book import KnownClaim
-from consilium.applications.claims.marks import are_sound, mark_of, marked
-from consilium.applications.claims.sealed import BillText
+from consilium.applications.claims import client
+from consilium.applications.claims.cli import parsers
+from consilium.applications.claims.formats import fhir
+from consilium.applications.claims.model.nullifiers import are_sound, mark_of, marked
+from consilium.applications.claims.model.private_data import BillText
+from consilium.applications.claims.store import KnownClaim
 from consilium.applications.claims.tests.resources import Json, coded, item, party, raw
 from consilium.applications.claims.tests.town import (
     CLINIC,
@@ -53,7 +55,7 @@ async def onwards(there: Town, first: KnownClaim) -> KnownClaim:
     """The same visit, to the second payer."""
     cover = await there.books[CLINIC].cover(there.cards[OTHER].look)
     assert cover is not None
-    return await there.clinic.submit(typed.onwards(first, cover, TODAY, "second"))
+    return await there.clinic.submit(parsers.onwards(first, cover, TODAY, "second"))
 
 
 async def test_a_claim_that_hides_what_the_first_payer_said_is_not_believed(there: Town) -> None:
@@ -112,7 +114,7 @@ async def test_each_code_has_a_mark_and_their_order_is_nothing(there: Town) -> N
 
 async def test_the_second_payer_sees_on_what_the_first_ones_claim_rests(there: Town) -> None:
     session = there.sessions[CLINIC]
-    yesterday = typed.date.fromisoformat(day())
+    yesterday = parsers.date.fromisoformat(day())
     handed = client.slip(session, there.cards[PLAN], session.identity, yesterday, session.clock_ms)
     first = await answered(there, handed=handed)
     await onwards(there, first)

@@ -11,11 +11,19 @@ import msgspec
 import pytest
 from hypothesis import given, strategies as st
 
-from consilium.applications.claims import fhir, reasons
-from consilium.applications.claims.forms import Bill, Cover, Decided, Insurance, Line, Reply, same
-from consilium.applications.claims.plan import Plan, Used, covers, decide, last_day_to_bill, used
+from consilium.applications.claims.formats import fhir
+from consilium.applications.claims.model import reasons
+from consilium.applications.claims.model.adjudication import (
+    Plan,
+    Used,
+    covers,
+    decide,
+    last_day_to_bill,
+    used,
+)
+from consilium.applications.claims.model.documents import Bill, Cover, Decided, Insurance, Line, Reply, same
+from consilium.applications.claims.model.totals import require_reply
 from consilium.applications.claims.plans import examples
-from consilium.applications.claims.sums import require_reply
 from consilium.applications.claims.tests.test_terms import plan
 from consilium.ledger import codec
 from tests.conftest import test_data as test_data

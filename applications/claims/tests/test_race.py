@@ -9,16 +9,17 @@ from datetime import UTC, datetime
 
 import pytest
 
-from consilium.applications.claims import cards, client
+from consilium.applications.claims import client
 from consilium.applications.claims.client import Keep, Unfinished
 from consilium.applications.claims.contract import Entry
-from consilium.applications.claims.forms import Paid, Remittance, Reply
-from consilium.applications.claims.marks import marked
-from consilium.applications.claims.sealed import BillText, PaymentText, signed
+from consilium.applications.claims.model import cards
+from consilium.applications.claims.model.documents import Paid, Remittance, Reply
+from consilium.applications.claims.model.nullifiers import marked
+from consilium.applications.claims.model.private_data import BillText, PaymentText, signed
 from consilium.applications.claims.tests.test_plan import bill, line
 from consilium.client.session import RefusedByLedger, Session, new_id
 from consilium.client.wallet import Wallet
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.chains import common_chain, primary_of
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from consilium.applications.claims import fhir
-from consilium.applications.claims.forms import Bill, Names, Remittance, Reply, same
-from consilium.applications.claims.sums import (
+from consilium.applications.claims.formats import fhir
+from consilium.applications.claims.model.documents import Bill, Names, Remittance, Reply, same
+from consilium.applications.claims.model.totals import (
     payable,
     require_bill,
     require_remittance,

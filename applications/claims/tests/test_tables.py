@@ -9,14 +9,14 @@ import pytest
 from msgspec.structs import replace
 from rich.console import Console
 
-from consilium.applications.claims import tables
-from consilium.applications.claims.book import KnownClaim
-from consilium.applications.claims.forms import Reply
-from consilium.applications.claims.sealed import BillText, SignedReply
-from consilium.applications.claims.tables import Seen
+from consilium.appkit.cli.output import Answer
+from consilium.applications.claims.cli import tables
+from consilium.applications.claims.cli.tables import Seen
+from consilium.applications.claims.model.documents import Reply
+from consilium.applications.claims.model.private_data import BillText, SignedReply
+from consilium.applications.claims.store import KnownClaim
 from consilium.applications.claims.tests.test_plan import bill, line
 from consilium.applications.claims.tests.test_words import SENT_MS, state
-from consilium.client.terminal.output import Answer
 from consilium.ledger.errors import Refused
 
 EVIL = "[red]Visit[/] \x1b]0;owned\x07\x1b[2J\u202egnp.exe"

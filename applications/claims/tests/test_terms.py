@@ -10,8 +10,9 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.claims import plans, terms
-from consilium.applications.claims.terms import Period, Plan, read, version_for
+from consilium.applications.claims import plans
+from consilium.applications.claims.model import plan_terms
+from consilium.applications.claims.model.plan_terms import Period, Plan, read, version_for
 from consilium.ledger.errors import Refused
 
 GOOD = """{
@@ -148,5 +149,5 @@ def test_the_examples_are_read_and_their_page_explains_every_word() -> None:
     assert {one.currency for one in plans.examples().values()} == {"CAD", "EUR", "USD"}
     page = (Path(plans.__file__).parent / "README.md").read_text(encoding="utf-8")
     assert [
-        word for word in terms._WRITE if f"`{word}`" not in page and word not in ("", "days", "months")
+        word for word in plan_terms._WRITE if f"`{word}`" not in page and word not in ("", "days", "months")
     ] == []

@@ -9,10 +9,10 @@ from zoneinfo import ZoneInfo
 import pytest
 from msgspec.structs import replace
 
-from consilium.applications.claims import words
 from consilium.applications.claims.contract import Claim
-from consilium.applications.claims.forms import Bill, Decided, Insurance, Reply
-from consilium.applications.claims.plan import decide, patient_pays
+from consilium.applications.claims.model import explanations
+from consilium.applications.claims.model.adjudication import decide, patient_pays
+from consilium.applications.claims.model.documents import Bill, Decided, Insurance, Reply
 from consilium.applications.claims.plans import examples
 from consilium.applications.claims.tests.test_plan import bill, cover, line
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -49,12 +49,14 @@ def state(now: str = "open", **other: Any) -> Claim:
 def told(asked: Bill, at: Claim, reply: Reply | None = None, days: int = 0, **other: Any) -> list[str]:
     """What a patient reads so many days after it was sent, but for how a claim begins."""
     now_ms = SENT_MS + days * DAY_MS
-    return list(words.told(asked, at, reply, now_ms, provider="Hill Clinic", payer="North", **other))[1:]
+    return list(explanations.told(asked, at, reply, now_ms, provider="Hill Clinic", payer="North", **other))[
+        1:
+    ]
 
 
 def test_a_claim_that_waits_says_until_when_and_then_that_it_is_late() -> None:
     asked = bill(line(called="Visit to a doctor"))
-    first, *_ = words.told(asked, state(), None, SENT_MS, provider="Hill Clinic", payer="North")
+    first, *_ = explanations.told(asked, state(), None, SENT_MS, provider="Hill Clinic", payer="North")
     assert first == "Hill Clinic asked North to pay 120.00 USD for your treatment. That is called a claim."
     assert told(asked, state()) == [
         "Visit to a doctor on 2 March 2026: 120.00 USD.",
@@ -65,10 +67,10 @@ def test_a_claim_that_waits_says_until_when_and_then_that_it_is_late() -> None:
         == "North had to answer by 1 April 2026, and has not. You can ask it why."
     )
     assert (
-        words.summary(asked, state(), None, SENT_MS)
+        explanations.summary(asked, state(), None, SENT_MS)
         == "Visit to a doctor, 120.00 USD: answer due by 1 April 2026"
     )
-    late = words.summary(asked, state(), None, SENT_MS + 31 * DAY_MS)
+    late = explanations.summary(asked, state(), None, SENT_MS + 31 * DAY_MS)
     assert late == "Visit to a doctor, 120.00 USD: answer overdue since 1 April 2026"
 
 
@@ -86,7 +88,7 @@ def test_an_answer_says_who_pays_what_and_why_not_more() -> None:
         "If you think that North is wrong, ask Hill Clinic to appeal. It can do so until 6 April 2027.",
     ]
     assert told(asked, state("paid"), reply)[2].startswith("North has paid Hill Clinic 100.00 USD.")
-    line_of_list = words.summary(asked, state("paid"), reply, SENT_MS)
+    line_of_list = explanations.summary(asked, state("paid"), reply, SENT_MS)
     assert line_of_list == "Visit, COSMO, 250.00 USD: paid 100.00 USD, 120.00 USD left to the patient"
 
 
@@ -108,7 +110,9 @@ def test_an_appeal_replaces_the_advice_to_appeal() -> None:
         == "Hill Clinic disagrees with this answer, and has appealed. North has to answer by 11 April 2026."
     )
     assert not any("ask Hill Clinic to appeal" in one for one in said)
-    assert words.summary(asked, appealed, reply, SENT_MS).endswith("appealed, answer due by 11 April 2026")
+    assert explanations.summary(asked, appealed, reply, SENT_MS).endswith(
+        "appealed, answer due by 11 April 2026"
+    )
 
 
 def test_an_urgent_request_names_the_hour_where_the_patient_is() -> None:
@@ -124,7 +128,7 @@ def test_an_urgent_request_names_the_hour_where_the_patient_is() -> None:
         "North agrees. The number of the authorisation is AUTH1. The last day for it is 30 April 2026."
     )
     assert (
-        words.summary(asked, state("granted", use="urgent"), granted, SENT_MS)
+        explanations.summary(asked, state("granted", use="urgent"), granted, SENT_MS)
         == "MRI, 800.00 USD: authorised"
     )
 
@@ -144,7 +148,7 @@ def test_an_urgent_request_names_the_hour_where_the_patient_is() -> None:
 def test_what_ended_says_how(now: str, said: str, short: str) -> None:
     reply = decide(PLAN, cover(), bill(total=1))
     assert told(bill(), state(now), reply)[-1] == said
-    assert words.summary(bill(), state(now), reply, SENT_MS) == f"VISIT, 120.00 USD: {short}"
+    assert explanations.summary(bill(), state(now), reply, SENT_MS) == f"VISIT, 120.00 USD: {short}"
     assert told(bill(), state(now, owed=True), reply)[-1] == "North gets back what it paid for this claim."
 
 
@@ -164,4 +168,6 @@ def test_what_another_system_left_open_is_not_guessed() -> None:
 
 def test_a_list_names_three_services_of_many() -> None:
     asked = bill(*(line(code, 100) for code in ("A", "B", "B", "C", "D", "E")))
-    assert words.summary(asked, state("denied"), None, SENT_MS) == "A, B, C and 2 more, 6.00 USD: denied"
+    assert (
+        explanations.summary(asked, state("denied"), None, SENT_MS) == "A, B, C and 2 more, 6.00 USD: denied"
+    )

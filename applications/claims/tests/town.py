@@ -10,13 +10,10 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
-from consilium.applications.claims import fhir
-from consilium.applications.claims.billing import Billing
-from consilium.applications.claims.book import Book, KnownClaim
-from consilium.applications.claims.cards import Card
-from consilium.applications.claims.following import News, catch_up
-from consilium.applications.claims.paying import Paying
+from consilium.applications.claims.formats import fhir
+from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.plans import examples
+from consilium.applications.claims.store import Book, KnownClaim
 from consilium.applications.claims.tests.resources import (
     HERE,
     Json,
@@ -28,10 +25,13 @@ from consilium.applications.claims.tests.resources import (
     party,
     raw,
 )
-from consilium.client.acts import documents
+from consilium.applications.claims.workflows.billing import Billing
+from consilium.applications.claims.workflows.payer import Paying
+from consilium.applications.claims.workflows.sync import News, catch_up
+from consilium.client.operations.network import documents
 from consilium.client.session import Session
+from consilium.config.simulated_clock import reach
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.node.local.clock import reach
 from tests.unit.node.care import Ward
 from tests.unit.node.harness import START_MS
 

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from consilium.applications.datasets import contract
-from consilium.applications.datasets.duo import Asked, Terms
+from consilium.applications.datasets.contract.duo import Asked, Terms
 from consilium.contracts.kernel import facts
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.earning import programme_of

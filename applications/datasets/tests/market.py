@@ -9,10 +9,12 @@ from typing import Any
 
 from consilium.applications.accounts import client as accounts
 from consilium.applications.accounts.contract import Part, currency_of
-from consilium.applications.datasets import client, forms
-from consilium.applications.datasets.delivery import Row
-from consilium.applications.datasets.looking import Known
-from consilium.client.acts import consent, records
+from consilium.applications.datasets import client
+from consilium.applications.datasets.formats import documents
+from consilium.applications.datasets.model.delivery import Row
+from consilium.applications.datasets.operations.queries import Known
+from consilium.client.operations.consent import consent
+from consilium.client.operations.records import records
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -67,13 +69,13 @@ class Market:
         await self.care.tick()
 
     async def offer(self, identifier: bytes | None = None, **changes: Any) -> Known:
-        described = forms.offer_of({**OFFERED, **changes})
+        described = documents.offer_of({**OFFERED, **changes})
         return await client.offer(self.hospital, described, await self.in_days(90), identifier=identifier)
 
     async def order(
         self, offered: Known, days: int = 60, identifier: bytes | None = None, **changes: Any
     ) -> client.Placed:
-        request = forms.request_of({**ASKED, **changes})
+        request = documents.request_of({**ASKED, **changes})
         buyer, until_ms = self.university.identity, await self.in_days(days)
         word = await client.vouch(self.hospital, offered.id, buyer, request.met({}), until_ms, identifier)
         return await client.order(self.university, offered.id, request.asked, word)

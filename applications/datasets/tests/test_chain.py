@@ -8,8 +8,8 @@ import pytest
 
 from consilium.applications.datasets import client
 from consilium.applications.datasets.tests.market import market
-from consilium.client.acts import research
-from consilium.client.acts.history import accesses_of
+from consilium.client.operations.charts import research
+from consilium.client.operations.network.history import accesses_of
 
 
 async def test_no_act_of_a_sale_names_a_person(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,21 +7,25 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.accounts import client as accounts, voucher
-from consilium.applications.datasets import client, contract, delivery, forms, looking
+from consilium.applications.accounts import client as accounts
+from consilium.applications.accounts.model import voucher
+from consilium.applications.datasets import client, contract
+from consilium.applications.datasets.formats import documents
+from consilium.applications.datasets.model import delivery
+from consilium.applications.datasets.operations import queries
 from consilium.applications.datasets.tests.market import ASKED, OFFERED, PURSE, market
-from consilium.client.acts import consent
-from consilium.client.replay import admit
+from consilium.client.operations.consent import consent
 from consilium.client.wallet import Wallet
 from consilium.contracts.access.consent import Provision
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.conditions import Condition
 from consilium.contracts.kernel.earning import programme_of
 from consilium.ledger.errors import Refused
+from consilium.testkit.cases import admit
 from tests.unit.client.acting import code_of
 
 PRICE, SHARE = 1_000_00, 200_00
-MINE = forms.offer_of({"title": "Mine", "codes": ["NRES"]})
+MINE = documents.offer_of({"title": "Mine", "codes": ["NRES"]})
 
 
 async def test_a_sale_pays_the_hospital_and_each_person() -> None:
@@ -47,7 +51,7 @@ async def test_a_sale_pays_the_hospital_and_each_person() -> None:
         assert await there.has(programme_of(hospital.identity, client.PROGRAMME)) == 0
 
         await client.rate(university, offered.id, 4)
-        (known,) = await looking.offers(university)
+        (known,) = await queries.offers(university)
         assert (known.offered.ratings, known.offered.stars, known.leaflet.fields) == (
             1,
             4,
@@ -95,9 +99,9 @@ async def test_a_patients_group_without_any_role_sells_what_its_members_permit_i
         for member in there.people[1:]:
             await consent.grant(member, group.identity, ["HRESCH"], not_after_ms=consent.FOREVER)
         await care.tick()
-        offered = await client.offer(group, forms.offer_of(OFFERED), await there.in_days(90))
+        offered = await client.offer(group, documents.offer_of(OFFERED), await there.in_days(90))
         word = await client.vouch(group, offered.id, university.identity, [], await there.in_days(60))
-        placed = await client.order(university, offered.id, forms.request_of(ASKED).asked, word)
+        placed = await client.order(university, offered.id, documents.request_of(ASKED).asked, word)
         parcel = await client.deliver(group, placed.id, there.rows(), leave_out=True)
         assert list(parcel.left_out) == [there.people[0].identity]  # who permitted the hospital alone
         await client.accept(university, placed.id, parcel.sealed)
@@ -132,7 +136,7 @@ async def test_what_a_person_decides_waits_and_a_no_gives_the_money_back() -> No
         assert await there.has(there.university) == PURSE
         second = await there.order(offered, topics=["children"])
         await client.decide(there.hospital, second.id, True)
-        assert (await looking.order(there.university, second.id)).state == "open"
+        assert (await queries.order(there.university, second.id)).state == "open"
 
 
 async def test_a_refused_order_costs_nothing_and_names_the_code() -> None:

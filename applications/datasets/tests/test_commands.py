@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
+from consilium.appkit.cli import inputs, signing
 from consilium.applications.datasets import client
-from consilium.applications.datasets.commands import app as commands
+from consilium.applications.datasets.cli.commands import app as commands
 from consilium.applications.datasets.tests.market import ASKED, OFFERED, Market, fund
 from consilium.applications.datasets.tests.test_visas import ISSUER, PUBLIC, token
-from consilium.client.terminal import inputs, signing
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
-from tests.unit.client.terminal.memory import MemoryNode
+from tests.unit.appkit.cli.memory import MemoryNode
 from tests.unit.node.care import Ward
 from tests.unit.node.harness import START_MS, wallet_of
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from consilium.applications.datasets import delivery
-from consilium.applications.datasets.delivery import Row
+from consilium.applications.datasets.model import delivery
+from consilium.applications.datasets.model.delivery import Row
 from consilium.ledger.errors import Refused
 
 ANN = bytes.fromhex("9f" * 16)

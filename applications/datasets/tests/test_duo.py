@@ -7,8 +7,9 @@ from typing import Any, get_args
 import pytest
 from hypothesis import given, strategies as st
 
-from consilium.applications.datasets import codes, duo
-from consilium.applications.datasets.duo import Asked, Terms
+from consilium.applications.datasets.contract import duo
+from consilium.applications.datasets.contract.duo import Asked, Terms
+from consilium.applications.datasets.model import duo_codes
 from consilium.applications.datasets.tests.cases import CANCER, DIABETES, MELANOMA, asking
 
 WIDER = {MELANOMA: [CANCER], CANCER: [], DIABETES: []}
@@ -129,5 +130,5 @@ def test_a_code_is_known_however_it_is_written() -> None:
         "http://purl.obolibrary.org/obo/DUO_0000006",
         "Health or medical or biomedical research",
     )
-    assert {codes.code(one) for one in written} == {"HMB"}
-    assert set(codes.PUBLISHED) == set(duo.CODES)
+    assert {duo_codes.code(one) for one in written} == {"HMB"}
+    assert set(duo_codes.PUBLISHED) == set(duo.CODES)

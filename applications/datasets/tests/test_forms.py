@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.datasets import delivery, forms, ontology
+from consilium.applications.datasets.formats import documents
+from consilium.applications.datasets.model import delivery, ontology
 from consilium.applications.datasets.tests.market import ASKED, OFFERED
 from consilium.ledger.errors import Refused
 
@@ -60,7 +61,7 @@ def test_an_offer_is_the_same_however_it_is_written() -> None:
         "patients": "Consent",
     }
     known = ontology.read(OBO.encode())
-    assert forms.read_offer(json.dumps(plain).encode()) == forms.read_offer(
+    assert documents.read_offer(json.dumps(plain).encode()) == documents.read_offer(
         json.dumps(other).encode("utf-16"), known
     )
 
@@ -83,7 +84,7 @@ def test_an_offer_is_the_same_however_it_is_written() -> None:
 )
 def test_a_bad_offer_says_what_is_wrong(change: dict[str, Any], told: str) -> None:
     with pytest.raises(Refused, match=told) as refused:
-        forms.offer_of({**OFFERED, **change})
+        documents.offer_of({**OFFERED, **change})
     assert refused.value.code == "datasets.bad_offer"
 
 
@@ -100,12 +101,12 @@ def test_a_bad_offer_says_what_is_wrong(change: dict[str, Any], told: str) -> No
 )
 def test_a_request_without_a_code_is_told_what_would_be_accepted(change: dict[str, Any], told: str) -> None:
     with pytest.raises(Refused, match=told) as refused:
-        forms.request_of({**ASKED, **change})
+        documents.request_of({**ASKED, **change})
     assert refused.value.code == "datasets.bad_request"
 
 
 def test_what_a_request_does_not_say_is_not_promised() -> None:
-    asked = forms.request_of(ASKED).asked
+    asked = documents.request_of(ASKED).asked
     assert (asked.commercial, asked.for_profit, asked.genetic, asked.agrees) == (True, True, False, [])
     said = {
         **ASKED,
@@ -114,7 +115,7 @@ def test_what_a_request_does_not_say_is_not_promised() -> None:
         "organisation": "not for profit",
         "agrees_to": "pub",
     }
-    other = forms.request_of(said).asked
+    other = documents.request_of(said).asked
     assert (other.aims, other.commercial, other.for_profit, other.agrees) == (
         ["health"],
         False,
@@ -125,20 +126,20 @@ def test_what_a_request_does_not_say_is_not_promised() -> None:
 
 def test_a_misspelt_member_is_refused_and_letter_case_is_no_misspelling() -> None:
     with pytest.raises(Refused, match="'prize' is none of"):
-        forms.read_offer(b'{"codes": "GRU", "prize": "1000 USD"}')
+        documents.read_offer(b'{"codes": "GRU", "prize": "1000 USD"}')
     with pytest.raises(Refused, match="'topic' is none of"):
-        forms.read_request(b'{"purpose": "health", "topic": "crime"}')
-    assert forms.read_offer(b'{"Codes": "GRU", "Price": "5 USD"}').price == "5 USD"
+        documents.read_request(b'{"purpose": "health", "topic": "crime"}')
+    assert documents.read_offer(b'{"Codes": "GRU", "Price": "5 USD"}').price == "5 USD"
     raw = (
         '{"Purpose": "health", "organization": "not for profit", "ethics_approval": "Yes", "user": "Jürgen"}'
     )
-    read = forms.read_request(raw.encode("cp1252"))
+    read = documents.read_request(raw.encode("cp1252"))
     assert (read.asked.for_profit, read.has_approval, read.user) == (False, True, "Jürgen")
 
 
 def test_a_member_that_comes_twice_is_refused() -> None:
     with pytest.raises(Refused, match="twice"):
-        forms.read_request(b'{"purpose": "health", "purpose": "care"}')
+        documents.read_request(b'{"purpose": "health", "purpose": "care"}')
 
 
 def test_data_are_a_table_with_a_patient_in_each_row() -> None:

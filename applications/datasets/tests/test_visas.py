@@ -13,8 +13,10 @@ from joserfc import jwt
 from joserfc.errors import SecurityWarning
 from joserfc.jwk import ECKey, RSAKey
 
-from consilium.applications.datasets import checking, demands, forms, looking, visas
-from consilium.applications.datasets.demands import Demand
+from consilium.applications.datasets.formats import documents
+from consilium.applications.datasets.model import visa_requirements, visas
+from consilium.applications.datasets.model.visa_requirements import Demand
+from consilium.applications.datasets.operations import queries, researcher_checks
 from consilium.ledger.errors import Refused
 
 NOW_S = 1_800_000_000
@@ -111,10 +113,10 @@ def test_a_condition_is_met_by_another_visa_for_as_long_as_it_counts() -> None:
     wanted = Demand("Grant")
     assert not wanted.is_met([grant], NOW_S)
     assert wanted.is_met([grant, role], NOW_S)
-    assert not demands.counts(grant, [grant, role], NOW_S, 2 * DAY_S)
-    read, request = [visas.Read(grant), visas.Read(role)], forms.request_of({"purpose": "health"})
-    assert checking.look(read, request, {}, [wanted], TRUSTED, NOW_S).until_s == NOW_S + DAY_S
-    assert demands.verdicts(read[:1], NOW_S) == ["no: no other visa meets its conditions"]
+    assert not visa_requirements.counts(grant, [grant, role], NOW_S, 2 * DAY_S)
+    read, request = [visas.Read(grant), visas.Read(role)], documents.request_of({"purpose": "health"})
+    assert researcher_checks.look(read, request, {}, [wanted], TRUSTED, NOW_S).until_s == NOW_S + DAY_S
+    assert visa_requirements.verdicts(read[:1], NOW_S) == ["no: no other visa meets its conditions"]
 
 
 @pytest.mark.parametrize(
@@ -126,37 +128,37 @@ def test_a_visa_ends_at_a_time(end: object) -> None:
 
 
 def test_no_word_is_given_without_the_file_that_asks_for_visas() -> None:
-    own = forms.offer_of({"codes": ["GRU"], "visas": [{"type": "ControlledAccessGrants"}]})
-    leaflet = looking.read_leaflet(own.document)
-    checking.require_own_file(own, own.terms, leaflet)
-    for other in (None, forms.offer_of({"codes": ["GRU"]}), forms.offer_of({"codes": ["HMB"]})):
+    own = documents.offer_of({"codes": ["GRU"], "visas": [{"type": "ControlledAccessGrants"}]})
+    leaflet = queries.read_leaflet(own.document)
+    researcher_checks.require_own_file(own, own.terms, leaflet)
+    for other in (None, documents.offer_of({"codes": ["GRU"]}), documents.offer_of({"codes": ["HMB"]})):
         with pytest.raises(Refused, match="--terms"):
-            checking.require_own_file(other, own.terms, leaflet)
+            researcher_checks.require_own_file(other, own.terms, leaflet)
 
 
 def test_policies_of_another_form_are_refused() -> None:
     resources = {"data": {"views": {"all": {"roles": {"viewer": {"policies": ["bona fide"]}}}}}}
     with pytest.raises(Refused, match="usual form"):
-        demands.Policies(resources=resources).views([], NOW_S)
+        visa_requirements.Policies(resources=resources).views([], NOW_S)
 
 
 def test_an_approved_user_is_one_whose_visa_says_so() -> None:
     read = visas.read_passport(token().encode(), TRUSTED)
     named = {"US": frozenset({"r-101", "r-202"})}
     own, others = [
-        forms.request_of({"purpose": "health", "user": who, "ethics_approval": True})
+        documents.request_of({"purpose": "health", "user": who, "ethics_approval": True})
         for who in ("r-101", "r-202")
     ]
-    assert checking.look(read, own, named, (), TRUSTED, NOW_S) == (["IRB", "US"], NOW_S + DAY_S)
-    assert checking.look(read, others, named, (), TRUSTED, NOW_S).met == ["IRB"]
+    assert researcher_checks.look(read, own, named, (), TRUSTED, NOW_S) == (["IRB", "US"], NOW_S + DAY_S)
+    assert researcher_checks.look(read, others, named, (), TRUSTED, NOW_S).met == ["IRB"]
     with pytest.raises(Refused, match=f"expired. Accepted are visas of {ISSUER}"):
-        checking.look(read, own, named, (), TRUSTED, NOW_S + DAY_S)
+        researcher_checks.look(read, own, named, (), TRUSTED, NOW_S + DAY_S)
     with pytest.raises(Refused, match="asked for is Grant"):
-        checking.look(read, own, named, [Demand("Grant")], TRUSTED, NOW_S)
+        researcher_checks.look(read, own, named, [Demand("Grant")], TRUSTED, NOW_S)
 
 
 def test_two_peoples_visas_make_no_researcher() -> None:
     read = visas.read_passport(f"{token()} {token(sub='r-202')}".encode(), TRUSTED)
-    request = forms.request_of({"purpose": "health"})
+    request = documents.request_of({"purpose": "health"})
     with pytest.raises(Refused, match="several people"):
-        checking.look(read, request, {}, (), TRUSTED, NOW_S)
+        researcher_checks.look(read, request, {}, (), TRUSTED, NOW_S)

@@ -9,13 +9,13 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
-from consilium.applications.devices import holding
-from consilium.applications.devices.book import Book, Owner
-from consilium.applications.devices.deciding import Binding, Outcome
-from consilium.applications.devices.gateway import Gateway
-from consilium.applications.devices.kinds import GLUCOSE, Kind
-from consilium.applications.devices.readings import ClockNote, Reading, Value
-from consilium.node.local.clock import reach
+from consilium.applications.devices.model.acceptance import Binding, Outcome
+from consilium.applications.devices.model.measurements import GLUCOSE, Kind
+from consilium.applications.devices.model.readings import ClockNote, Reading, Value
+from consilium.applications.devices.store import assignments
+from consilium.applications.devices.store.database import Book, Owner
+from consilium.applications.devices.workflows.hub import Gateway
+from consilium.config.simulated_clock import reach
 from tests.unit.client.acting import network
 from tests.unit.node.care import Ward
 
@@ -58,8 +58,10 @@ async def bind(
     """Somebody has a device."""
 
     def write(file: Any) -> None:
-        number = holding.device_of(file, (device,)) or holding.new_device(file, (device,))
-        holding.bind(file, number, Binding(person, since_ms, **more), since_ms if now_ms is None else now_ms)
+        number = assignments.device_of(file, (device,)) or assignments.new_device(file, (device,))
+        assignments.bind(
+            file, number, Binding(person, since_ms, **more), since_ms if now_ms is None else now_ms
+        )
 
     await book.change(write, of_devices=True)
 

@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.devices import holding, minutes
-from consilium.applications.devices.book import Book
-from consilium.applications.devices.days import Days, Kept, Mark, gaps, readings
-from consilium.applications.devices.deciding import Binding, run_told
-from consilium.applications.devices.pruning import prune
+from consilium.applications.devices.model.acceptance import Binding, run_told
+from consilium.applications.devices.store import assignments, minutes
+from consilium.applications.devices.store.database import Book
+from consilium.applications.devices.store.days import Days, Kept, Mark, gaps, readings
+from consilium.applications.devices.store.pruning import prune
 from consilium.applications.devices.tests.home import DAY_MS, HOUR_MS, MINUTE_MS, bind, clock, reading
 from consilium.ledger.errors import Refused
 from tests.unit.contracts.world import some
@@ -29,7 +29,7 @@ async def book(tmp_path: Path) -> AsyncIterator[Book]:
 
 
 async def kept_of(book: Book, who: bytes = PETRA) -> list[Kept]:
-    return await book.ask(lambda file: readings(file, holding.person_of(file, who), 0, 2**62))
+    return await book.ask(lambda file: readings(file, assignments.person_of(file, who), 0, 2**62))
 
 
 async def test_missing_numbers_show_until_they_come(book: Book) -> None:
@@ -60,7 +60,7 @@ async def test_who_is_told_late_gets_what_had_come(book: Book) -> None:
     await book.take([reading(one, NOON_MS + one * HOUR_MS) for one in range(4)], NOON_MS + 4 * HOUR_MS)
     assert await kept_of(book) == []
     await bind(book, PETRA, NOON_MS + HOUR_MS)
-    device = await book.ask(lambda file: holding.named(file, "D1"))
+    device = await book.ask(lambda file: assignments.named(file, "D1"))
     assert await book.take_up(device) == 3
     assert [one.number for one in await kept_of(book)] == [1, 2, 3]
     assert await book.take_up(device) == 0
@@ -82,7 +82,7 @@ async def test_each_that_was_refused_is_taken_up(book: Book) -> None:
 async def test_what_is_refused_takes_no_kept_reading_s_place(book: Book) -> None:
     await bind(book, PETRA)
     await book.take([reading(1, NOON_MS)], NOON_MS)
-    await book.change(lambda file: holding.revoke(file, 1, NOON_MS + 1, NOON_MS + 1), of_devices=True)
+    await book.change(lambda file: assignments.revoke(file, 1, NOON_MS + 1, NOON_MS + 1), of_devices=True)
     later = [reading(1, NOON_MS, value, arrived_ms=None) for value in (100, 101)]
     outcomes = await book.take(later, NOON_MS + HOUR_MS)
     assert [one.verdict for one in outcomes if one] == ["repeated", "refused"]
@@ -112,7 +112,7 @@ async def test_who_hands_a_device_on_and_says_so_late_gives_each_their_own(book:
         at_ms = NOON_MS + arrived * MINUTE_MS
         await book.take([reading(number, NOON_MS + taken * MINUTE_MS, arrived_ms=None)], at_ms)
     evening = NOON_MS + 6 * HOUR_MS
-    await book.change(lambda file: holding.release(file, 1, NOON_MS, evening), of_devices=True)
+    await book.change(lambda file: assignments.release(file, 1, NOON_MS, evening), of_devices=True)
     assert [one.number for one in await kept_of(book)] == [1, 2, 3]
     await bind(book, PAUL, NOON_MS, now_ms=evening)
     assert await book.take_up(1) == 2
@@ -125,9 +125,11 @@ async def test_an_emptied_memory_counts_as_it_did_before(book: Book) -> None:
     await book.take([reading(1, NOON_MS - HOUR_MS)], NOON_MS - HOUR_MS)
     await bind(book, PAUL, NOON_MS, is_cleared=True)
     await book.take([reading(one, NOON_MS + one * MINUTE_MS) for one in (1, 3)], NOON_MS + HOUR_MS)
-    (gap,) = await book.ask(lambda file: gaps(file, readings(file, holding.person_of(file, PAUL), 0, 2**62)))
+    (gap,) = await book.ask(
+        lambda file: gaps(file, readings(file, assignments.person_of(file, PAUL), 0, 2**62))
+    )
     assert (run_told(gap.run), gap.first, gap.last) == (1, 2, 2)
-    newest = await book.ask(lambda file: holding.entry_of(file, "D1", 1, 1))
+    newest = await book.ask(lambda file: assignments.entry_of(file, "D1", 1, 1))
     assert newest > await book.ask(lambda file: file.execute("SELECT MIN(entry) FROM readings").fetchone()[0])
     assert [one.number for one in await kept_of(book)] == [1]
 
@@ -146,19 +148,19 @@ async def test_nobody_has_a_device_that_somebody_has(book: Book) -> None:
     with pytest.raises(Refused, match="bound_already"):
         await bind(book, PAUL, NOON_MS + HOUR_MS)
     await bind(book, PAUL, NOON_MS - HOUR_MS, until_ms=NOON_MS)
-    await book.change(lambda file: holding.release(file, 1, NOON_MS + HOUR_MS, NOON_MS), of_devices=True)
+    await book.change(lambda file: assignments.release(file, 1, NOON_MS + HOUR_MS, NOON_MS), of_devices=True)
     await bind(book, PAUL, NOON_MS + HOUR_MS)
     with pytest.raises(Refused, match="not_bound"):
-        await book.change(lambda file: holding.release(file, 1, NOON_MS, NOON_MS))
+        await book.change(lambda file: assignments.release(file, 1, NOON_MS, NOON_MS))
 
 
 async def test_what_was_refused_is_told_by_device(book: Book) -> None:
     await bind(book, PETRA, NOON_MS)
     await book.take([reading(one, NOON_MS - HOUR_MS) for one in (1, 2)], NOON_MS)
-    assert await book.ask(lambda file: holding.devices_of(file, PETRA)) == [1]
+    assert await book.ask(lambda file: assignments.devices_of(file, PETRA)) == [1]
     refused = [("D1", "devices.bound_to_nobody", 2)]
-    assert await book.ask(lambda file: holding.refused(file, [1], 0)) == refused
-    assert await book.ask(lambda file: holding.refused(file, [1], NOON_MS)) == []
+    assert await book.ask(lambda file: assignments.refused(file, [1], 0)) == refused
+    assert await book.ask(lambda file: assignments.refused(file, [1], NOON_MS)) == []
 
 
 @pytest.mark.parametrize("set_by", ["the gateway", "hand"])
@@ -170,7 +172,7 @@ async def test_what_was_refused_for_a_wrong_clock_and_counts_later_is_refused_no
     await book.take(ahead, NOON_MS)
 
     async def refused(since_ms: int) -> int:
-        found = await book.ask(lambda file: holding.refused(file, [1], since_ms))
+        found = await book.ask(lambda file: assignments.refused(file, [1], since_ms))
         return sum(count for _, _, count in found)
 
     assert await refused(0) == 2
@@ -191,7 +193,7 @@ async def test_another_day_s_reading_of_the_same_number_stays_refused(book: Book
     await book.take([reading(1, NOON_MS + DAY_MS, run=0)], NOON_MS + DAY_MS)
     assert len(await kept_of(book)) == 1
     refused = [("D1", "devices.bound_to_nobody", 1)]
-    assert await book.ask(lambda file: holding.refused(file, [1], 0)) == refused
+    assert await book.ask(lambda file: assignments.refused(file, [1], 0)) == refused
 
 
 async def test_who_was_named_by_mistake_never_had_it(book: Book) -> None:
@@ -200,7 +202,7 @@ async def test_who_was_named_by_mistake_never_had_it(book: Book) -> None:
     await bind(book, PAUL, bound_ms)
     await book.take([reading(one, bound_ms + one * MINUTE_MS) for one in range(3)], NOON_MS + HOUR_MS)
     assert len(await kept_of(book, PAUL)) == 3
-    await book.change(lambda file: holding.release(file, 1, NOON_MS, NOON_MS + HOUR_MS), of_devices=True)
+    await book.change(lambda file: assignments.release(file, 1, NOON_MS, NOON_MS + HOUR_MS), of_devices=True)
     await bind(book, PETRA, bound_ms, now_ms=NOON_MS + HOUR_MS)
     assert await book.take_up(1) == 3
     assert (len(await kept_of(book, PAUL)), len(await kept_of(book))) == (0, 3)
@@ -208,7 +210,7 @@ async def test_who_was_named_by_mistake_never_had_it(book: Book) -> None:
 
 async def test_a_stolen_device_that_was_found_is_bound_anew(book: Book) -> None:
     await bind(book, PETRA)
-    await book.change(lambda file: holding.revoke(file, 1, NOON_MS, NOON_MS), of_devices=True)
+    await book.change(lambda file: assignments.revoke(file, 1, NOON_MS, NOON_MS), of_devices=True)
     (refused,) = await book.take([reading(1, NOON_MS)], NOON_MS)
     await bind(book, PAUL, NOON_MS + HOUR_MS, is_cleared=True)
     (kept,) = await book.take([reading(1, NOON_MS + 2 * HOUR_MS)], NOON_MS + 2 * HOUR_MS)
@@ -220,13 +222,13 @@ async def test_a_device_is_meant_by_what_is_printed_on_it(book: Book) -> None:
     await bind(book, PETRA, device="urn:serial|SN-4711")
     await bind(book, PAUL, device="urn:serial|84711")
     for text in ("4711", "sn 4711", "SN4711", "urn:serial|SN-4711"):
-        assert await book.ask(lambda file, text=text: holding.named(file, text)) == 1
+        assert await book.ask(lambda file, text=text: assignments.named(file, text)) == 1
     for text in ("11", "%", ""):
         with pytest.raises(Refused, match="unknown_device"):
-            await book.ask(lambda file, text=text: holding.named(file, text))
+            await book.ask(lambda file, text=text: assignments.named(file, text))
     await bind(book, PAUL, device="urn:other|sn4711")
     with pytest.raises(Refused, match="several"):
-        await book.ask(lambda file: holding.named(file, "sn 4711"))
+        await book.ask(lambda file: assignments.named(file, "sn 4711"))
 
 
 async def test_a_device_is_recognised_however_its_serial_number_was_typed(book: Book) -> None:
@@ -266,7 +268,7 @@ async def test_a_memory_is_emptied_after_somebody_got_the_device(book: Book) -> 
         if number == 1:
             await bind(book, PAUL, hour + 1, is_cleared=True)
     assert verdicts == ["refused", "kept"]
-    assert [one.until_ms for one in await book.ask(lambda file: holding.bindings_of(file, 1))] == [
+    assert [one.until_ms for one in await book.ask(lambda file: assignments.bindings_of(file, 1))] == [
         NOON_MS,
         hour + 1,
         None,
@@ -322,12 +324,12 @@ async def test_a_commit_that_fails_leaves_the_book_usable(book: Book) -> None:
 
 async def test_what_refuses_leaves_nothing_behind(book: Book) -> None:
     def half(file: Any) -> None:
-        holding.bind(file, holding.new_device(file, ("D2",)), Binding(PETRA, 0), 0)
+        assignments.bind(file, assignments.new_device(file, ("D2",)), Binding(PETRA, 0), 0)
         raise Refused("devices.bad_line")
 
     with pytest.raises(Refused):
         await book.change(half, of_devices=True)
-    assert await book.ask(lambda file: holding.device_of(file, ("D2",))) is None
+    assert await book.ask(lambda file: assignments.device_of(file, ("D2",))) is None
 
 
 @pytest.mark.parametrize(("zone", "hours"), [("Europe/Berlin", 23), ("Europe/Berlin", 25), ("UTC", 24)])

@@ -9,13 +9,14 @@ from typing import Any
 from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
-from consilium.applications.devices import chart, formats
-from consilium.applications.devices.chart import Content
-from consilium.applications.devices.days import Gap, Kept, Mark
-from consilium.applications.devices.kinds import DIASTOLIC, SYSTOLIC
-from consilium.applications.devices.looks import Look
-from consilium.applications.devices.readings import Value
+from consilium.applications.devices.formats import readers
+from consilium.applications.devices.model.measurements import DIASTOLIC, SYSTOLIC
+from consilium.applications.devices.model.readings import Value
+from consilium.applications.devices.store.alerts import Look
+from consilium.applications.devices.store.days import Gap, Kept, Mark
 from consilium.applications.devices.tests.home import DAY_MS, MINUTE_MS, reading
+from consilium.applications.devices.workflows import daily_record
+from consilium.applications.devices.workflows.daily_record import Content
 from tests.unit.contracts.world import some
 
 MIDNIGHT_MS = 20_000 * DAY_MS
@@ -35,7 +36,7 @@ def content(*day: Kept, gaps: tuple[Gap, ...] = (), looks: tuple[Look, ...] = ()
 
 
 def record(found: Content) -> bytes:
-    return chart.record(found, some("petra"), some("north"), UTC, MIDNIGHT_MS + DAY_MS)
+    return daily_record.record(found, some("petra"), some("north"), UTC, MIDNIGHT_MS + DAY_MS)
 
 
 @given(st.lists(st.tuples(st.integers(1, 3), st.integers(40, 400)), max_size=60))
@@ -44,7 +45,7 @@ def test_what_was_written_is_read_again(steps: list[tuple[int, int]]) -> None:
     for number, (step, value) in enumerate(steps, 1):
         after += step
         day.append(kept(number, after, value))
-    read = formats.read(record(content(*day)), UTC).readings if day else ()
+    read = readers.read(record(content(*day)), UTC).readings if day else ()
     assert [(one.number, one.taken_ms, one.values) for one in read] == [
         (one.number, one.moment_ms, one.reading.values) for one in day
     ]
@@ -59,12 +60,12 @@ def test_a_reading_of_several_numbers_stays_one() -> None:
     one = kept(1, 480, 141, kind=SYSTOLIC)
     values = (*one.reading.values, Value(kind=DIASTOLIC.names(""), number=Decimal(87), unit="mm[Hg]"))
     pressure = one._replace(reading=replace(one.reading, values=values))
-    (read,) = formats.read(record(content(pressure)), UTC).readings
+    (read,) = readers.read(record(content(pressure)), UTC).readings
     assert [str(value.number) for value in read.values] == ["141", "87"]
 
 
 def test_the_second_value_of_a_reading_counts_nowhere() -> None:
-    found = formats.read(record(content(kept(1, 5), kept(1, 6, 300, Mark.CONTRADICTS))), UTC)
+    found = readers.read(record(content(kept(1, 5), kept(1, 6, 300, Mark.CONTRADICTS))), UTC)
     assert [str(one.values[0].number) for one in found.readings if one.counts] == ["100"]
     assert len(found.readings) == 2
 
@@ -95,7 +96,7 @@ def test_the_page_says_what_is_wrong_and_who_looked() -> None:
         *times,
         "had not eaten",
     )
-    assert list(chart.told(content(*day, gaps=(gap,), looks=(look,)), UTC)) == [
+    assert list(daily_record.told(content(*day, gaps=(gap,), looks=(look,)), UTC)) == [
         "Blood glucose: 3 readings, 96 to 100 mg/dL",
         "Missing: 3 readings of D1 between 00:10 and 00:30 (numbers 3 to 5)",
         "Late by more than an hour: 1 reading",

@@ -10,16 +10,16 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.devices.book import BOOK_FILE, Book
-from consilium.applications.devices.commands import app
-from consilium.applications.devices.desk import device_name
-from consilium.applications.devices.gateway import Gateway
-from consilium.applications.devices.kinds import OXYGEN
+from consilium.appkit.cli import signing
+from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
+from consilium.applications.devices.cli.commands import app
+from consilium.applications.devices.cli.context import device_name
+from consilium.applications.devices.model.measurements import OXYGEN
+from consilium.applications.devices.store.database import BOOK_FILE, Book
 from consilium.applications.devices.tests.home import MINUTE_MS, bind, reading
-from consilium.client.terminal import signing
-from consilium.client.terminal.inputs import PASSPHRASE_VARIABLE
+from consilium.applications.devices.workflows.hub import Gateway
 from consilium.ledger.errors import Refused
-from tests.unit.client.terminal.memory import MemoryNode
+from tests.unit.appkit.cli.memory import MemoryNode
 from tests.unit.node.care import Ward
 from tests.unit.node.harness import START_MS, wallet_of
 

@@ -9,9 +9,17 @@ from typing import NamedTuple
 import pytest
 from hypothesis import given, strategies as st
 
-from consilium.applications.devices import deciding
-from consilium.applications.devices.deciding import Binding, Clock, Known, Outcome, Place, Run, clock_of
-from consilium.applications.devices.readings import ClockNote, Reading
+from consilium.applications.devices.model import acceptance
+from consilium.applications.devices.model.acceptance import (
+    Binding,
+    Clock,
+    Known,
+    Outcome,
+    Place,
+    Run,
+    clock_of,
+)
+from consilium.applications.devices.model.readings import ClockNote, Reading
 from consilium.applications.devices.tests.home import HOUR_MS, MINUTE_MS, clock, reading
 
 PETRA, PAUL = b"petra".ljust(16), b"paul".ljust(16)
@@ -53,7 +61,7 @@ class Shelf:
         if isinstance(came, ClockNote):
             self.known = self.known._replace(clock=clock_of(came))
             return None
-        outcome, run = deciding.take(came, came.arrived_ms or 0, self, heard_ms)
+        outcome, run = acceptance.take(came, came.arrived_ms or 0, self, heard_ms)
         if outcome.verdict in ("kept", "contradicting"):
             self.kept.setdefault(outcome.place, []).append(came)
             self.first.setdefault(outcome.place, outcome)

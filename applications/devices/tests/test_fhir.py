@@ -10,9 +10,9 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from consilium.applications.devices import kinds
-from consilium.applications.devices.fhir import read_fhir
-from consilium.applications.devices.readings import Contents, Reading
+from consilium.applications.devices.formats.fhir import read_fhir
+from consilium.applications.devices.model import measurements
+from consilium.applications.devices.model.readings import Contents, Reading
 from consilium.ledger.errors import Refused
 
 IEEE = "urn:iso:std:iso:11073:10101"
@@ -103,12 +103,12 @@ def test_less_than_a_number_is_no_number(comparator: str, bound: str) -> None:
 @pytest.mark.parametrize(
     ("code", "system", "number", "unit", "kind"),
     [
-        ("188424", IEEE, 99.1, "[degF]", kinds.TEMPERATURE),
-        ("188736", IEEE, 176.8, "263904", kinds.WEIGHT),
-        ("152584", IEEE, 820, "265201", kinds.PEAK_FLOW),
-        ("160260", IEEE, 2.4, "262656", kinds.CLOTTING),
-        ("46418-0", "http://loinc.org", 2.4, "{INR}", kinds.CLOTTING),
-        ("2339-0", "urn:oid:2.16.840.1.113883.6.1", 1.1, "g/L", kinds.GLUCOSE),
+        ("188424", IEEE, 99.1, "[degF]", measurements.TEMPERATURE),
+        ("188736", IEEE, 176.8, "263904", measurements.WEIGHT),
+        ("152584", IEEE, 820, "265201", measurements.PEAK_FLOW),
+        ("160260", IEEE, 2.4, "262656", measurements.CLOTTING),
+        ("46418-0", "http://loinc.org", 2.4, "{INR}", measurements.CLOTTING),
+        ("2339-0", "urn:oid:2.16.840.1.113883.6.1", 1.1, "g/L", measurements.GLUCOSE),
         ("160208", IEEE, 5.5, "mmol/L", None),  # the solution that a meter is tried with
         ("131329", IEEE, 0.4, "mV", None),
     ],
@@ -118,7 +118,7 @@ def test_what_is_measured_at_home_is_known_by_its_code(
 ) -> None:
     quantity = {"value": number, "code": unit}
     (value,) = one(observation(valueQuantity=quantity) | {"code": coded(code, system)}).values
-    assert (kinds.kind_of(value.kind), float(value.number or 0)) == (kind, number)
+    assert (measurements.kind_of(value.kind), float(value.number or 0)) == (kind, number)
 
 
 def test_of_a_day_alone_the_reading_is_some_time_within_it_where_the_patient_is() -> None:
@@ -255,7 +255,7 @@ def test_a_file_about_something_else_says_what_it_has() -> None:
 
 
 def test_too_many_samples_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("consilium.applications.devices.fhir.READINGS_MAX", 3)
+    monkeypatch.setattr("consilium.applications.devices.formats.fhir.READINGS_MAX", 3)
     sampled = {"origin": {"value": 0, "code": "1"}, "period": 10, "dimensions": 1, "data": "1 2 3 4"}
     with pytest.raises(Refused, match="more than 3 readings"):
         read(observation("150452", valueQuantity=None, valueSampledData=sampled))

@@ -11,12 +11,12 @@ import pytest
 from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
-from consilium.applications.devices.fhir import read_fhir
-from consilium.applications.devices.fhir_out import write_device, write_observation
-from consilium.applications.devices.kinds import IEEE, KINDS
-from consilium.applications.devices.readings import Contents, Device, Reading, Value
-from consilium.client.fhir.strict_json import read_json
-from consilium.gateway.structure import check_resource
+from consilium.applications.devices.formats.fhir import read_fhir
+from consilium.applications.devices.formats.fhir_export import write_device, write_observation
+from consilium.applications.devices.model.measurements import IEEE, KINDS
+from consilium.applications.devices.model.readings import Contents, Device, Reading, Value
+from consilium.formats.fhir.strict_json import read_json
+from consilium.ingest.validation.structure import check_resource
 from tests.conftest import test_data as test_data
 
 READING = Reading(

@@ -10,16 +10,20 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from consilium.applications.devices import client, contract, formats, holding, looks, recording
-from consilium.applications.devices.book import Book
-from consilium.applications.devices.days import Day
-from consilium.applications.devices.gateway import Gateway, asked_by_others, follow
-from consilium.applications.devices.kinds import OXYGEN, TEMPERATURE
-from consilium.applications.devices.looks import Plan
-from consilium.applications.devices.recording import content_of
+from consilium.applications.devices import client, contract
+from consilium.applications.devices.formats import readers
+from consilium.applications.devices.model.measurements import OXYGEN, TEMPERATURE
+from consilium.applications.devices.store import alerts, assignments
+from consilium.applications.devices.store.alerts import Plan
+from consilium.applications.devices.store.database import Book
+from consilium.applications.devices.store.days import Day
 from consilium.applications.devices.tests.home import DAY_MS, HOUR_MS, MINUTE_MS, Home, bind, home, reading
-from consilium.client.acts import charts, corrections
-from consilium.client.acts.history import certified_height
+from consilium.applications.devices.workflows import recording
+from consilium.applications.devices.workflows.hub import Gateway, asked_by_others, follow
+from consilium.applications.devices.workflows.recording import content_of
+from consilium.client.operations.charts import charts
+from consilium.client.operations.network.history import certified_height
+from consilium.client.operations.records import corrections
 from consilium.client.session import Session
 from consilium.contracts.kernel.classes import REPRODUCTIVE
 from consilium.ledger.errors import Refused
@@ -89,9 +93,9 @@ async def test_no_answer_is_no_minute_lost(tmp_path: Path) -> None:
 async def plan_for(at: Home, *responders: bytes, rules: str) -> None:
     await client.plan(at.care.north, some("plan"), contract.rules_digest(bytes(16), rules), responders, 15)
     plan = Plan("lungs", some("plan"), bytes(16), rules, responders, 15)
-    await at.book.change(lambda file: looks.keep_plan(file, plan))
+    await at.book.change(lambda file: alerts.keep_plan(file, plan))
     await at.book.change(
-        lambda file: looks.watch(file, at.care.petra.identity, "lungs", at.now_ms), of_devices=True
+        lambda file: alerts.watch(file, at.care.petra.identity, "lungs", at.now_ms), of_devices=True
     )
 
 
@@ -147,7 +151,7 @@ async def test_a_day_is_one_record_and_what_comes_late_another_version(tmp_path:
         assert await corrections.newest(care.north, [first.record]) == [second.record]
         chart = await charts.read_chart(care.patient, [care.rpc], "PATRQT", care.petra.identity)
         found = {one.record: one.payload for one in chart}
-        read = formats.read(found[second.record], UTC)
+        read = readers.read(found[second.record], UTC)
         assert [str(one.values[0].number) for one in read.readings if one.counts] == [
             "101",
             "102",
@@ -203,7 +207,7 @@ async def test_a_patient_who_stays_silent_is_asked_for_again(tmp_path: Path) -> 
 async def test_who_has_just_got_a_device_is_not_silent(tmp_path: Path) -> None:
     async with home(tmp_path) as at:
         north = at.care.north
-        await at.book.change(lambda file: holding.release(file, 1, at.now_ms, at.now_ms), of_devices=True)
+        await at.book.change(lambda file: assignments.release(file, 1, at.now_ms, at.now_ms), of_devices=True)
         await plan_for(at, north.identity, rules="no reading for 24 hours")
         await at.pass_time(2 * DAY_MS)
         await bind(at.book, at.care.petra.identity, at.now_ms)
@@ -219,7 +223,7 @@ async def test_a_chart_is_corrected_where_a_device_was_another_s(tmp_path: Path)
         await at.measure(1, 55)
         await at.pass_time(2 * DAY_MS)
         (first,) = (await at.gateway.tick()).recorded
-        await at.book.change(lambda file: holding.release(file, 1, since_ms, at.now_ms), of_devices=True)
+        await at.book.change(lambda file: assignments.release(file, 1, since_ms, at.now_ms), of_devices=True)
         await at.pass_time(DAY_MS)
         (second,) = (await at.gateway.tick()).recorded
         assert (first.patient, first.day, 2) == (second.patient, second.day, second.version)
@@ -278,7 +282,7 @@ async def test_a_plan_that_ends_takes_along_what_nobody_was_asked_yet(tmp_path: 
         await at.measure(1, 50)
         await client.plan(north, some("plan"), bytes(32), (), 1)
         assert (await at.gateway.tick()).flagged == 0  # the program was killed before the book heard of it
-        await at.book.change(lambda file: looks.drop_plan(file, "lungs"), of_devices=True)
+        await at.book.change(lambda file: alerts.drop_plan(file, "lungs"), of_devices=True)
         assert not await at.gateway.has_news()
         assert (await at.gateway.tick()).flagged == 0
 
@@ -288,7 +292,7 @@ async def test_who_takes_a_look_s_id_keeps_nobody_from_being_asked(tmp_path: Pat
         north, south = at.care.north, at.care.south
         await plan_for(at, north.identity, rules="blood glucose below 54")
         await at.measure(1, 50)
-        (look,) = await at.book.ask(looks.waiting)
+        (look,) = await at.book.ask(alerts.waiting)
         await client.plan(south, some("another"), bytes(32), [south.identity], 15)
         await client.flag(south, look.id, some("another"))
         assert [await at.gateway.flag() for _ in range(2)] == [0, 1]

@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.devices import holding
-from consilium.applications.devices.book import Book
-from consilium.applications.devices.days import readings
-from consilium.applications.devices.deciding import Binding
-from consilium.applications.devices.readings import Reading
+from consilium.applications.devices.model.acceptance import Binding
+from consilium.applications.devices.model.readings import Reading
+from consilium.applications.devices.store import assignments
+from consilium.applications.devices.store.database import Book
+from consilium.applications.devices.store.days import readings
 from consilium.applications.devices.tests.home import DAY_MS, HOUR_MS, MINUTE_MS, bind, clock, reading
 from tests.unit.contracts.world import some
 
@@ -24,8 +24,8 @@ SET_BACK_MS = (0, 5 * MINUTE_MS, 3 * HOUR_MS, 9 * HOUR_MS)
 
 async def hand_on(book: Book, now_ms: int, *, is_cleared: bool) -> None:
     def write(file: Any) -> None:
-        holding.release(file, 1, HANDED_MS, now_ms)
-        holding.bind(file, 1, Binding(PAUL, HANDED_MS, is_cleared=is_cleared), now_ms)
+        assignments.release(file, 1, HANDED_MS, now_ms)
+        assignments.bind(file, 1, Binding(PAUL, HANDED_MS, is_cleared=is_cleared), now_ms)
 
     await book.change(write, of_devices=True)
     await book.take_up(1)
@@ -61,6 +61,6 @@ async def test_nothing_of_the_new_patient_is_in_the_old_chart(seed: int, tmp_pat
                 chance.shuffle(memory)
                 await book.take([*notes, *memory], now_ms)
                 memory = memory[:1] if chance.random() < 0.2 else []
-        own = await book.ask(lambda file: readings(file, holding.person_of(file, PETRA), 0, 2**62))
+        own = await book.ask(lambda file: readings(file, assignments.person_of(file, PETRA), 0, 2**62))
         assert own
         assert max(int(one.reading.values[0].number or 0) for one in own) <= last_of_petra

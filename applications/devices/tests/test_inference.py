@@ -9,9 +9,11 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from consilium.applications.devices import contract, entries, minutes
-from consilium.applications.devices.book import Book
-from consilium.applications.devices.entries import Came
+from consilium.applications.devices import contract
+from consilium.applications.devices.model import entries
+from consilium.applications.devices.model.entries import Came
+from consilium.applications.devices.store import minutes
+from consilium.applications.devices.store.database import Book
 from consilium.applications.devices.tests.home import DAY_MS, MINUTE_MS, bind, reading
 from consilium.ledger import codec
 from tests.unit.contracts.world import APP, SOUTH, START_MS, World, some

@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.devices import kinds
-from consilium.applications.devices.formats import read
-from consilium.applications.devices.payable import payable_days
-from consilium.applications.devices.pulse import pulse_of
-from consilium.applications.devices.series import gaps, overview, repeated_times, series_of, shares
+from consilium.applications.devices.formats.readers import read
+from consilium.applications.devices.model import measurements
+from consilium.applications.devices.model.billing_codes import payable_days
+from consilium.applications.devices.model.pulse import pulse_of
+from consilium.applications.devices.model.series import gaps, overview, repeated_times, series_of, shares
 from consilium.ledger.errors import Refused
 from tests.conftest import test_data as test_data
 
@@ -60,7 +60,7 @@ def test_resources_have_as_many_readings_as_they_say(cases: dict[str, Any]) -> N
         if "correct_readings_by_seconds" in answer:
             (note,) = found.clocks
             assert note.gateway_ms - (note.device_ms or 0) == answer["correct_readings_by_seconds"] * 1000
-        for name, kind in (("oxygen_saturation", kinds.OXYGEN), ("pulse", kinds.PULSE)):
+        for name, kind in (("oxygen_saturation", measurements.OXYGEN), ("pulse", measurements.PULSE)):
             if name in answer:
                 said = overview(series_of(found.readings, kind), UTC)
                 assert (said.readings, said.lowest) == (answer[name]["readings"], answer[name]["lowest"])
@@ -74,7 +74,13 @@ def test_series_say_what_is_known_of_them(cases: dict[str, Any]) -> None:
     assert known
     for name, case in known.items():
         readings = read(case["path"].read_bytes(), UTC).readings
-        kind = kinds.SYSTOLIC if "pressure" in name else kinds.SIGNAL if "wrist" in name else kinds.GLUCOSE
+        kind = (
+            measurements.SYSTOLIC
+            if "pressure" in name
+            else measurements.SIGNAL
+            if "wrist" in name
+            else measurements.GLUCOSE
+        )
         found = series_of(readings, kind)
         said, answer = overview(found, UTC, (70, 180)), case["expect"]
         assert said.shares is not None

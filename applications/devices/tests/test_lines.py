@@ -7,9 +7,9 @@ from datetime import UTC
 import msgspec
 import pytest
 
-from consilium.applications.devices.kinds import GLUCOSE, OXYGEN, kind_of
-from consilium.applications.devices.lines import read_line
-from consilium.applications.devices.readings import ClockNote, Reading
+from consilium.applications.devices.formats.hub_messages import read_line
+from consilium.applications.devices.model.measurements import GLUCOSE, OXYGEN, kind_of
+from consilium.applications.devices.model.readings import ClockNote, Reading
 from consilium.ledger.errors import Refused
 
 NOW_MS = 1_772_438_400_000

@@ -9,9 +9,16 @@ from datetime import UTC
 from pathlib import Path
 from typing import Any
 
-from consilium.applications.devices.days import Mark, readings
-from consilium.applications.devices.listening import HOST, Tally, serving, take_file, take_input, take_lines
+from consilium.applications.devices.store.days import Mark, readings
 from consilium.applications.devices.tests.home import Home, home
+from consilium.applications.devices.workflows.listener import (
+    HOST,
+    Tally,
+    serving,
+    take_file,
+    take_input,
+    take_lines,
+)
 
 TABLE = """time,glucose mg/dL
 2023-11-14T08:00:00Z,97

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.devices import kinds
-from consilium.applications.devices.kinds import kind_of
-from consilium.applications.devices.open_mhealth import read_open_mhealth
+from consilium.applications.devices.formats.open_mhealth import read_open_mhealth
+from consilium.applications.devices.model import measurements
+from consilium.applications.devices.model.measurements import kind_of
 from consilium.ledger.errors import Refused
 
 NOON = {"date_time": "2026-03-02T12:00:00Z"}
@@ -29,7 +29,7 @@ def read(value: Any, schema: str = "") -> Any:
 def test_a_body_is_a_reading_with_its_circumstances() -> None:
     found = read(GLUCOSE | {"temporal_relationship_to_meal": "fasting"})
     (value,) = found.readings[0].values
-    assert (kind_of(value.kind), value.number, value.unit) == (kinds.GLUCOSE, 95, "mg/dL")
+    assert (kind_of(value.kind), value.number, value.unit) == (measurements.GLUCOSE, 95, "mg/dL")
     assert found.remarks[0].says == ("|fasting",)
 
 
@@ -99,16 +99,21 @@ def test_a_data_point_of_something_else_is_taken_and_has_no_readings() -> None:
         (
             "respiratory-rate-2.0",
             {"respiratory_rate": {"value": 14, "unit": "breaths/min"}},
-            kinds.BREATHING,
+            measurements.BREATHING,
             "",
         ),
         ("respiratory-rate-2.0", {"respiratory_rate": {"value": 14, "unit": "/min"}}, None, "breaths/min"),
-        ("body-height-2.0", {"body_height": {"value": 70, "unit": "in"}}, kinds.HEIGHT, ""),
-        ("body-mass-index-3.0", {"body_mass_index": {"value": 24, "unit": "kg/m^2"}}, kinds.MASS_INDEX, ""),
+        ("body-height-2.0", {"body_height": {"value": 70, "unit": "in"}}, measurements.HEIGHT, ""),
+        (
+            "body-mass-index-3.0",
+            {"body_mass_index": {"value": 24, "unit": "kg/m^2"}},
+            measurements.MASS_INDEX,
+            "",
+        ),
         (
             "forced-vital-capacity-1.0",
             {"forced_vital_capacity": {"value": 4, "unit": "L"}},
-            kinds.FORCED_CAPACITY,
+            measurements.FORCED_CAPACITY,
             "",
         ),
         (

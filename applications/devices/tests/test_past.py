@@ -7,7 +7,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from consilium.applications.devices.past import past
+from consilium.applications.devices.cli.past_times import past
 from consilium.ledger.errors import Refused
 
 BERLIN, NEW_YORK = ZoneInfo("Europe/Berlin"), ZoneInfo("America/New_York")

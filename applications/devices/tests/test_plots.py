@@ -11,10 +11,10 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from consilium.applications.devices import kinds
-from consilium.applications.devices.plot_words import Plot, described
-from consilium.applications.devices.plots import DARK, LIGHT, draw
-from consilium.applications.devices.series import Series
+from consilium.applications.devices.cli.plot_descriptions import Plot, described
+from consilium.applications.devices.cli.plots import DARK, LIGHT, draw
+from consilium.applications.devices.model import measurements
+from consilium.applications.devices.model.series import Series
 from consilium.applications.devices.tests.test_series import DAY_MS, MINUTE_MS, series
 from consilium.ledger.errors import Refused
 
@@ -27,7 +27,9 @@ def day(*without: int) -> Series:
     """A reading each ten minutes, but for some hours."""
     minutes = [one for one in range(0, 1440, 10) if one // 60 not in without]
     return series(
-        [START_MS + one * MINUTE_MS for one in minutes], [90 + one / 20 for one in minutes], kinds.GLUCOSE
+        [START_MS + one * MINUTE_MS for one in minutes],
+        [90 + one / 20 for one in minutes],
+        measurements.GLUCOSE,
     )
 
 
@@ -59,7 +61,7 @@ def test_what_is_known_to_be_missing_breaks_a_line_too() -> None:
 
 def test_days_without_readings_break_the_line_through_the_means() -> None:
     minutes = [one for one in range(0, 10 * 1440, 60) if one // 1440 not in (4, 5)]
-    found = series([START_MS + one * MINUTE_MS for one in minutes], minutes, kinds.GLUCOSE)
+    found = series([START_MS + one * MINUTE_MS for one in minutes], minutes, measurements.GLUCOSE)
     drawn = lines(draw(plot(found, days=10), "svg"))
     assert [points for points in drawn if points > 1][-2:] == [4, 4]
 
@@ -83,7 +85,7 @@ def test_the_words_say_what_the_picture_shows() -> None:
 
 
 def test_a_day_without_readings_is_a_gap() -> None:
-    nothing = series([], [], kinds.GLUCOSE)
+    nothing = series([], [], measurements.GLUCOSE)
     assert "No readings from 00:00 to 00:00 (1 d)." in described(plot(nothing))
     assert draw(plot(nothing)).startswith(b"\x89PNG")
 
@@ -92,7 +94,7 @@ def test_a_day_without_readings_is_a_gap() -> None:
 def test_a_picture_for_people_and_files(dark: bool) -> None:
     pressures = [
         series([START_MS, START_MS + DAY_MS], [one, one + 5], kind)
-        for one, kind in ((120, kinds.SYSTOLIC), (80, kinds.DIASTOLIC))
+        for one, kind in ((120, measurements.SYSTOLIC), (80, measurements.DIASTOLIC))
     ]
     png = draw(plot(*pressures, days=30, target=(90, 135)), dark=dark)
     assert struct.unpack(">II", png[16:24]) == (1440, 704)
@@ -137,7 +139,7 @@ def test_times_are_those_of_the_patient_s_place_when_clocks_change() -> None:
         return (one.text or "" for one in ElementTree.fromstring(svg).iter(f"{SVG}text"))
 
     forward_ms = 1_774_738_800_000  # 2026-03-29T00:00, Berlin: a day of 23 hours
-    found = series([forward_ms, forward_ms + 23 * 60 * MINUTE_MS - 1], [90, 95], kinds.GLUCOSE)
+    found = series([forward_ms, forward_ms + 23 * 60 * MINUTE_MS - 1], [90, 95], measurements.GLUCOSE)
     svg = draw(Plot([found], forward_ms, forward_ms + 23 * 60 * MINUTE_MS, BERLIN), "svg")
     times = [one for one in said(svg) if ":" in one]
     assert times == ["00:00", "03:00", "06:00", "09:00", "12:00", "15:00", "18:00", "21:00", "00:00"]

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-from consilium.applications.devices.book import Book
-from consilium.applications.devices.commands_patients import app
-from consilium.applications.devices.kinds import SYSTOLIC
+from consilium.applications.devices.cli.patients import app
+from consilium.applications.devices.model.measurements import SYSTOLIC
+from consilium.applications.devices.store.database import Book
 from consilium.applications.devices.tests.home import HOUR_MS, MINUTE_MS, bind, clock, reading
-from tests.unit.client.terminal.memory import MemoryNode
+from tests.unit.appkit.cli.memory import MemoryNode
 from tests.unit.node.care import Ward
 from tests.unit.node.harness import wallet_of
 

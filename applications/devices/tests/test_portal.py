@@ -10,13 +10,13 @@ from zoneinfo import ZoneInfo
 import pytest
 from msgspec.structs import replace
 
-from consilium.applications.devices import chart
-from consilium.applications.devices.chart import Content
-from consilium.applications.devices.days import Gap, Kept, Mark
-from consilium.applications.devices.kinds import DIASTOLIC, SYSTOLIC
-from consilium.applications.devices.readings import Value
+from consilium.applications.devices.model.measurements import DIASTOLIC, SYSTOLIC
+from consilium.applications.devices.model.readings import Value
+from consilium.applications.devices.store.days import Gap, Kept, Mark
 from consilium.applications.devices.tests.home import DAY_MS, HOUR_MS, MINUTE_MS, reading
-from consilium.client.acts.records import Payload, import_records
+from consilium.applications.devices.workflows import daily_record
+from consilium.applications.devices.workflows.daily_record import Content
+from consilium.client.operations.records.records import Payload, import_records
 from consilium.contracts.kernel.classes import GENERAL
 from tests.portal.conftest import (
     browser_program as browser_program,
@@ -57,9 +57,9 @@ async def test_a_patient_sees_a_day(consilium_cluster: Any, visitor: Visitor) ->
         start_ms = MIDNIGHT_MS + shift * DAY_MS
         gaps = [gap] if shift else []
         found = Content(date(2026, 3, 2 + shift), start_ms, start_ms + DAY_MS, moved, gaps, [], NAMES)
-        raw = chart.record(found, patient.identity, session.identity, BERLIN, start_ms + DAY_MS)
+        raw = daily_record.record(found, patient.identity, session.identity, BERLIN, start_ms + DAY_MS)
         await import_records(
-            session, patient.identity, [Payload(raw, chart.header(found), (GENERAL,))], unsorted=True
+            session, patient.identity, [Payload(raw, daily_record.header(found), (GENERAL,))], unsorted=True
         )
 
     await visitor.log_in(consilium_cluster, patient, "measured")

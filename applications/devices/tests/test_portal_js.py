@@ -11,12 +11,12 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from consilium.applications.devices import chart
-from consilium.applications.devices.chart import Content
-from consilium.applications.devices.days import Gap, Kept, Mark
-from consilium.applications.devices.kinds import DIASTOLIC, SYSTOLIC
-from consilium.applications.devices.readings import Value
+from consilium.applications.devices.model.measurements import DIASTOLIC, SYSTOLIC
+from consilium.applications.devices.model.readings import Value
+from consilium.applications.devices.store.days import Gap, Kept, Mark
 from consilium.applications.devices.tests.home import DAY_MS, MINUTE_MS, reading
+from consilium.applications.devices.workflows import daily_record
+from consilium.applications.devices.workflows.daily_record import Content
 from tests.unit.contracts.world import some
 from tests.web.conftest import (
     node_program as node_program,
@@ -42,7 +42,7 @@ def day_of(run_node: Callable[..., str], web_packages: None) -> Callable[..., An
 
     def read(*day: Kept, gaps: tuple[Gap, ...] = (), browser: str = "Europe/Berlin") -> Any:
         content = Content(date(2026, 3, 29), MIDNIGHT_MS, MIDNIGHT_MS + DAY_MS, day, gaps, (), NAMES)
-        raw = chart.record(content, some("petra"), some("north"), BERLIN, MIDNIGHT_MS + DAY_MS)
+        raw = daily_record.record(content, some("petra"), some("north"), BERLIN, MIDNIGHT_MS + DAY_MS)
         return json.loads(run_node(script, browser, given=raw.decode()))
 
     return read

@@ -7,10 +7,11 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from consilium.applications.devices import holding, proving
-from consilium.applications.devices.entries import Bound, Came
-from consilium.applications.devices.proving import Proof
+from consilium.applications.devices.model.entries import Bound, Came
+from consilium.applications.devices.store import assignments
 from consilium.applications.devices.tests.home import MINUTE_MS, Home, home
+from consilium.applications.devices.workflows import proofs
+from consilium.applications.devices.workflows.proofs import Proof
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 
@@ -26,17 +27,17 @@ async def measured(at: Home) -> None:
 async def test_a_reading_is_proved_offline(tmp_path: Path) -> None:
     async with home(tmp_path) as at:
         await measured(at)
-        entry = await at.book.ask(lambda file: holding.entry_of(file, "D1", None, 2))
-        raw = await proving.prove(at.care.north, at.book, at.owner, entry)
+        entry = await at.book.ask(lambda file: assignments.entry_of(file, "D1", None, 2))
+        raw = await proofs.prove(at.care.north, at.book, at.owner, entry)
         genesis, north = at.care.harness.genesis, at.care.north.identity
-        bound = await proving.prove(at.care.north, at.book, at.owner, 1)
-    found = proving.verify(raw, genesis)
+        bound = await proofs.prove(at.care.north, at.book, at.owner, 1)
+    found = proofs.verify(raw, genesis)
     assert isinstance(found.entry, Came)
     assert (str(found.entry.reading.values[0].number), found.gateway) == ("92", north)
     assert found.fixed_ms >= found.last * MINUTE_MS
-    assert isinstance(proving.verify(bound, genesis).entry, Bound)  # who had it is fixed as well
+    assert isinstance(proofs.verify(bound, genesis).entry, Bound)  # who had it is fixed as well
 
-    proof = codec.decode(raw, Proof, proving.PROOF_BYTES_MAX)
+    proof = codec.decode(raw, Proof, proofs.PROOF_BYTES_MAX)
     reading = found.entry.reading
     better = Came(replace(reading, values=(replace(reading.values[0], number=reading.values[0].number + 1),)))  # type: ignore[operator]
     shown = replace(proof.shown, entry=codec.encode(better))
@@ -48,7 +49,7 @@ async def test_a_reading_is_proved_offline(tmp_path: Path) -> None:
         replace(proof, gateway=bytes(16)),
     ):
         with pytest.raises(Refused, match="not_proved"):
-            proving.verify(codec.encode(changed), genesis)
+            proofs.verify(codec.encode(changed), genesis)
 
     for other, why in (
         (b"", "empty"),
@@ -61,16 +62,16 @@ async def test_a_reading_is_proved_offline(tmp_path: Path) -> None:
         (b"\x92\x05\x05", "something else"),
     ):
         with pytest.raises(Refused, match=why) as refused:
-            proving.verify(other, genesis)
+            proofs.verify(other, genesis)
         assert refused.value.code == "devices.not_a_proof"
     with pytest.raises(Refused, match="newer_version"):
-        proving.verify(b"\x99\x02" + raw[2:] + b"\0", genesis)
+        proofs.verify(b"\x99\x02" + raw[2:] + b"\0", genesis)
 
 
 async def test_what_came_just_now_is_proved_in_a_minute(tmp_path: Path) -> None:
     async with home(tmp_path) as at:
         await measured(at)
         await at.measure(6)
-        entry = await at.book.ask(lambda file: holding.entry_of(file, "D1", None, 6))
+        entry = await at.book.ask(lambda file: assignments.entry_of(file, "D1", None, 6))
         with pytest.raises(Refused, match="not_kept"):
-            await proving.prove(at.care.north, at.book, at.owner, entry)
+            await proofs.prove(at.care.north, at.book, at.owner, entry)

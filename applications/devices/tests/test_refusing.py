@@ -9,10 +9,10 @@ from zoneinfo import ZoneInfo
 import pytest
 from hypothesis import given, strategies as st
 
-from consilium.applications.devices import kinds
-from consilium.applications.devices.fhir_out import write_observation
-from consilium.applications.devices.formats import read
-from consilium.applications.devices.series import overview, series_of
+from consilium.applications.devices.formats.fhir_export import write_observation
+from consilium.applications.devices.formats.readers import read
+from consilium.applications.devices.model import measurements
+from consilium.applications.devices.model.series import overview, series_of
 from consilium.applications.devices.tests.test_fhir import clock, observation
 from consilium.applications.devices.tests.test_open_mhealth import GLUCOSE, HEADER
 from consilium.applications.devices.tests.test_tables import SAME
@@ -57,7 +57,7 @@ def use(raw: bytes) -> None:
         return
     for one in found.readings:
         write_observation(one, BERLIN)
-    for kind in kinds.KINDS:
+    for kind in measurements.KINDS:
         overview(series_of(found.readings, kind), BERLIN, (70, 180))
 
 

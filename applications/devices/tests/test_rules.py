@@ -7,9 +7,9 @@ from decimal import Decimal
 import pytest
 from msgspec.structs import replace
 
-from consilium.applications.devices.kinds import GLUCOSE, OXYGEN, SYSTOLIC
-from consilium.applications.devices.readings import Reading
-from consilium.applications.devices.rules import Limit, Silence, read_rules
+from consilium.applications.devices.model.alert_rules import Limit, Silence, read_rules
+from consilium.applications.devices.model.measurements import GLUCOSE, OXYGEN, SYSTOLIC
+from consilium.applications.devices.model.readings import Reading
 from consilium.applications.devices.tests.home import HOUR_MS, reading
 from consilium.ledger.errors import Refused
 

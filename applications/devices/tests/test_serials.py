@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from consilium.applications.devices.serials import ends_so, is_same
+from consilium.applications.devices.model.serial_numbers import ends_so, is_same
 
 
 @pytest.mark.parametrize(

@@ -12,12 +12,12 @@ from zoneinfo import ZoneInfo
 import pytest
 from hypothesis import given, strategies as st
 
-from consilium.applications.devices import kinds
-from consilium.applications.devices.kinds import Kind
-from consilium.applications.devices.payable import payable, payable_days
-from consilium.applications.devices.pulse import pulse_of
-from consilium.applications.devices.readings import Reading, Value
-from consilium.applications.devices.series import (
+from consilium.applications.devices.model import measurements
+from consilium.applications.devices.model.billing_codes import payable, payable_days
+from consilium.applications.devices.model.measurements import Kind
+from consilium.applications.devices.model.pulse import pulse_of
+from consilium.applications.devices.model.readings import Reading, Value
+from consilium.applications.devices.model.series import (
     Series,
     between,
     gaps,
@@ -36,7 +36,7 @@ def reading(
     after_ms: int, number: str | float | None, unit: str = "mg/dL", bound: str = "", **said: object
 ) -> Reading:
     value = Value(
-        kind=kinds.GLUCOSE.names(unit),
+        kind=measurements.GLUCOSE.names(unit),
         number=None if number is None else Decimal(str(number)),
         unit=unit,
         bound=bound,
@@ -44,25 +44,25 @@ def reading(
     return Reading(**{"device": (), "taken_ms": NOON_MS + after_ms, "values": (value,)} | said)
 
 
-def series(times_ms: Iterable[int], numbers: Iterable[float], kind: Kind = kinds.SYSTOLIC) -> Series:
+def series(times_ms: Iterable[int], numbers: Iterable[float], kind: Kind = measurements.SYSTOLIC) -> Series:
     return Series(kind, kind.scale.usual, list(times_ms), [Decimal(f"{one:.3f}") for one in numbers])
 
 
 def test_a_series_is_in_the_order_of_time_and_in_one_unit() -> None:
     found = series_of(
         [reading(2, 5.0, "mmol/L"), reading(0, 95), reading(1, 102), reading(3, 80, status="cancelled")],
-        kinds.GLUCOSE,
+        measurements.GLUCOSE,
     )
     assert (found.unit, found.numbers) == ("mg/dL", [95, 102, 90])
 
 
 def test_ten_mmol_end_the_range_as_180_mg_do() -> None:
-    found = series_of([reading(0, 10.0, "mmol/L"), reading(1, 3.9, "mmol/L")], kinds.GLUCOSE, "mg/dL")
+    found = series_of([reading(0, 10.0, "mmol/L"), reading(1, 3.9, "mmol/L")], measurements.GLUCOSE, "mg/dL")
     assert shares(found, 70, 180).within == 2
 
 
 def test_what_a_meter_cannot_measure_is_low_and_not_missing() -> None:
-    found = series_of([reading(0, 95), reading(1, None, bound="<"), reading(2, None)], kinds.GLUCOSE)
+    found = series_of([reading(0, 95), reading(1, None, bound="<"), reading(2, None)], measurements.GLUCOSE)
     said = overview(found, UTC, (70, 180))
     assert said.shares is not None
     assert (said.readings, said.missing, said.shares.below, said.or_less) == (2, 1, 1, True)
@@ -70,9 +70,11 @@ def test_what_a_meter_cannot_measure_is_low_and_not_missing() -> None:
 
 
 def test_a_sensor_that_repeats_its_last_number_says_40_or_less() -> None:
-    found = series_of([reading(one, number) for one, number in enumerate([60, 40, 40, 70])], kinds.GLUCOSE)
+    found = series_of(
+        [reading(one, number) for one, number in enumerate([60, 40, 40, 70])], measurements.GLUCOSE
+    )
     assert (overview(found, UTC).or_less, overview(found, UTC).or_more) == (True, False)
-    steady = series(range(4), [53, 53, 53, 54], kinds.PULSE)
+    steady = series(range(4), [53, 53, 53, 54], measurements.PULSE)
     assert not overview(steady, UTC).or_less
 
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from consilium.applications.devices import deciding
-from consilium.applications.devices.simulate import Fault, Found, Size, fault_of, simulate
-from consilium.node.local.clock import reach
+from consilium.applications.devices.model import acceptance
+from consilium.applications.devices.tests.simulate import Fault, Found, Size, fault_of, simulate
+from consilium.config.simulated_clock import reach
 from tests.unit.client.acting import network
 
 
@@ -31,7 +31,7 @@ async def test_every_fault_is_found(seed: str, tmp_path: Path) -> None:
 
 
 async def test_a_fault_that_is_not_found_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(deciding, "LATE_MS", 10**12)
+    monkeypatch.setattr(acceptance, "LATE_MS", 10**12)
     found = await run(tmp_path, "one", Size(100, 10))
     assert found.wrong
     assert all(str(Fault.LATE) in one for one in found.wrong)

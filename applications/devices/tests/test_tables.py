@@ -9,11 +9,11 @@ from zoneinfo import ZoneInfo
 import pytest
 from hypothesis import given, strategies as st
 
-from consilium.applications.devices import kinds
-from consilium.applications.devices.formats import read
-from consilium.applications.devices.kinds import kind_of
-from consilium.applications.devices.readings import Reading
-from consilium.applications.devices.tables import read_table
+from consilium.applications.devices.formats.readers import read
+from consilium.applications.devices.formats.tables import read_table
+from consilium.applications.devices.model import measurements
+from consilium.applications.devices.model.measurements import kind_of
+from consilium.applications.devices.model.readings import Reading
 from consilium.ledger.errors import Refused
 
 BERLIN = ZoneInfo("Europe/Berlin")
@@ -44,12 +44,12 @@ def test_the_same_readings_however_they_are_written(text: str) -> None:
     assert (second.taken_ms or 0) - first.taken_ms == 300_000
     assert [one.values[0].number for one in (first, second)] == [95, 102]
     assert first.values[0].unit == "mg/dL"
-    assert kind_of(first.values[0].kind) is kinds.GLUCOSE
+    assert kind_of(first.values[0].kind) is measurements.GLUCOSE
 
 
 def test_two_words_mean_something_together() -> None:
     found = table("time,weight_kg,peak flow (L/min)\n2026-03-02 08:00,80,420\n")
-    assert [kind_of(one.kind) for one in found[0].values] == [kinds.WEIGHT, kinds.PEAK_FLOW]
+    assert [kind_of(one.kind) for one in found[0].values] == [measurements.WEIGHT, measurements.PEAK_FLOW]
 
 
 def test_a_reading_is_known_by_its_place_although_times_repeat() -> None:
@@ -80,7 +80,7 @@ def test_a_unit_may_follow_from_the_numbers_alone() -> None:
 
 def test_what_beats_too_often_for_a_heart_is_a_signal() -> None:
     rows = "".join(f"2026-03-02 08:00:00.{place:02}0,{300 + place}\n" for place in range(50))
-    assert kind_of(table("datetime,hr\n" + rows)[0].values[0].kind) is kinds.SIGNAL
+    assert kind_of(table("datetime,hr\n" + rows)[0].values[0].kind) is measurements.SIGNAL
 
 
 @pytest.mark.parametrize("newest_first", [False, True])

@@ -7,8 +7,8 @@ from decimal import Decimal
 import pytest
 from hypothesis import given, strategies as st
 
-from consilium.applications.devices import kinds, units
-from consilium.applications.devices.kinds import KINDS, kind_of, measured
+from consilium.applications.devices.model import measurements, units
+from consilium.applications.devices.model.measurements import KINDS, kind_of, measured
 from consilium.ledger.errors import Refused
 
 
@@ -34,7 +34,9 @@ def test_a_number_in_another_unit_is_what_guidelines_say(
 
 
 @given(st.sampled_from(KINDS), st.decimals(0, 1000, places=3), st.data())
-def test_there_and_back_nothing_is_lost(kind: kinds.Kind, number: Decimal, data: st.DataObject) -> None:
+def test_there_and_back_nothing_is_lost(
+    kind: measurements.Kind, number: Decimal, data: st.DataObject
+) -> None:
     one, other = (data.draw(st.sampled_from(list(kind.scale.units))) for _ in range(2))
     there = kind.scale.exactly(number, one, other)
     source, target = kind.scale.units[one], kind.scale.units[other]
@@ -64,7 +66,7 @@ def test_a_unit_is_known_however_it_is_written(written: str, code: str) -> None:
 )
 def test_a_unit_that_does_not_fit_is_refused_by_name(unit: str, said: str) -> None:
     with pytest.raises(Refused, match=said) as refused:
-        measured(kinds.GLUCOSE.names("mg/dL"), Decimal(95), unit, where="the meter")
+        measured(measurements.GLUCOSE.names("mg/dL"), Decimal(95), unit, where="the meter")
     assert refused.value.code == "devices.wrong_unit"
 
 
@@ -74,5 +76,5 @@ def test_no_code_means_two_things() -> None:
 
 
 def test_a_test_solution_in_a_glucose_meter_is_no_blood() -> None:
-    assert kind_of((f"{kinds.IEEE}|160184",)) is kinds.GLUCOSE
-    assert kind_of((f"{kinds.IEEE}|160208",)) is None
+    assert kind_of((f"{measurements.IEEE}|160184",)) is measurements.GLUCOSE
+    assert kind_of((f"{measurements.IEEE}|160208",)) is None

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from consilium.applications.prescription.refusals import BAD_RULES
+from consilium.applications.prescription.errors import BAD_RULES
 from consilium.applications.prescription.rules import form
 from consilium.applications.prescription.rules.form import Rules
-from consilium.client.acts import documents
+from consilium.client.operations.network import documents
 from consilium.client.rpc import RpcClient
 from consilium.ledger.errors import Refused
 

@@ -15,7 +15,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import msgspec
 
-from consilium.applications.prescription.refusals import BAD_RULES
+from consilium.applications.prescription.errors import BAD_RULES
 
 FORM: Final = 1
 """The newest form of such a file that this program reads."""

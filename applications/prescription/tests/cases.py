@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from consilium.applications.prescription import contract
-from consilium.client.acts import carried
+from consilium.client.operations.identity import carried
 from consilium.contracts.kernel import facts
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.people import identity

@@ -8,8 +8,8 @@ from fractions import Fraction
 import pytest
 from hypothesis import given, strategies as st
 
-from consilium.applications.prescription import amounts
 from consilium.applications.prescription.contract import WHOLE
+from consilium.applications.prescription.model import amounts
 from consilium.ledger.errors import Refused
 
 AMOUNTS = st.decimals(min_value="0.01", max_value=5_000, places=2)

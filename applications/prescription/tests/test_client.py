@@ -14,21 +14,15 @@ from typing import Any
 import msgspec
 import pytest
 
-from consilium.applications.prescription import (
-    client,
-    contract,
-    document,
-    fhir,
-    finding,
-    orders,
-    permits,
-    slip,
-    told,
-)
-from consilium.applications.prescription.counter import in_turn
-from consilium.applications.prescription.document import Dispense, Limits, Prescription
+from consilium import sdk
+from consilium.applications.prescription import client, contract
+from consilium.applications.prescription.formats import fhir, orders
+from consilium.applications.prescription.model import document, ledger_limits, permits, slip
+from consilium.applications.prescription.model.document import Dispense, Limits, Prescription
+from consilium.applications.prescription.operations import queries
 from consilium.applications.prescription.tests.test_fhir import NOT_ORDERS, bundle, raw, request
-from consilium.client import letters, sdk
+from consilium.applications.prescription.workflows.dispensing_point import in_turn
+from consilium.client import private_data
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.ledger import codec
@@ -142,19 +136,19 @@ async def test_the_rest_is_given_elsewhere_once_the_first_pharmacy_lets_go() -> 
 async def test_who_reads_a_slip_while_another_fills_it_is_told_that_it_is_filled(
     monkeypatch: pytest.MonkeyPatch, at_first: str | None
 ) -> None:
-    monkeypatch.setattr(finding, "LOOK_PAUSE_S", 0.0)
+    monkeypatch.setattr(queries, "LOOK_PAUSE_S", 0.0)
     async with town() as here:
         code = (await here.issue()).slip.code
-        fetch = letters.fetch
+        fetch = private_data.fetch
 
         async def overtaken(*arguments: Any, **options: Any) -> bytes:
-            monkeypatch.setattr(letters, "fetch", fetch)
+            monkeypatch.setattr(private_data, "fetch", fetch)
             await client.fill(here.harbour, slip.read(code), given(1, 60))
             if at_first is not None:  # the move is not certified yet
                 raise Refused(at_first)
             return await fetch(*arguments, **options)
 
-        monkeypatch.setattr(letters, "fetch", overtaken)
+        monkeypatch.setattr(private_data, "fetch", overtaken)
         late = in_turn(
             here.linden, slip.read(code), lambda found: client.fill(here.linden, found, given(2, 60))
         )
@@ -328,7 +322,9 @@ async def test_a_prescription_that_no_doctor_signed_is_not_claimed(monkeypatch: 
     async with town() as here:
         intern = await staff(here.clinic, "ben")
         with monkeypatch.context() as careless:
-            careless.setattr("consilium.applications.prescription.checks.require_text", lambda *_, **__: None)
+            careless.setattr(
+                "consilium.applications.prescription.model.checks.require_text", lambda *_, **__: None
+            )
             issued = await client.issue(here.clinic, intern, WRITTEN, here.limits())
         forged = slip.require_whole(slip.read(issued.slip.code))
         assert await said(client.claim(here.linden, forged)) == ("not_accredited", "reader")
@@ -444,7 +440,7 @@ async def test_another_slip_in_its_way_hides_it_from_nobody() -> None:
     async with town() as here:
         issued = await here.issue()
         other = await here.issue()
-        body = told.issue(other.slip, other.text.limits, bytes(32), await here.clinic.tip_ms())
+        body = ledger_limits.issue(other.slip, other.text.limits, bytes(32), await here.clinic.tip_ms())
         for number in (1, 2):
             blocking = msgspec.structs.replace(body, place=issued.slip.place(number))
             await here.clinic.act("prescription.issue", blocking, certified=True)

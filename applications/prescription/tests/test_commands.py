@@ -9,19 +9,21 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.prescription import client, orders, slip as slips, typed
-from consilium.applications.prescription.commands import app
-from consilium.applications.prescription.keeping import SlipFolder
+from consilium.appkit.cli import signing
+from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
+from consilium.applications.prescription import client
+from consilium.applications.prescription.cli.commands import app
+from consilium.applications.prescription.formats import orders, typed_orders as typed
+from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.tests.test_client import Town, given
+from consilium.applications.prescription.workflows.slip_store import SlipFolder
 from consilium.client import wallet as wallets
-from consilium.client.acts import records
+from consilium.client.operations.records import records
 from consilium.client.session import Session
-from consilium.client.terminal import signing
-from consilium.client.terminal.inputs import PASSPHRASE_VARIABLE
 from consilium.client.wallet import Cost, Wallet
 from consilium.ledger.errors import Refused
+from tests.unit.appkit.cli.memory import MemoryNode
 from tests.unit.client.acting import DAY_MS, later
-from tests.unit.client.terminal.memory import MemoryNode
 from tests.unit.node.care import Ward
 from tests.unit.node.harness import START_MS, wallet_of
 

@@ -11,9 +11,9 @@ import msgspec
 import pytest
 from hypothesis import given, settings, strategies as st
 
-from consilium.applications.prescription import document
-from consilium.applications.prescription.document import Dispense, Limits, Note, Prescription, Text
-from consilium.client.sealing import boxes, texts
+from consilium.applications.prescription.model import document
+from consilium.applications.prescription.model.document import Dispense, Limits, Note, Prescription, Text
+from consilium.client.crypto import boxes, texts
 from consilium.client.wallet import Wallet
 from consilium.ledger.errors import Refused
 

@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 from hypothesis import given, settings, strategies as st
 
-from consilium.applications.prescription import fhir
-from consilium.applications.prescription.document import Dispense, Prescription
-from consilium.applications.prescription.limits import limits_of, rules_of
-from consilium.applications.prescription.people import directions_of
-from consilium.client.fhir.xml import xml_of
+from consilium.applications.prescription.formats import fhir
+from consilium.applications.prescription.formats.display import directions_of
+from consilium.applications.prescription.model.document import Dispense, Prescription
+from consilium.applications.prescription.model.limits import limits_of, rules_of
+from consilium.formats.fhir.xml import xml_of
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 

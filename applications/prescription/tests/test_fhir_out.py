@@ -9,10 +9,12 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.prescription import client, fhir, fhir_out
-from consilium.applications.prescription.limits import limits_of, rules_of
+from consilium.applications.prescription import client
+from consilium.applications.prescription.formats import fhir
+from consilium.applications.prescription.model.limits import limits_of, rules_of
 from consilium.applications.prescription.tests.test_client import Town, town
 from consilium.applications.prescription.tests.test_fhir import dispense, raw, request
+from consilium.applications.prescription.workflows import fhir_export
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.ledger.errors import Refused
 from tests.unit.client.acting import DAY_MS
@@ -33,8 +35,8 @@ def now(here: Town) -> int:
 
 def told(here: Town, found: client.Found) -> tuple[str, str, dict[str, Any]]:
     """The states of request and task, and what the task counts."""
-    order = json.loads(fhir_out.write_request(found, now(here)))
-    task = json.loads(fhir_out.write_task(found, now(here)))
+    order = json.loads(fhir_export.write_request(found, now(here)))
+    task = json.loads(fhir_export.write_task(found, now(here)))
     assert fhir.read_task(raw(task)).prescriptions == ("MedicationRequest|rx1",)
     return (
         order["status"],
@@ -51,21 +53,21 @@ async def test_a_prescription_s_states_and_amounts() -> None:
         given = fhir.read_dispenses(raw(dispense(1, note=[{"text": "kept"}])))
         held = await client.fill(here.linden, paper, given)
         assert told(here, held) == ("active", "in-progress", {"given": 20, "left": 40})
-        task = json.loads(fhir_out.write_task(held, now(here)))
+        task = json.loads(fhir_export.write_task(held, now(here)))
         assert task["owner"]["identifier"] == {"system": IDENTITY_SYSTEM, "value": here.linden.identity.hex()}
         await client.hold(here.clinic, paper.view)
         assert told(here, await client.show(here.clinic, paper.view))[:2] == ("on-hold", "on-hold")
         await client.resume(here.clinic, paper.view)
         seen = await client.show(here.linden, held.slip.view)
-        (one,) = json.loads(fhir_out.write_dispenses(seen))["entry"]
+        (one,) = json.loads(fhir_export.write_dispenses(seen))["entry"]
         assert one["resource"] == dispense(1, note=[{"text": "kept"}])
         await client.reverse(here.linden, seen)
         seen = await client.show(here.clinic, paper.view)
-        (one,) = json.loads(fhir_out.write_dispenses(seen))["entry"]
+        (one,) = json.loads(fhir_export.write_dispenses(seen))["entry"]
         assert one["resource"]["status"] == "entered-in-error"
-        order = json.loads(fhir_out.write_request(seen, now(here)))
+        order = json.loads(fhir_export.write_request(seen, now(here)))
         assert order["date"] == "kept"
-        assert json.loads(fhir_out.write_request(seen, now(here) + 800 * DAY_MS))["status"] == "stopped"
+        assert json.loads(fhir_export.write_request(seen, now(here) + 800 * DAY_MS))["status"] == "stopped"
 
 
 async def test_what_was_typed_is_written_from_what_the_pharmacy_signed() -> None:
@@ -73,7 +75,7 @@ async def test_what_was_typed_is_written_from_what_the_pharmacy_signed() -> None
         found = await issued(here)
         typed = client.Dispense(id="typed", amount=Decimal(20), unit="capsule")
         seen = await client.fill(here.linden, found.slip, [typed])
-        (one,) = fhir.read_dispenses(fhir_out.write_dispenses(seen))
+        (one,) = fhir.read_dispenses(fhir_export.write_dispenses(seen))
         assert (one.id, one.amount, one.unit) == ("typed", Decimal(20), "capsule")
 
 
@@ -82,15 +84,15 @@ async def test_all_of_it_is_written_as_xml_too() -> None:
         found = await client.fill(
             here.linden, (await issued(here)).slip, fhir.read_dispenses(raw(dispense()))
         )
-        task = fhir_out.as_xml(fhir_out.write_task(found, now(here)))
-        assert fhir.read_task(task) == fhir.read_task(fhir_out.write_task(found, now(here)))
-        assert fhir.read_dispenses(fhir_out.as_xml(fhir_out.write_dispenses(found)))[0].id == "fill1"
+        task = fhir_export.as_xml(fhir_export.write_task(found, now(here)))
+        assert fhir.read_task(task) == fhir.read_task(fhir_export.write_task(found, now(here)))
+        assert fhir.read_dispenses(fhir_export.as_xml(fhir_export.write_dispenses(found)))[0].id == "fill1"
         with pytest.raises(Refused, match=r"prescription\.bad_document: 'MedicationRequest.date'"):
-            fhir_out.as_xml(fhir_out.write_request(found, now(here)))
+            fhir_export.as_xml(fhir_export.write_request(found, now(here)))
 
 
 async def test_who_may_not_read_the_text_writes_nothing() -> None:
     async with town() as here:
         found = await client.look(here.harbour, (await issued(here)).slip.view)
         with pytest.raises(Refused, match="not given the sealed text"):
-            fhir_out.write_request(found, now(here))
+            fhir_export.write_request(found, now(here))

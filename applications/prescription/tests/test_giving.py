@@ -7,7 +7,8 @@ from decimal import Decimal
 
 import pytest
 
-from consilium.applications.prescription import giving, typed
+from consilium.applications.prescription.formats import typed_orders
+from consilium.applications.prescription.workflows import dispensing
 from consilium.ledger.errors import Refused
 
 
@@ -23,15 +24,17 @@ from consilium.ledger.errors import Refused
     ],
 )
 def test_an_amount_is_in_the_unit_of_prescriptions(text: str, amount: str, unit: str) -> None:
-    given = typed.dispense(None, typed.amount(text), datetime(2026, 3, 2, tzinfo=UTC))
+    given = typed_orders.dispense(None, typed_orders.amount(text), datetime(2026, 3, 2, tzinfo=UTC))
     assert (given.amount, given.unit) == (Decimal(amount), unit)
 
 
 def test_who_types_the_same_event_again_means_the_same() -> None:
-    twenty, now = typed.amount("20"), datetime(2026, 3, 2, tzinfo=UTC)
-    ids = [typed.dispense(None, twenty, now, event).id for event in ("linden/1", "linden/1", "harbour/1")]
+    twenty, now = typed_orders.amount("20"), datetime(2026, 3, 2, tzinfo=UTC)
+    ids = [
+        typed_orders.dispense(None, twenty, now, event).id for event in ("linden/1", "linden/1", "harbour/1")
+    ]
     assert ids[0] == ids[1] != ids[2]
-    assert typed.dispense(None, twenty, now).id != typed.dispense(None, twenty, now).id
+    assert typed_orders.dispense(None, twenty, now).id != typed_orders.dispense(None, twenty, now).id
 
 
 @pytest.mark.parametrize(
@@ -45,9 +48,9 @@ def test_who_types_the_same_event_again_means_the_same() -> None:
 )
 def test_when_it_was_given_is_a_moment_that_is_over(text: str, says: str) -> None:
     with pytest.raises(Refused, match="bad_value") as refusal:
-        giving.past(text)
+        dispensing.past(text)
     assert says in refusal.value.detail
 
 
 def test_a_time_is_typed_with_a_blank_or_a_t() -> None:
-    assert giving.past("2023-12-20 09:30+01:00") == giving.past("2023-12-20T08:30Z")
+    assert dispensing.past("2023-12-20 09:30+01:00") == dispensing.past("2023-12-20T08:30Z")

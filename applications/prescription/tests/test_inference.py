@@ -26,8 +26,9 @@ from typing import Any, NamedTuple
 import msgspec
 import pytest
 
-from consilium.applications.prescription import amounts, contract, slip, told
-from consilium.applications.prescription.document import Limits
+from consilium.applications.prescription import contract
+from consilium.applications.prescription.model import amounts, ledger_limits, slip
+from consilium.applications.prescription.model.document import Limits
 from consilium.applications.prescription.tests import cases
 from consilium.applications.prescription.tests.town import town
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -110,7 +111,7 @@ Told = Callable[[slip.Slip, Limits, bytes, int], contract.Issue]
 
 def told_exactly(made: slip.Slip, limits: Limits, text: bytes, time_ms: int) -> contract.Issue:
     """What would be on the chain if nobody rounded."""
-    issue = told.issue(made, limits, text, time_ms)
+    issue = ledger_limits.issue(made, limits, text, time_ms)
     until_ms = limits.until_ms // DAY_MS * DAY_MS
     return msgspec.structs.replace(issue, until_ms=until_ms, transfers=limits.transfers)
 
@@ -161,7 +162,7 @@ def dispense(region: Region, rng: random.Random, one: Prescribed) -> None:
 
 
 @functools.cache
-def lived(tell: Told = told.issue) -> Region:
+def lived(tell: Told = ledger_limits.issue) -> Region:
     """Patients see their doctor now and then, some for several medicines at one sitting."""
     rng, region = random.Random(17), Region()
     chronic = [one for one in MEDICINES if any(one.refills)]

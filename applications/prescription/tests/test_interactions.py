@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from consilium.applications.prescription import interactions
+from consilium.applications.prescription.formats import interactions
 from consilium.ledger.errors import Refused
 
 ATC = "http://www.whocc.no/atc"

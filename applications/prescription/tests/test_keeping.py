@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from consilium.applications.prescription import slip as slips
-from consilium.applications.prescription.keeping import SlipFolder
+from consilium.applications.prescription.model import slip as slips
+from consilium.applications.prescription.workflows.slip_store import SlipFolder
 from consilium.ledger.errors import Refused
 
 

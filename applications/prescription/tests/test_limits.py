@@ -11,12 +11,12 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from consilium.applications.prescription.checks import require_sound
-from consilium.applications.prescription.document import Limits, Prescription
-from consilium.applications.prescription.limits import limits_of, rules_of
+from consilium.applications.prescription.model.checks import require_sound
+from consilium.applications.prescription.model.document import Limits, Prescription
+from consilium.applications.prescription.model.limits import limits_of, rules_of
 from consilium.applications.prescription.rules import form
 from consilium.applications.prescription.rules.adopted import rules_in_force
-from consilium.client.acts import documents
+from consilium.client.operations.network import documents
 from consilium.ledger.errors import Refused
 from tests.unit.client.acting import code_of, network
 

@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 from playwright.async_api import Route
 
-from consilium.applications.prescription import client, contract, permits, slip
+from consilium.applications.prescription import client, contract
+from consilium.applications.prescription.model import permits, slip
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from tests.portal.at_work import endpoint_with, log_in

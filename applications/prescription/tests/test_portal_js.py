@@ -10,8 +10,9 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.prescription import client, document, slip
-from consilium.applications.prescription.slip import Slip, View
+from consilium.applications.prescription import client
+from consilium.applications.prescription.model import document, slip
+from consilium.applications.prescription.model.slip import Slip, View
 from consilium.applications.prescription.tests.test_client import given, town
 from consilium.client.wallet import Wallet
 from consilium.ledger.errors import Refused

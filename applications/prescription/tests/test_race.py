@@ -13,8 +13,10 @@ from collections.abc import Sequence
 import pytest
 from nacl.utils import random
 
-from consilium.applications.prescription import client, contract, slip
-from consilium.client.acts import carried, governance
+from consilium.applications.prescription import client, contract
+from consilium.applications.prescription.model import slip
+from consilium.client.operations.identity import carried
+from consilium.client.operations.network import governance
 from consilium.client.session import RefusedByLedger
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -22,7 +24,7 @@ from consilium.contracts.network import ballot
 from consilium.contracts.registry import operation
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import Operation, Transaction, Verified
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

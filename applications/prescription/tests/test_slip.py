@@ -7,8 +7,8 @@ import re
 import pytest
 from hypothesis import given, strategies as st
 
-from consilium.applications.prescription import slip
-from consilium.client import codes
+from consilium.applications.prescription.model import slip
+from consilium.formats import secret_codes
 from consilium.ledger.errors import Refused
 
 SECRETS = st.binary(min_size=16, max_size=16)
@@ -40,7 +40,7 @@ def test_a_link_is_read_too(typed: str) -> None:
 
 def test_a_voucher_is_no_slip() -> None:
     with pytest.raises(Refused, match="the code of something else"):
-        slip.read(codes.write(codes.VOUCHER, KNOWN.secret))
+        slip.read(secret_codes.write(secret_codes.VOUCHER, KNOWN.secret))
 
 
 def test_who_has_the_view_finds_and_opens_the_slip_and_cannot_speak_for_it() -> None:

@@ -8,10 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from consilium.applications.prescription import client, permits, prescribing, slip, staff
-from consilium.applications.prescription.document import Text, sign_text
+from consilium.appkit.staff_actions import Desk
+from consilium.applications.prescription import client, staff
+from consilium.applications.prescription.model import permits, slip
+from consilium.applications.prescription.model.document import Text, sign_text
 from consilium.applications.prescription.tests.test_client import Town, town
-from consilium.client.desks import Desk
+from consilium.applications.prescription.workflows import prescribing
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from tests.unit.client import acting

@@ -9,9 +9,10 @@ from fractions import Fraction
 import pytest
 from hypothesis import given, settings, strategies as st
 
-from consilium.applications.prescription import amounts, contract, slip, told
-from consilium.applications.prescription.document import Limits, Prescription
-from consilium.applications.prescription.limits import limits_of
+from consilium.applications.prescription import contract
+from consilium.applications.prescription.model import amounts, ledger_limits, slip
+from consilium.applications.prescription.model.document import Limits, Prescription
+from consilium.applications.prescription.model.limits import limits_of
 from consilium.applications.prescription.rules import form
 from consilium.contracts.kernel.calendar import DAY_MS
 from tests.unit.contracts.world import START_MS, some
@@ -90,7 +91,7 @@ def test_others_cannot_tell_how_many_tablets_there_are() -> None:
 @given(st.integers(1, 700), st.integers(0, 120))
 def test_the_chain_refuses_nothing_that_the_exact_limits_allow(days: int, every_days: int) -> None:
     limits = plain(Decimal(30), 3, every_days, days)
-    issue = told.issue(slip.Slip(bytes(16)), limits, bytes(32), START_MS + 1)
+    issue = ledger_limits.issue(slip.Slip(bytes(16)), limits, bytes(32), START_MS + 1)
     assert issue.from_ms <= limits.from_ms
     assert issue.until_ms >= limits.until_ms
     assert (
@@ -120,5 +121,5 @@ def test_which_of_its_laws_holds_for_a_medicine_does_not_show(country: str, writ
             country=country,
         )
         limits = limits_of(prescription, rules, now_ms=now_ms)
-        seen.add(told.issue(slip.Slip(bytes(16)), limits, bytes(32), now_ms))
+        seen.add(ledger_limits.issue(slip.Slip(bytes(16)), limits, bytes(32), now_ms))
     assert len(seen) == 1

@@ -6,7 +6,7 @@ from decimal import Decimal
 
 import pytest
 
-from consilium.applications.prescription import typed
+from consilium.applications.prescription.formats import typed_orders
 from consilium.ledger.errors import Refused
 
 
@@ -22,7 +22,7 @@ from consilium.ledger.errors import Refused
     ],
 )
 def test_amounts(text: str, value: str, unit: str) -> None:
-    assert typed.amount(text) == (Decimal(value), unit)
+    assert typed_orders.amount(text) == (Decimal(value), unit)
 
 
 @pytest.mark.parametrize(
@@ -30,5 +30,5 @@ def test_amounts(text: str, value: str, unit: str) -> None:
 )
 def test_what_is_no_amount_or_could_be_two(text: str) -> None:
     with pytest.raises(Refused) as caught:
-        typed.amount(text)
+        typed_orders.amount(text)
     assert caught.value.code == "cli.bad_value"

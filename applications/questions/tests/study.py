@@ -10,11 +10,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from consilium.applications.questions import client, design
-from consilium.applications.questions.looking import Table
-from consilium.applications.questions.rows import Row, row
-from consilium.applications.questions.shelf import Shelf
-from consilium.client.acts import consent, records
+from consilium.applications.questions import client
+from consilium.applications.questions.model import design
+from consilium.applications.questions.model.rows import Row, row
+from consilium.applications.questions.operations.queries import Table
+from consilium.applications.questions.store import Shelf
+from consilium.client.operations.consent import consent
+from consilium.client.operations.records import records
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from hypothesis import given, settings, strategies as st
 
-from consilium.applications.questions.audit import Audit, Withheld, atoms_of
-from consilium.applications.questions.design import Design, Filter, design_of
+from consilium.applications.questions.model.design import Design, Filter, design_of
+from consilium.applications.questions.model.disclosure_audit import Audit, Withheld, atoms_of
 
 COLUMNS: dict[str, Any] = {
     "sex": {"values": ["f", "m"]},

@@ -6,8 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from consilium.applications.questions import client, contract, design, looking
-from consilium.applications.questions.accounting import scales
+from consilium.applications.questions import client, contract
+from consilium.applications.questions.model import design
+from consilium.applications.questions.model.privacy_budget import scales
+from consilium.applications.questions.operations import queries
 from consilium.applications.questions.tests.study import COLUMNS, LIST, asthma, raw, study
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
@@ -30,7 +32,7 @@ async def test_two_hospitals_answer_a_list_and_no_row_leaves(tmp_path: Path) -> 
         await there.commit(south, inquiry)
         for one in (north, south):
             await there.reveal(one, inquiry)
-        found = await looking.inquiry(west, inquiry)
+        found = await queries.inquiry(west, inquiry)
         count, sexes, mean = found.told
         assert (count.label, count.bars[0].count, count.bars[0].of) == ("how many: diagnoses asthma", 15, 2)
         assert [(one.label, one.count, one.margin) for one in sexes.bars] == [
@@ -54,7 +56,7 @@ async def test_who_withdraws_is_in_no_answer_and_is_not_given_away_by_the_differ
         assert counting is not None
         assert (counting.persons, counting.left_out) == (6, 1)
         await there.reveal(north, second)
-        count, (women, men), _ = [one.bars for one in (await looking.inquiry(west, second)).told]
+        count, (women, men), _ = [one.bars for one in (await queries.inquiry(west, second)).told]
         assert (count[0].of, women.of, men.count) == (0, 0, 3)  # of the women one is missing, of the men none
         assert "earlier answer" in count[0].withheld[0]
         for said in (LIST, {**LIST, "questions": [{"count": {"sex": "male"}}, {"count": {"sex": "female"}}]}):
@@ -73,7 +75,7 @@ async def test_a_list_that_would_single_somebody_out_opens_no_table(tmp_path: Pa
         inquiry = await client.ask(there.care.west, [table.id])
         await there.commit(there.care.north, inquiry)
         await there.reveal(there.care.north, inquiry)
-        _, sexes, _ = (await looking.inquiry(there.care.west, inquiry)).told
+        _, sexes, _ = (await queries.inquiry(there.care.west, inquiry)).told
         assert [(one.of, one.withheld) for one in sexes.bars] == [(1, ()), (0, ("too small",))]
 
 
@@ -86,7 +88,7 @@ async def test_noise_is_paid_from_a_budget_that_all_share(tmp_path: Path) -> Non
             await there.commit(one, inquiry)
         for one in (north, south):
             await there.reveal(one, inquiry)
-        count, mean = (await looking.inquiry(west, inquiry)).told
+        count, mean = (await queries.inquiry(west, inquiry)).told
         assert 0 < count.bars[0].margin < 5
         assert abs(count.bars[0].count - 15) <= 4 * count.bars[0].margin
         assert mean.mean_margin > 0 or mean.mean is None
@@ -124,7 +126,7 @@ async def test_who_departs_or_is_silent_is_named(tmp_path: Path) -> None:
             "questions.reveal", contract.Reveal(inquiry, tables[0], bytes.fromhex(kept.salt), other)
         )
         await there.care.tick()
-        found = await looking.inquiry(west, inquiry)
+        found = await queries.inquiry(west, inquiry)
         assert [one.standing for one in found.sites] == ["departed", "silent"]
         assert found.told[0].bars[0].of == 0
         assert await code_of(there.reveal(north, inquiry)) == contract.DONE_ALREADY.code

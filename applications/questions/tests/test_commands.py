@@ -10,12 +10,13 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-from consilium.applications.questions import client, design, rows
-from consilium.applications.questions.commands import app
-from consilium.applications.questions.rows import Row
+from consilium.appkit.cli import signing
+from consilium.applications.questions import client
+from consilium.applications.questions.cli.commands import app
+from consilium.applications.questions.model import design, rows
+from consilium.applications.questions.model.rows import Row
 from consilium.applications.questions.tests.study import COLUMNS, LIST, Study, asthma, raw
-from consilium.client.terminal import signing
-from tests.unit.client.terminal.memory import MemoryNode
+from tests.unit.appkit.cli.memory import MemoryNode
 from tests.unit.node.care import Ward
 from tests.unit.node.harness import START_MS
 

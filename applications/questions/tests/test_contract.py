@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from consilium import applications
 from consilium.applications.questions.tests import cases
-from consilium.client.judging import CertifiedState
-from consilium.client.rehearsal import rehearse
+from consilium.client.certified_state import CertifiedState
+from consilium.client.transactions.dry_run import rehearse
 from consilium.contracts.network import documents
 from consilium.contracts.registry import operation
 from tests.unit.contracts.samples.nodes import WorldNode

@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.questions import charts, design, rows
+from consilium.applications.questions.model import design, rows
+from consilium.applications.questions.operations import charts
 from consilium.ledger.errors import Refused
 
 HAS = design.design_of(

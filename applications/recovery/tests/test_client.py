@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 import pytest
 
 from consilium.applications.recovery import client, contract
-from consilium.client.acts import representation
+from consilium.client.operations.consent import representation
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel import settings

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from consilium.contracts.kernel.settings import Settings
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import WARD, Desk
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

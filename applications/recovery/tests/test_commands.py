@@ -6,14 +6,15 @@ from pathlib import Path
 
 import pytest
 
+from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
 from consilium.applications.recovery import client as recovery
-from consilium.applications.recovery.commands import app
+from consilium.applications.recovery.cli import app
 from consilium.applications.recovery.tests.test_client import quarter_day
 from consilium.client import wallet as wallets
-from consilium.client.acts import records, representation
-from consilium.client.terminal.inputs import PASSPHRASE_VARIABLE
+from consilium.client.operations.consent import representation
+from consilium.client.operations.records import records
 from consilium.client.wallet import Cost, Wallet
-from tests.unit.client.terminal.memory import MemoryNode
+from tests.unit.appkit.cli.memory import MemoryNode
 from tests.unit.node.care import Ward
 from tests.unit.node.harness import wallet_of
 

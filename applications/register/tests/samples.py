@@ -7,9 +7,9 @@ import random
 from datetime import date, timedelta
 from typing import Any
 
-from consilium.applications.register import registration
-from consilium.applications.register.facts import Heard
-from consilium.applications.register.registration import STATUSES, Registration
+from consilium.applications.register.model import registration
+from consilium.applications.register.model.facts import Heard
+from consilium.applications.register.model.registration import STATUSES, Registration
 
 PAIN = {"measure": "Pain on a 0-10 scale", "timeFrame": "12 weeks"}
 WALK = {"measure": "Distance walked in 6 minutes", "timeFrame": "12 weeks"}

@@ -9,11 +9,13 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.register import client, contract, entering, registration
-from consilium.applications.register.looking import Known
-from consilium.applications.register.registration import Registration
+from consilium.applications.register import client, contract
+from consilium.applications.register.model import registration
+from consilium.applications.register.model.registration import Registration
+from consilium.applications.register.operations import matching
+from consilium.applications.register.operations.queries import Known
 from consilium.applications.register.tests.samples import PAIN, made, study
-from consilium.client.acts import documents
+from consilium.client.operations.network import documents
 from consilium.ledger.errors import Refused
 from tests.unit.client.acting import code_of, network
 from tests.unit.node.care import Ward
@@ -109,7 +111,7 @@ async def test_two_institutions_stand_beside_each_other(care: Ward) -> None:
 
 async def test_nobody_takes_a_trials_place_before_its_owner_enters_it(care: Ward) -> None:
     """Its id follows from its owner and its number, which everybody knows."""
-    (place, *_) = entering.trials_of(care.north.identity, made())
+    (place, *_) = matching.trials_of(care.north.identity, made())
     taking = care.south.act("register.enter", contract.Enter(place, []))
     assert await code_of(taking) == "register.not_yours"
     (taken,) = await client.enter(care.north, [made()])

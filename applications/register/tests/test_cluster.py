@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 from rich.console import Console
 
+from consilium.appkit.demo_output import Stage, Teller
 from consilium.applications.register import demo
-from consilium.client.terminal.telling import Stage, Teller
 from tests.cluster.desk import Desk
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

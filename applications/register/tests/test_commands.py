@@ -11,16 +11,19 @@ import pytest
 from typer.testing import CliRunner
 
 from consilium import applications
-from consilium.applications.register import client, contract, days, forms, registration, words
-from consilium.applications.register.commands import app
-from consilium.applications.register.looking import Known, Said
+from consilium.appkit.cli import signing
+from consilium.applications.register import client, contract
+from consilium.applications.register.cli import output as words
+from consilium.applications.register.cli.commands import app
+from consilium.applications.register.formats import readers
+from consilium.applications.register.model import dates, registration
+from consilium.applications.register.operations.queries import Known, Said
 from consilium.applications.register.tests.samples import PAIN, SAID_MS, made, study
-from consilium.client.terminal import signing
 from consilium.contracts.words import describe_entry
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 from consilium.ledger.receipt import verify_receipt
-from tests.unit.client.terminal.memory import MemoryNode
+from tests.unit.appkit.cli.memory import MemoryNode
 from tests.unit.node.care import Ward
 from tests.unit.node.harness import START_MS
 
@@ -89,7 +92,7 @@ def test_a_journalist_looks_a_trial_up() -> None:
     for sentence in (
         "registered on 2022-01-10, 50 days before the start (2022-03-01).",
         "Version 2 changed the primary outcome while recruiting, on 2022-06-01 by its registry's word, "
-        f"and said here on {days.day_of(START_MS)}: was: Pain on a 0-10 scale [12 weeks]",
+        f"and said here on {dates.day_of(START_MS)}: was: Pain on a 0-10 scale [12 weeks]",
         "from 2022-01-05",
         "not open yet",
     ):
@@ -146,7 +149,7 @@ def test_a_file_is_held_against_what_stood() -> None:
 def test_other_programs_get_a_file(form: str) -> None:
     written = Told().run("export", NUMBER, "--form", form, "--version", "1", "--out", "first")["files"]
     assert len(written) == (2 if form == "tables" else 1)
-    (again,) = forms.read([Path(one).read_bytes() for one in written])
+    (again,) = readers.read([Path(one).read_bytes() for one in written])
     assert (again.numbers, again.title) == ([NUMBER], made().title)
 
 
@@ -172,7 +175,7 @@ def draft(*arguments: str, status: int = 0) -> Any:
 def test_a_registration_from_a_few_answers() -> None:
     draft(*DRAFT, "--people", "120", "--out", "first.json")
     draft("--from", "first.json", "--status", "recruiting", "--out", "second.json")
-    first, second = (forms.read([Path(f"{one}.json").read_bytes()])[0] for one in ("first", "second"))
+    first, second = (readers.read([Path(f"{one}.json").read_bytes()])[0] for one in ("first", "second"))
     assert (first.status.overall_status, second.status.overall_status) == ("NOT_YET_RECRUITING", "RECRUITING")
     assert (second.target, second.title) == (120, "Walking")
     found = MemoryNode().run(app, "enter", "first.json", "second.json")

@@ -11,8 +11,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from consilium.applications.register import facts, forms, looking, registration
-from consilium.applications.register.facts import Heard, Timing
+from consilium.applications.register.formats import readers
+from consilium.applications.register.model import facts, registration
+from consilium.applications.register.model.facts import Heard, Timing
+from consilium.applications.register.operations import queries
 from consilium.applications.register.tests.samples import (
     PAIN,
     SAID_MS,
@@ -194,7 +196,7 @@ def test_what_is_no_registration_hides_nothing_in_a_browser(run_node: Callable[.
     )
     assert first == told([Heard(1, SAID_MS, registration.made(good))])
     assert others == [None] * len(others)
-    assert [looking.registration_of(one.encode()) for one in files[1:]] == others
+    assert [queries.registration_of(one.encode()) for one in files[1:]] == others
 
 
 def test_browsers_find_the_same_facts_in_real_trials(run_node: Callable[..., str], test_data: Path) -> None:
@@ -202,7 +204,7 @@ def test_browsers_find_the_same_facts_in_real_trials(run_node: Callable[..., str
     folders = [*(test_data / "trials/registry/history").iterdir()]
     files = [[one.read_bytes() for one in sorted(folder.iterdir())] for folder in folders]
     files += [[one.read_bytes()] for one in sorted((test_data / "trials/registry/ctgov-v2").iterdir())]
-    histories = [heard(*forms.read(one), said_ms=SAID_MS + 10**11) for one in files]
+    histories = [heard(*readers.read(one), said_ms=SAID_MS + 10**11) for one in files]
     assert in_a_browser(run_node, histories) == list(map(told, histories))
     written = [registration.written(one.registration).decode() for said in histories for one in said]
     assert None not in json.loads(

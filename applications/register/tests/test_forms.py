@@ -12,10 +12,11 @@ import pytest
 from fhir.resources.R4B.researchstudy import ResearchStudy as StudyOfR4
 from fhir.resources.researchstudy import ResearchStudy as StudyOfR5
 
-from consilium.applications.register import days, forms, numbers, registration
-from consilium.applications.register.facts import facts
-from consilium.applications.register.forms import Form
-from consilium.applications.register.registration import Registration
+from consilium.applications.register.formats import readers
+from consilium.applications.register.formats.readers import Form
+from consilium.applications.register.model import dates, registration, registry_numbers
+from consilium.applications.register.model.facts import facts
+from consilium.applications.register.model.registration import Registration
 from consilium.applications.register.tests.samples import drawn, heard, made, study
 from consilium.ledger.errors import Refused
 from tests.conftest import test_data as test_data
@@ -69,7 +70,7 @@ R4 = {
 
 
 def one(*files: Any) -> Registration:
-    (found,) = forms.read([raw if isinstance(raw, bytes) else json.dumps(raw).encode() for raw in files])
+    (found,) = readers.read([raw if isinstance(raw, bytes) else json.dumps(raw).encode() for raw in files])
     return found
 
 
@@ -119,7 +120,7 @@ def test_the_older_xml() -> None:
 
 
 def test_a_study_of_r4_and_its_xml() -> None:
-    from consilium.client.fhir.xml import xml_of
+    from consilium.formats.fhir.xml import xml_of
 
     found = one(R4)
     assert one(xml_of(R4).encode()) == found
@@ -147,7 +148,7 @@ def test_a_page_and_a_history_have_several() -> None:
     pages = [{"studies": [study(), study(number="NCT99000002")]}, [study(), study()]]
     history = {"history": {}, "versions": [{"version": 0, **study()}, {"version": 1, **study(people=1)}]}
     for value in (*pages, history):
-        assert len(forms.read([json.dumps(value).encode()])) == 2
+        assert len(readers.read([json.dumps(value).encode()])) == 2
 
 
 # --- what cannot be used ----------------------------------------------------------------------------------------------
@@ -217,7 +218,7 @@ def test_every_form_is_read_again(form: Form) -> None:
     chance = random.Random(form)
     for said in [drawn(chance) for _ in range(40)]:
         found = said[0].registration
-        files = forms.written([found], form)
+        files = readers.written([found], form)
         again = one(*files.values())
         if form == "ctgov":
             assert registration.written(again) == registration.written(found) or again.source != found.source
@@ -246,7 +247,7 @@ def test_the_same_registration_gives_the_same_bytes() -> None:
 
 @pytest.mark.parametrize("text", ["March 2, 2022", "March 2022", "2022-03-02", "", "soon"])
 def test_dates_in_words(text: str) -> None:
-    assert days.in_words(days.iso(text)) in (text, "March 2, 2022")
+    assert dates.in_words(dates.iso(text)) in (text, "March 2, 2022")
 
 
 @pytest.mark.parametrize(
@@ -260,7 +261,7 @@ def test_dates_in_words(text: str) -> None:
     ],
 )
 def test_other_registries_write_dates_otherwise(text: str, day: str) -> None:
-    assert days.iso(text) == day
+    assert dates.iso(text) == day
 
 
 @pytest.mark.parametrize(
@@ -279,7 +280,7 @@ def test_other_registries_write_dates_otherwise(text: str, day: str) -> None:
     ],
 )
 def test_a_number_however_it_is_typed(typed: str, number: str | None) -> None:
-    assert numbers.number_of(typed) == number
+    assert registry_numbers.number_of(typed) == number
 
 
 # --- real ones --------------------------------------------------------------------------------------------------------
@@ -292,7 +293,7 @@ def test_real_registrations_keep_what_they_say(test_data: Path) -> None:
         [path] for path in sorted(folder.glob("ctgov-v2/*.json"))
     ]
     for paths in [*files, [folder / "studies.psv", folder / "design_outcomes.psv"]]:
-        found = forms.read([path.read_bytes() for path in paths])
+        found = readers.read([path.read_bytes() for path in paths])
         for each in found:
             assert registration.written(one(registration.written(each))) == registration.written(each)
-            assert facts(heard(one(forms.written([each], "xml")[".xml"]))) == facts(heard(each))
+            assert facts(heard(one(readers.written([each], "xml")[".xml"]))) == facts(heard(each))

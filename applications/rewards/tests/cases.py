@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from consilium.applications.rewards import contract
-from consilium.client.acts import carried
+from consilium.client.operations.identity import carried
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.earning import about_key, programme_of
 from consilium.contracts.kernel.facts import FACTS, Fact, FactKind

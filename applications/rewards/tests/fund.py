@@ -10,9 +10,10 @@ from typing import Any
 from consilium.applications.accounts import client as accounts
 from consilium.applications.accounts.contract import Part, currency_of
 from consilium.applications.accounts.tests.bank import fund as pay_out
-from consilium.applications.rewards import client, codes, contract
+from consilium.applications.rewards import client, contract
 from consilium.applications.rewards.client import Places
-from consilium.applications.rewards.codes import Member
+from consilium.applications.rewards.model import codes
+from consilium.applications.rewards.model.codes import Member
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS

@@ -7,18 +7,21 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.accounts import client as accounts, voucher
+from consilium.applications.accounts import client as accounts
 from consilium.applications.accounts.contract import Part
-from consilium.applications.rewards import client, codes, contract
+from consilium.applications.accounts.model import voucher
+from consilium.applications.rewards import client, contract
+from consilium.applications.rewards.model import codes
 from consilium.applications.rewards.tests.fund import fund
-from consilium.applications.vaccination import certificate, client as vaccination
+from consilium.applications.vaccination import client as vaccination
+from consilium.applications.vaccination.model import certificate
 from consilium.applications.vaccination.tests.clinic import ada
-from consilium.client.official_numbers import official_number
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.earning import programme_of
+from consilium.formats.national_identifiers import official_number
 from consilium.ledger.errors import Refused
 from tests.unit.client.acting import code_of, later
-from tests.unit.node.finding.founders import founders
+from tests.unit.node.services.patient_index.founders import founders
 
 NUMBER = official_number("us-ssn", "536-22-8143")
 

@@ -10,24 +10,25 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-from consilium.applications.accounts import offers
+from consilium.appkit.cli import inputs, signing
+from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
+from consilium.applications.accounts import hooks
 from consilium.applications.accounts.tests.bank import fund as pay_out
-from consilium.applications.rewards import client, codes, contract
-from consilium.applications.rewards.codes import Member
-from consilium.applications.rewards.commands import app
+from consilium.applications.rewards import client, contract
+from consilium.applications.rewards.cli.commands import app
+from consilium.applications.rewards.model import codes
+from consilium.applications.rewards.model.codes import Member
 from consilium.applications.rewards.tests.fund import NAME, Fund
 from consilium.client import wallet as wallets
-from consilium.client.acts import patients
-from consilium.client.acts.patients import Member as Institution
-from consilium.client.terminal import inputs, signing
-from consilium.client.terminal.inputs import PASSPHRASE_VARIABLE
+from consilium.client.operations.identity import patients
+from consilium.client.operations.identity.patients import Member as Institution
 from consilium.client.wallet import Cost
 from consilium.ledger.errors import Refused
+from tests.unit.appkit.cli.memory import MemoryNode
 from tests.unit.client.acting import network
-from tests.unit.client.terminal.memory import MemoryNode
 from tests.unit.node.care import Ward
-from tests.unit.node.finding.founders import Founders, founders
 from tests.unit.node.harness import START_MS, wallet_of
+from tests.unit.node.services.patient_index.founders import Founders, founders
 
 PASSPHRASE = "a sentence of words"
 NORTH, SOUTH, WEST = (wallet_of(f"institution {number}").identity.hex() for number in range(3))
@@ -217,7 +218,7 @@ def test_a_file_is_no_slip_whatever_it_is_called() -> None:
 
 def test_other_applications_say_what_else_people_earn_by(monkeypatch: pytest.MonkeyPatch) -> None:
     key = codes.read_kept(CAME)
-    monkeypatch.setattr(offers, "earning_key", lambda text: key if text == "a visit" else None, raising=False)
+    monkeypatch.setattr(hooks, "earning_key", lambda text: key if text == "a visit" else None, raising=False)
     here = node(admitted, came)
     by_visit = here.run(app, "earn", ADA.code, "a visit")
     assert by_visit["code"] == here.run(app, "earn", ADA.code, key.seed.hex())["code"]

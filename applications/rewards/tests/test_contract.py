@@ -12,7 +12,7 @@ from consilium.applications.accounts.tests import cases as money
 from consilium.applications.rewards import contract
 from consilium.applications.rewards.tests import cases
 from consilium.applications.rewards.tests.cases import ADA, BOB, FUND, MARK, earning, seen, visit
-from consilium.client.acts import carried
+from consilium.client.operations.identity import carried
 from consilium.contracts.kernel.calendar import DAY_MS, day_of
 from consilium.ledger import codec
 from tests.unit.contracts.world import NORTH, SOUTH, WEST, Actor, World, some

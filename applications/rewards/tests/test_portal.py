@@ -6,10 +6,12 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.accounts import client as accounts, voucher
+from consilium.applications.accounts import client as accounts
 from consilium.applications.accounts.contract import Part, currency_of
-from consilium.applications.rewards import client, codes, contract
+from consilium.applications.accounts.model import voucher
+from consilium.applications.rewards import client, contract
 from consilium.applications.rewards.client import Places
+from consilium.applications.rewards.model import codes
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.earning import programme_of
 from tests.portal.conftest import (

@@ -8,7 +8,7 @@ from typing import Any
 
 from consilium.applications.supply import contract
 from consilium.applications.supply.contract import Goods
-from consilium.applications.supply.packs import Span
+from consilium.applications.supply.contract.packs import Span
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger import codec
 from tests.unit.contracts.golden_care_cases import Body, Case, Prepare, by

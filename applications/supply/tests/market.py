@@ -9,9 +9,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from consilium.applications.supply import client, keys
-from consilium.applications.supply.book import Book
-from consilium.applications.supply.capture import capture
+from consilium.applications.supply import client
+from consilium.applications.supply.model import gs1_keys
+from consilium.applications.supply.store.database import Book
+from consilium.applications.supply.workflows.capture import capture
 from consilium.client.session import Session
 from tests.unit.client.acting import DAY_MS, later, network
 from tests.unit.node.care import Ward
@@ -38,8 +39,8 @@ def lot(name: str = "A1", product: str = "9521001.055555") -> str:
     return f"urn:epc:class:lgtin:{product}.{name}"
 
 
-def key(number: int) -> keys.Pack:
-    return keys.Pack(GTIN, str(number))
+def key(number: int) -> gs1_keys.Pack:
+    return gs1_keys.Pack(GTIN, str(number))
 
 
 def event(number: int, who: str, step: str, items: Sequence[str] = (), **more: Any) -> dict[str, Any]:

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from consilium.applications.supply import keys
-from consilium.applications.supply.book import BOOK_VERSION, Book, Letter, Waiting
+from consilium.applications.supply.model import gs1_keys
+from consilium.applications.supply.store.database import BOOK_VERSION, Book, Letter, Waiting
 from consilium.ledger.errors import Refused
 
 LOT = b"l" * 16
@@ -77,7 +77,7 @@ async def test_killed_while_the_ledger_decides_it_says_what_is_open(
         assert await book.letters() == ([letter] if is_taken else [])
         await book.left(letter)
         assert await book.letters() == []
-        first = await book.pack(keys.Pack("1", "1"))
+        first = await book.pack(gs1_keys.Pack("1", "1"))
         assert first is not None
         assert first.inside == ("" if is_taken else "it's")
     await killed.__aexit__()

@@ -8,11 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from consilium.applications.supply import capture, client
-from consilium.applications.supply.codes import scanned
-from consilium.applications.supply.faults import NotValid
-from consilium.applications.supply.recalling import standing
-from consilium.applications.supply.shelf import recalls_here
+from consilium.applications.supply import client
+from consilium.applications.supply.formats.codes import scanned
+from consilium.applications.supply.formats.problems import NotValid
 from consilium.applications.supply.tests.market import (
     DAY,
     MAKER,
@@ -33,11 +31,14 @@ from consilium.applications.supply.tests.market import (
     trade,
     wrong,
 )
-from consilium.applications.supply.verify import verify
-from consilium.client import letters
+from consilium.applications.supply.workflows import capture
+from consilium.applications.supply.workflows.inventory import recalls_here
+from consilium.applications.supply.workflows.recalls import standing
+from consilium.applications.supply.workflows.verify import verify
+from consilium.client import private_data
+from consilium.config.simulated_clock import reach
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import VALIDITY_MAX_MS
-from consilium.node.local.clock import reach
 
 OUTSIDE = "9529990"
 
@@ -281,7 +282,7 @@ async def test_a_list_that_no_letter_holds_stops_nothing_else(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Once the ledger had such a shipment, nothing could be recorded any more: its list would never get away."""
-    monkeypatch.setattr(letters, "LETTER_BYTES_MAX", 400)
+    monkeypatch.setattr(private_data, "LETTER_BYTES_MAX", 400)
     async with trade(tmp_path) as here:
         many = [pack(number**7) for number in range(1, 100)]
         events = [made(0, many), sent(1, MAKER, WHOLESALER, many), sent(2, MAKER, WHOLESALER, [pack(1)])]

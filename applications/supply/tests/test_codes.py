@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 from hypothesis import given, strategies as st
 
-from consilium.applications.supply.codes import identified, read, scanned
-from consilium.applications.supply.keys import (
+from consilium.applications.supply.formats.codes import identified, read, scanned
+from consilium.applications.supply.formats.scans import GS, day_of
+from consilium.applications.supply.model.gs1_keys import (
     Case,
     Lot,
     Other,
@@ -23,7 +24,6 @@ from consilium.applications.supply.keys import (
     in_capitals,
     issued_under,
 )
-from consilium.applications.supply.scans import GS, day_of
 from consilium.ledger.errors import Refused
 from tests.conftest import test_data as test_data
 

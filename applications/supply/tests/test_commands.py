@@ -8,15 +8,15 @@ from typing import Any
 
 import pytest
 
+from consilium.appkit.cli import signing
+from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
 from consilium.applications.supply import client
-from consilium.applications.supply.commands import app
-from consilium.applications.supply.events import Commissioning, Shipping
+from consilium.applications.supply.cli.commands import app
+from consilium.applications.supply.model.events import Commissioning, Shipping
 from consilium.applications.supply.tests import papers
 from consilium.applications.supply.tests.traders import GTIN, LOT, Trade, code, trade
-from consilium.applications.supply.typed import gln_of
-from consilium.client.terminal import signing
-from consilium.client.terminal.inputs import PASSPHRASE_VARIABLE
-from tests.unit.client.terminal.memory import MemoryNode
+from consilium.applications.supply.workflows.typed_events import gln_of
+from tests.unit.appkit.cli.memory import MemoryNode
 from tests.unit.node.care import Ward
 from tests.unit.node.harness import START_MS, wallet_of
 

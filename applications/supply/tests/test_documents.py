@@ -13,11 +13,12 @@ from typing import Any
 import pytest
 from hypothesis import given, strategies as st
 
-from consilium.applications.supply import documents, events
-from consilium.applications.supply.documents import read
-from consilium.applications.supply.events import Amount, ErrorDeclaration, Measured
-from consilium.applications.supply.faults import FAULTS_MAX, NotValid
-from consilium.applications.supply.keys import Case, Lot, Pack, Product
+from consilium.applications.supply.formats import documents
+from consilium.applications.supply.formats.documents import read
+from consilium.applications.supply.formats.problems import FAULTS_MAX, NotValid
+from consilium.applications.supply.model import events
+from consilium.applications.supply.model.events import Amount, ErrorDeclaration, Measured
+from consilium.applications.supply.model.gs1_keys import Case, Lot, Pack, Product
 from consilium.applications.supply.tests.papers import (
     CASE,
     CONTEXT,

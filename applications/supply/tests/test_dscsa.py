@@ -6,9 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from consilium.applications.supply import dscsa, keys, shelf
-from consilium.applications.supply.events import VoidShipping
+from consilium.applications.supply.cli import dscsa
+from consilium.applications.supply.model import gs1_keys
+from consilium.applications.supply.model.events import VoidShipping
 from consilium.applications.supply.tests.traders import GTIN, LOT, code, trade
+from consilium.applications.supply.workflows import inventory
 from consilium.ledger.errors import Refused
 
 NAMES = """code;name;strength;form;container;address
@@ -23,7 +25,7 @@ async def test_a_statement_goes_with_a_shipment(tmp_path: Path) -> None:
         (tmp_path / "names.csv").write_text(NAMES.format(maker=maker.hex()))
         table = dscsa.read_table(tmp_path / "names.csv")
         book = there.maker.book
-        shipment = await shelf.shipment_of(book, keys.Pack(GTIN, "1001"))
+        shipment = await inventory.shipment_of(book, gs1_keys.Pack(GTIN, "1001"))
         paper = await dscsa.statement(book, maker, shipment, table)
         (told,) = paper.value["transaction_information"]
         assert (told["lot"], told["containers"], told["serial_numbers"]) == (LOT, 2, ["1001", "1002"])
@@ -42,13 +44,13 @@ async def test_a_tracing_request_is_answered_with_all_hand_overs(tmp_path: Path)
         await harbour.receive()
         await harbour.send(linden, 1002, is_return=True)
         await linden.receive()
-        paper = await dscsa.traced(linden.book, linden.session.identity, keys.Pack(GTIN, "1002"), {})
+        paper = await dscsa.traced(linden.book, linden.session.identity, gs1_keys.Pack(GTIN, "1002"), {})
         ways = [(one["sent"], one["is_return"]) for one in paper.value["transaction_information"]]
         assert ways == [(False, False), (True, False), (False, True)]
         assert paper.value["partners_to_notify"] == sorted(
             one.session.identity.hex() for one in (there.maker, harbour)
         )
-        lot = await dscsa.traced(linden.book, linden.session.identity, keys.Lot(GTIN, LOT), {})
+        lot = await dscsa.traced(linden.book, linden.session.identity, gs1_keys.Lot(GTIN, LOT), {})
         assert lot.value["transaction_information"][0]["containers"] == 2
 
 
@@ -57,7 +59,7 @@ async def test_what_was_called_off_changed_no_hands(tmp_path: Path) -> None:
         linden = there.linden
         await linden.send(there.harbour, 1001, 1002)
         await linden.record(VoidShipping, code(1001))
-        paper = await dscsa.traced(linden.book, linden.session.identity, keys.Pack(GTIN, "1001"), {})
+        paper = await dscsa.traced(linden.book, linden.session.identity, gs1_keys.Pack(GTIN, "1001"), {})
         assert [one["sent"] for one in paper.value["transaction_information"]] == [False]
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.supply.documents import read
+from consilium.applications.supply.formats.documents import read
 from consilium.applications.supply.tests.papers import PACKS, document, event, shipping
 from tests.conftest import test_data as test_data
 

@@ -8,8 +8,9 @@ from collections import Counter
 import msgspec
 import pytest
 
-from consilium.applications.supply import contract, packs
-from consilium.applications.supply.packs import Party, Span
+from consilium.applications.supply import contract
+from consilium.applications.supply.contract import packs
+from consilium.applications.supply.contract.packs import Party, Span
 from consilium.applications.supply.tests import cases
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.people import identity

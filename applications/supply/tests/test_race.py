@@ -10,10 +10,10 @@ import pytest
 
 from consilium.applications.supply import client, contract
 from consilium.applications.supply.contract import Goods
-from consilium.applications.supply.packs import Span
+from consilium.applications.supply.contract.packs import Span
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

@@ -8,9 +8,10 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.supply import client, recalling, shelf
-from consilium.applications.supply.events import Commissioning, VoidShipping
+from consilium.applications.supply import client
+from consilium.applications.supply.model.events import Commissioning, VoidShipping
 from consilium.applications.supply.tests.traders import GTIN, LOT, code, trade
+from consilium.applications.supply.workflows import inventory, recalls
 from consilium.client.session import RefusedByLedger
 
 
@@ -24,7 +25,7 @@ async def test_a_pharmacy_is_told_of_a_recall_when_it_comes(tmp_path: Path) -> N
                 yield event
 
         there.care.rpc.subscribe = subscribe  # type: ignore[attr-defined]
-        told = shelf.watched(there.linden.session, there.linden.book)
+        told = inventory.watched(there.linden.session, there.linden.book)
         (found,) = await anext(told)
         assert (found.row.lot.lot, found.row.packs["held"], found.recalled.reach) == (LOT, 2, "pharmacies")
         await told.aclose()  # type: ignore[attr-defined]
@@ -38,10 +39,10 @@ async def test_a_recall_that_was_begun_is_brought_to_its_end(tmp_path: Path) -> 
         lots = [one.id for one in await maker.book.lots(GTIN, LOT)]
         assert len(lots) == 2
         await client.recall(maker.session, lots[0], "patients")
-        await recalling.recall_all(maker.session, lots, "patients")
-        assert set(await recalling.recalled(maker.session)) == set(lots)
+        await recalls.recall_all(maker.session, lots, "patients")
+        assert set(await recalls.recalled(maker.session)) == set(lots)
         with pytest.raises(RefusedByLedger, match=r"supply\.recalled"):
-            await recalling.recall_all(maker.session, lots, "patients")
+            await recalls.recall_all(maker.session, lots, "patients")
 
 
 async def test_what_was_called_off_holds_up_nothing_that_arrives(tmp_path: Path) -> None:
@@ -49,13 +50,13 @@ async def test_what_was_called_off_holds_up_nothing_that_arrives(tmp_path: Path)
         maker, harbour = there.maker, there.harbour
         await maker.make(2001, 2002)
         await maker.send(harbour, 2001, 2002)
-        (coming,) = await shelf.coming(harbour.session, harbour.book)
+        (coming,) = await inventory.coming(harbour.session, harbour.book)
         assert coming.packs == 2
         await maker.record(VoidShipping, code(2001))
         await harbour.receive()
         await maker.send(harbour, 2001)
-        await shelf.coming(harbour.session, harbour.book)
+        await inventory.coming(harbour.session, harbour.book)
         await maker.record(VoidShipping, code(2001))
-        assert not shelf.all_of(await shelf.coming(harbour.session, harbour.book))
-        (row,) = await shelf.rows(harbour.book)
+        assert not inventory.all_of(await inventory.coming(harbour.session, harbour.book))
+        (row,) = await inventory.rows(harbour.book)
         assert row.packs == {"held": 1}

@@ -6,13 +6,16 @@ from pathlib import Path
 
 import pytest
 
-from consilium.applications.supply import client, contract, pages, selling, typed, words
-from consilium.applications.supply.codes import scanned
-from consilium.applications.supply.events import Commissioning, Receiving, Shipping
+from consilium.applications.supply import client, contract
+from consilium.applications.supply.cli import output, selling
+from consilium.applications.supply.formats.codes import scanned
+from consilium.applications.supply.model import serial_lookup
+from consilium.applications.supply.model.events import Commissioning, Receiving, Shipping
 from consilium.applications.supply.tests.traders import GTIN, LOT, Trader, code, trade
-from consilium.applications.supply.verify import Verdict, verify
-from consilium.client import letters
-from consilium.client.letters import letter_digest
+from consilium.applications.supply.workflows import typed_events
+from consilium.applications.supply.workflows.verify import Verdict, verify
+from consilium.client import private_data
+from consilium.client.private_data import letter_digest
 from consilium.ledger.errors import Refused
 
 OTHER = "09521001123464"
@@ -33,7 +36,7 @@ async def test_a_pack_that_came_with_its_list_is_known_from_the_own_book(tmp_pat
         found = await asked(there.linden, code(1001))
         assert found.against is None
         assert (found.source, found.number, found.sender) == ("book", LOT, there.maker.session.identity)
-        assert words.sentence(found).startswith("Yes")
+        assert output.sentence(found).startswith("Yes")
         assert await asked(there.linden, f"https://id.gs1.org/01/{GTIN}/21/1001") == found
         assert await asked(there.linden, f"]d201{GTIN}211001\x1d10{LOT}") == found
 
@@ -52,11 +55,11 @@ async def test_a_pack_is_refused_by_what_is_wrong_with_it(tmp_path: Path) -> Non
             found = await asked(who, code(1001))
             assert found.against is not None
             assert found.against.code == "supply.sold_already"
-            assert words.value("", found)["with"] == linden.session.identity.hex()
+            assert output.value("", found)["with"] == linden.session.identity.hex()
         assert (await asked(harbour, code(1001))).source == "maker"
         await client.recall(there.maker.session, found.lot, "patients")
         assert await reason(linden, code(1002)) == "supply.recalled"
-        assert words.sentence(await asked(linden, code(1002))).startswith("No. Its lot is recalled.")
+        assert output.sentence(await asked(linden, code(1002))).startswith("No. Its lot is recalled.")
 
 
 async def test_a_code_without_a_serial_number_says_what_its_lot_does(tmp_path: Path) -> None:
@@ -66,7 +69,7 @@ async def test_a_code_without_a_serial_number_says_what_its_lot_does(tmp_path: P
         await there.maker.record(Commissioning, vials, count=10, lot="V1", last_day=there.maker.day(30))
         found = await asked(there.maker, vials)
         assert (found.against, found.place) == (None, None)
-        assert "copy" in words.sentence(found)
+        assert "copy" in output.sentence(found)
         await client.recall(there.maker.session, found.lot, "pharmacies")
         assert await reason(there.maker, vials) == "supply.recalled"
 
@@ -75,15 +78,18 @@ async def test_nobody_else_writes_a_maker_s_list(tmp_path: Path) -> None:
     """Whoever reads the code on a pack could take the names of its next pages, for copies or to be in the way."""
     async with trade(tmp_path) as there:
         session, maker = there.harbour.session, there.maker.session.identity
-        copies = pages.page(OTHER, [pages.Entry("666", b"l" * 16, 0)])
+        copies = serial_lookup.page(OTHER, [serial_lookup.Entry("666", b"l" * 16, 0)])
         end_ms = session.clock_ms + 86_400_000
         for number in range(2):
-            name, key = pages.name_of(maker, OTHER, number), pages.key_of(maker, OTHER, number).public
+            name, key = (
+                serial_lookup.name_of(maker, OTHER, number),
+                serial_lookup.key_of(maker, OTHER, number).public,
+            )
             await client.describe(session, contract.Describe(name, key, end_ms, letter_digest(copies)))
-            await letters.leave(session, (), contract.PAGE_LETTER, name, copies)
+            await private_data.leave(session, (), contract.PAGE_LETTER, name, copies)
         packs = [f"(01){OTHER}(21){serial}" for serial in (7, 8)]
         await there.maker.record(Commissioning, *packs, lot="B", last_day=there.maker.day(30))
-        gln = await typed.gln_of(there.maker.book, there.linden.session.identity)
+        gln = await typed_events.gln_of(there.maker.book, there.linden.session.identity)
         await there.maker.record(Shipping, packs[0], receiver=gln)
         assert await reason(there.harbour, packs[0]) == "supply.on_its_way"
         assert await reason(there.harbour, f"(01){OTHER}(21)666") == "supply.not_listed"
@@ -102,13 +108,13 @@ async def test_what_verify_reads_is_sold(tmp_path: Path) -> None:
     async with trade(tmp_path) as there:
         await there.maker.make("AB7")
         assert (await asked(there.maker, small)).against is None
-        sale = await selling.prepared(there.maker.session, there.maker.book, typed.named([small]))
+        sale = await selling.prepared(there.maker.session, there.maker.book, typed_events.named([small]))
         await sale.sell(there.maker.session)
         assert sale.notes[0].serial == "AB7"
         assert await reason(there.maker, small) == "supply.sold_already"
 
         linden = there.linden
         await linden.record(Receiving, outside)
-        assert "nobody here can say whether it is genuine" in words.sentence(await asked(linden, outside))
+        assert "nobody here can say whether it is genuine" in output.sentence(await asked(linden, outside))
         with pytest.raises(Refused, match=r"supply\.expired"):
-            await selling.prepared(linden.session, linden.book, typed.named([f"{outside}(17)200131"]))
+            await selling.prepared(linden.session, linden.book, typed_events.named([f"{outside}(17)200131"]))

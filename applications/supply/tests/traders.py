@@ -10,9 +10,11 @@ from datetime import UTC, date, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
-from consilium.applications.supply import client, desk, shelf, typed
-from consilium.applications.supply.book import Book
-from consilium.applications.supply.events import Commissioning, Dispensing, Receiving, Shipping
+from consilium.applications.supply import client
+from consilium.applications.supply.cli import context
+from consilium.applications.supply.model.events import Commissioning, Dispensing, Receiving, Shipping
+from consilium.applications.supply.store.database import Book
+from consilium.applications.supply.workflows import inventory, typed_events
 from consilium.client.session import Session
 from tests.unit.client.acting import network
 from tests.unit.node.care import Ward
@@ -35,23 +37,25 @@ class Trader:
     book: Book
 
     async def record(self, kind: Any, *codes: str, **more: Any) -> None:
-        named = typed.named(codes, more.pop("count", None))
-        await desk.record(self.session, self.book, typed.told(kind, named, self.session.clock_ms, **more))
+        named = typed_events.named(codes, more.pop("count", None))
+        await context.record(
+            self.session, self.book, typed_events.told(kind, named, self.session.clock_ms, **more)
+        )
 
     async def make(self, *serials: object, days: int = 400) -> None:
         await self.record(Commissioning, *map(code, serials), lot=LOT, last_day=self.day(days))
 
     async def send(self, to: Trader, *serials: object, **more: Any) -> None:
-        gln = await typed.gln_of(self.book, to.session.identity)
+        gln = await typed_events.gln_of(self.book, to.session.identity)
         await self.record(Shipping, *map(code, serials), receiver=gln, **more)
 
     async def receive(self) -> None:
         """What is on its way; another node may be a moment behind its sender's."""
         async with asyncio.timeout(30):
-            while not (named := shelf.all_of(await shelf.coming(self.session, self.book))):  # noqa: ASYNC110
+            while not (named := inventory.all_of(await inventory.coming(self.session, self.book))):  # noqa: ASYNC110
                 await asyncio.sleep(0.1)
-        told = typed.told(Receiving, named, self.session.clock_ms)
-        await desk.record(self.session, self.book, told)
+        told = typed_events.told(Receiving, named, self.session.clock_ms)
+        await context.record(self.session, self.book, told)
 
     async def sell(self, *serials: object) -> None:
         await self.record(Dispensing, *map(code, serials))

@@ -7,8 +7,15 @@ from __future__ import annotations
 
 from hashlib import sha256
 
-from consilium.applications.trials import drawing, papers, participants, recording, recruitment, trial
-from consilium.client.acts import carried
+from consilium.applications.trials.contract import (
+    data,
+    documents as papers,
+    participants,
+    randomisation as drawing,
+    recruitment,
+    trial,
+)
+from consilium.client.operations.identity import carried
 from consilium.contracts.network import documents
 from consilium.ledger.crypto import SigningKey
 from tests.unit.contracts import world as w
@@ -108,12 +115,12 @@ def revealing(who: Actor = NORTH, seed: bytes = SEED) -> drawing.Reveal:
     return drawing.Reveal(TRIAL, who.id, seed)
 
 
-def recording_(number: int = 1, entries: int = 3, corrections: int = 1) -> recording.Record:
-    return recording.Record(TRIAL, number, entries, corrections, w.some("root", 32), LETTER)
+def recording_(number: int = 1, entries: int = 3, corrections: int = 1) -> data.Record:
+    return data.Record(TRIAL, number, entries, corrections, w.some("root", 32), LETTER)
 
 
-def reporting(outcomes: bytes = OUTCOMES) -> recording.Report:
-    return recording.Report(TRIAL, document(REPORT, "report"), outcomes)
+def reporting(outcomes: bytes = OUTCOMES) -> data.Report:
+    return data.Report(TRIAL, document(REPORT, "report"), outcomes)
 
 
 def answering(sealed: bytes | None = LETTER, site: Actor = SOUTH) -> Body:
@@ -129,11 +136,11 @@ def answering(sealed: bytes | None = LETTER, site: Actor = SOUTH) -> Body:
 WANTED = document(b"{}", recruitment.CALL)
 CALLED = publishing(b"{}", recruitment.CALL)
 INVITE = recruitment.Invite(INVITATION, TRIAL, WANTED, BOB.public, LETTER)
-PLAN = recording.Plan(TRIAL, w.some("plan", 32))
-LOCK = recording.Lock(TRIAL)
+PLAN = data.Plan(TRIAL, w.some("plan", 32))
+LOCK = data.Lock(TRIAL)
 DRAW = drawing.Draw(TRIAL, w.some("list", 32))
-ALERT = recording.Alert(TRIAL, REACTION, 7)
-NOTIFY = recording.Notify(REACTION, LETTER)
+ALERT = data.Alert(TRIAL, REACTION, 7)
+NOTIFY = data.Notify(REACTION, LETTER)
 INTERIM = drawing.Interim(TRIAL, 1, LETTER)
 ADMIT = trial.Admit(TRIAL, SOUTH.id, WEST.id)
 

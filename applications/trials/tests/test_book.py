@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from consilium.applications.trials import book as books
-from consilium.applications.trials.book import Batch, Book, Person
-from consilium.applications.trials.sealed import Entry
+from consilium.applications.trials import store as books
+from consilium.applications.trials.model.private_data import Entry
+from consilium.applications.trials.store import Batch, Book, Person
 from tests.unit.client.acting import code_of
 
 WHO = bytes(16)

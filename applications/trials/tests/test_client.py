@@ -9,24 +9,23 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from consilium.applications.trials import (
-    client,
-    drawing,
+from consilium.applications.trials import client
+from consilium.applications.trials.cli import output
+from consilium.applications.trials.contract import randomisation
+from consilium.applications.trials.contract.trial import Apart, Design, Drawing
+from consilium.applications.trials.model import audit_trail, participant_key
+from consilium.applications.trials.operations import (
+    data_entry,
     emergency,
-    entering,
-    keeping,
-    looking,
-    numbers,
+    national_identifiers,
+    queries,
     results,
     safety,
-    slip,
-    trail,
-    words,
+    unblinded,
 )
-from consilium.applications.trials.book import Book, Person
-from consilium.applications.trials.trial import Apart, Design, Drawing
+from consilium.applications.trials.store import Book, Person
+from consilium.config.simulated_clock import reach
 from consilium.contracts.kernel.calendar import is_quarter_day
-from consilium.node.local.clock import reach
 from tests.unit.client.acting import DAY_MS, code_of, later, network, staff
 from tests.unit.node.care import Ward
 
@@ -55,19 +54,21 @@ async def begun(care: Ward, places: int = 40, **options: object) -> bytes:
     return made
 
 
-async def enrolled(care: Ward, made: bytes, tag: numbers.Tagger | None = None) -> slip.Slip:
-    own = slip.new()
+async def enrolled(
+    care: Ward, made: bytes, tag: national_identifiers.Tagger | None = None
+) -> participant_key.Slip:
+    own = participant_key.new()
     signed = own.consent(care.north.chain_id, made, care.south.identity, 1, until_ms=later(care))
     await client.consent(care.south, signed)
     await client.enrol(care.south, own.participant, tag)
     return own
 
 
-def known_as(person: str) -> numbers.Tagger:
+def known_as(person: str) -> national_identifiers.Tagger:
     """The tags of somebody, as custodians make them: another one for each trial."""
 
     async def tag(which: bytes) -> bytes:
-        return trail.merkle_root([which, person.encode()])
+        return audit_trail.merkle_root([which, person.encode()])
 
     return tag
 
@@ -84,16 +85,16 @@ async def test_from_the_first_participant_to_the_report(tmp_path: Path) -> None:
         for place, own in enumerate(slips):
             await client.randomise(care.south, own.participant, place % 2)
         assert await client.assign(care.west, made) == [one.participant for one in slips]
-        told = {one.participant: (await keeping.arm(care.west, one.participant)).arm for one in slips}
-        assert await code_of(keeping.arm(care.south, slips[0].participant)) == "letters.not_yours"
+        told = {one.participant: (await unblinded.arm(care.west, one.participant)).arm for one in slips}
+        assert await code_of(unblinded.arm(care.south, slips[0].participant)) == "letters.not_yours"
         async with Book(tmp_path / "south.book") as book:
             for own in slips:
-                await entering.enter(care.south, book, own.participant, "pain", "6", by="Dr Lee")
-            await entering.correct(care.south, book, 1, "4", by="Dr Lee", reason="misread")
+                await data_entry.enter(care.south, book, own.participant, "pain", "6", by="Dr Lee")
+            await data_entry.correct(care.south, book, 1, "4", by="Dr Lee", reason="misread")
             await client.record(care.south, made, book)
-        entries = await entering.read(care.north, made, care.south.identity)
-        assert [one.value for one in trail.current(entries)] == ["4", "6", "6", "6", "6"]
-        assert [one.value for one in trail.history(entries, 6)] == ["6", "4"]
+        entries = await data_entry.read(care.north, made, care.south.identity)
+        assert [one.value for one in audit_trail.current(entries)] == ["4", "6", "6", "6", "6"]
+        assert [one.value for one in audit_trail.history(entries, 6)] == ["6", "4"]
         assert await code_of(results.look(care.west, made)) == "trials.unknown"
         await client.interim(care.west, made)
         (row,) = await results.look(care.west, made)  # the monitors, on the way
@@ -106,13 +107,13 @@ async def test_from_the_first_participant_to_the_report(tmp_path: Path) -> None:
         assert await code_of(client.report(care.north, made, b"It helps.", OUTCOMES)) == "trials.not_ready"
         assert care.node.executor.store.tip.height == height  # nothing is published
         await client.reveal(care.north, made)
-        assert await code_of(keeping.check(care.west, made)) == "trials.not_ready"
+        assert await code_of(unblinded.check(care.west, made)) == "trials.not_ready"
         await client.reveal(care.west, made, care.south.identity)  # the keeper, for who does not
-        assert (await keeping.check(care.south, made)).arms == told
+        assert (await unblinded.check(care.south, made)).arms == told
         other = client.report(care.north, made, b"They walk further.", ["walking distance"])
         assert await code_of(other) == "trials.other_outcomes"
         await client.report(care.north, made, b"It helps.", OUTCOMES)
-        assert (await looking.course(care.south, made)).reports == 1
+        assert (await queries.course(care.south, made)).reports == 1
 
 
 async def test_what_is_typed_twice_counts_once(tmp_path: Path) -> None:
@@ -120,14 +121,14 @@ async def test_what_is_typed_twice_counts_once(tmp_path: Path) -> None:
         own = await enrolled(care, made)
         async with Book(tmp_path / "south.book") as book:
             what = care.south, book, own.participant, "pain"
-            await entering.enter(*what, "6", by="Dr Lee")
-            assert await code_of(entering.enter(*what, "6", by="Dr Lee")) == "trials.entered_already"
-            assert await code_of(entering.enter(*what, "5", by="Dr Lee")) == "trials.entered_already"
+            await data_entry.enter(*what, "6", by="Dr Lee")
+            assert await code_of(data_entry.enter(*what, "6", by="Dr Lee")) == "trials.entered_already"
+            assert await code_of(data_entry.enter(*what, "5", by="Dr Lee")) == "trials.entered_already"
             for _ in range(2):
                 assert (
-                    await entering.correct(care.south, book, 1, "5", by="Dr Lee", reason="misread")
+                    await data_entry.correct(care.south, book, 1, "5", by="Dr Lee", reason="misread")
                 ).number == 2
-            others = entering.enter(care.north, book, own.participant, "weight", "70", by="Dr Lee")
+            others = data_entry.enter(care.north, book, own.participant, "weight", "70", by="Dr Lee")
             assert await code_of(others) == "trials.not_yours"
             other, _ = await client.begin(care.west, care.north.identity, None)
             await client.admit(care.west, other, care.south.identity)
@@ -150,12 +151,12 @@ async def test_a_participant_leaves_from_anywhere_and_nothing_is_added(tmp_path:
     async with running() as (care, made):
         own = await enrolled(care, made)
         async with Book(tmp_path / "south.book") as book:
-            await entering.enter(care.south, book, own.participant, "pain", "6", by="Dr Lee")
+            await data_entry.enter(care.south, book, own.participant, "pain", "6", by="Dr Lee")
             await client.leave(care.west, own.leave(care.north.chain_id, until_ms=later(care)))
-            more = entering.enter(care.south, book, own.participant, "pain", "5", by="Dr Lee")
+            more = data_entry.enter(care.south, book, own.participant, "pain", "5", by="Dr Lee")
             assert await code_of(more) == "trials.left"
             await client.record(care.south, made, book)  # what was there stays
-        assert len(await entering.read(care.north, made, care.south.identity)) == 1
+        assert len(await data_entry.read(care.north, made, care.south.identity)) == 1
 
 
 async def test_an_emergency_is_opened_without_a_node_and_entered_afterwards(tmp_path: Path) -> None:
@@ -172,12 +173,12 @@ async def test_an_emergency_is_opened_without_a_node_and_entered_afterwards(tmp_
         (tmp_path / emergency.LOG).write_bytes(b'{"participant":"')  # a power cut, at the opening before
         found = emergency.open_now(tmp_path, wallet, own.participant, "overdose", at_ms)
         care.rpc.fail.clear()
-        assert found.arm == (await keeping.arm(care.west, own.participant)).arm
+        assert found.arm == (await unblinded.arm(care.west, own.participant)).arm
         assert await client.unblind(care.west, tmp_path) == [own.participant]
         assert await client.unblind(care.west, tmp_path) == []
-        entry = await care.north.state(drawing.OPENINGS, own.participant)
-        assert entry.hour_ms % drawing.HOUR_MS == 0
-        assert (await looking.course(care.north, made)).opened == 1
+        entry = await care.north.state(randomisation.OPENINGS, own.participant)
+        assert entry.hour_ms % randomisation.HOUR_MS == 0
+        assert (await queries.course(care.north, made)).opened == 1
         assert await code_of(client.unblind(care.west, tmp_path / "typo")) == "trials.unknown"
 
         reaction, _ = await client.alert(care.north, made, fatal=True)
@@ -189,7 +190,7 @@ async def test_an_emergency_is_opened_without_a_node_and_entered_afterwards(tmp_
             (care.north, [report, None]),
             (care.west, [None, "overdose"]),
         ):
-            seen = words.safety(await safety.look(reader, made), at_ms).value
+            seen = output.safety(await safety.look(reader, made), at_ms).value
             assert [seen["reactions"][0]["report"], seen["openings"][0]["reason"]] == texts
 
 
@@ -220,24 +221,24 @@ async def test_who_comes_of_age_consents_in_person_and_the_chain_shows_nothing(t
         before = care.node.executor.store.tip.height
         async with Book(tmp_path / "south.book") as book:
             await book.know(Person(participant=own.participant, name="P01", of_age_ms=later(care)))
-            early = entering.grown(care.south, book, own.participant, by="Dr Lee")
+            early = data_entry.grown(care.south, book, own.participant, by="Dr Lee")
             assert await code_of(early) == "trials.not_of_age"
             await book.know(Person(participant=own.participant, name="P01", of_age_ms=later(care, -1)))
-            late = entering.enter(care.south, book, own.participant, "pain", "6", by="Dr Lee")
+            late = data_entry.enter(care.south, book, own.participant, "pain", "6", by="Dr Lee")
             assert await code_of(late) == "trials.of_age"
-            adult = await entering.grown(care.south, book, own.participant, by="Dr Lee")
-            await entering.enter(care.south, book, own.participant, "pain", "6", by="Dr Lee")
+            adult = await data_entry.grown(care.south, book, own.participant, by="Dr Lee")
+            await data_entry.enter(care.south, book, own.participant, "pain", "6", by="Dr Lee")
             assert care.node.executor.store.tip.height == before
-            assert is_quarter_day(entering.own_consent(book, own.participant).body.act.not_after)
-            await client.consent(care.south, entering.own_consent(book, own.participant))
+            assert is_quarter_day(data_entry.own_consent(book, own.participant).body.act.not_after)
+            await client.consent(care.south, data_entry.own_consent(book, own.participant))
         assert (
             await code_of(client.leave(care.west, own.leave(care.north.chain_id, until_ms=later(care))))
             == "carried.bad_signature"
         )
-        assert (await looking.speaker(care.west, adult))[0] == own.participant
+        assert (await queries.speaker(care.west, adult))[0] == own.participant
         gone = adult.leave(care.north.chain_id, until_ms=later(care), participant=own.participant)
         await client.leave(care.west, gone)
-        assert (await looking.participant(care.north, own.participant)).state == "left"
+        assert (await queries.participant(care.north, own.participant)).state == "left"
 
 
 async def test_who_signs_an_entry_belongs_to_the_site(tmp_path: Path) -> None:
@@ -246,14 +247,14 @@ async def test_who_signs_an_entry_belongs_to_the_site(tmp_path: Path) -> None:
         own = await enrolled(care, made)
         async with Book(tmp_path / "south.book") as book:
             what = care.south, book, own.participant
-            one = await entering.enter(*what, "pain", "6", by="Dr Lee", signer=lee)
+            one = await data_entry.enter(*what, "pain", "6", by="Dr Lee", signer=lee)
             forged = msgspec.structs.replace(one, number=2, value="1")
             assert await code_of(book.add(forged)) == "trials.broken_trail"
             await client.record(care.south, made, book)
-            assert len(await entering.read(care.north, made, care.south.identity)) == 1
-            await entering.enter(*what, "pain again", "7", by="Dr Lee", signer=stranger)
+            assert len(await data_entry.read(care.north, made, care.south.identity)) == 1
+            await data_entry.enter(*what, "pain again", "7", by="Dr Lee", signer=stranger)
             await client.record(care.south, made, book)
-        refused = entering.read(care.north, made, care.south.identity)
+        refused = data_entry.read(care.north, made, care.south.identity)
         assert await code_of(refused) == "trials.broken_trail"
 
 
@@ -261,7 +262,7 @@ async def test_a_batch_that_broke_off_is_handed_in_once(tmp_path: Path) -> None:
     async with running() as (care, made):
         own = await enrolled(care, made)
         async with Book(tmp_path / "south.book") as book:
-            await entering.enter(care.south, book, own.participant, "pain", "6", by="Dr Lee")
+            await data_entry.enter(care.south, book, own.participant, "pain", "6", by="Dr Lee")
             care.rpc.fail["letters.leave"] = [ConnectionError("the line breaks")]
             with pytest.raises(ConnectionError):
                 await client.record(care.south, made, book)
@@ -269,7 +270,7 @@ async def test_a_batch_that_broke_off_is_handed_in_once(tmp_path: Path) -> None:
             assert await client.record(care.south, made, book) == []
         async with Book(tmp_path / "older.book") as older:
             assert await code_of(client.record(care.south, made, older)) == "trials.bad_book"
-        assert len(await entering.read(care.north, made, care.south.identity)) == 1
+        assert len(await data_entry.read(care.north, made, care.south.identity)) == 1
 
 
 async def test_a_site_cannot_be_a_keeper() -> None:

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 from rich.console import Console
 
+from consilium.appkit.demo_output import Stage, Teller
 from consilium.applications.trials import client, demo
-from consilium.applications.trials.abreast import abreast
-from consilium.client.acts import patients
-from consilium.client.terminal.telling import Stage, Teller
-from consilium.node.testing import LocalCluster
+from consilium.applications.trials.operations.sync import abreast
+from consilium.client.operations.identity import patients
+from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]

@@ -9,13 +9,15 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.trials import client, commands_looking, commands_site, slip
-from consilium.applications.trials.book import Book, Person
+from consilium.applications.trials import client
+from consilium.applications.trials.cli import queries, site
+from consilium.applications.trials.model import participant_key
+from consilium.applications.trials.store import Book, Person
 from consilium.applications.trials.tests.test_client import begun, enrolled
 from consilium.applications.trials.tests.test_odm import FILE
 from consilium.client.wallet import Wallet
+from tests.unit.appkit.cli.memory import MemoryNode
 from tests.unit.client.acting import later
-from tests.unit.client.terminal.memory import MemoryNode
 from tests.unit.node.care import Ward
 from tests.unit.node.harness import wallet_of
 
@@ -37,23 +39,23 @@ def test_what_is_typed_wrongly_is_named_with_what_would_do() -> None:
         ("leave", "TRIAL-ABCD"): "28 letters",
     }
     for typed, told in wrong.items():
-        refused = node.run(commands_looking.app, *typed, status=1 if typed[0] == "leave" else 2)
+        refused = node.run(queries.app, *typed, status=1 if typed[0] == "leave" else 2)
         assert told in refused["error"]["detail"]
 
 
 def test_a_lot_is_the_one_of_the_rfc() -> None:
     sources = ("--source", "9319", "--source", "2,5,12,8,10", "--source", "9,18,26,34,41,45")
-    found = MemoryNode().run(commands_looking.app, "lots", "25", "--draw", "10", *sources)
+    found = MemoryNode().run(queries.app, "lots", "25", "--draw", "10", *sources)
     assert found["chosen"] == [17, 7, 2, 16, 25, 23, 8, 24, 19, 13]
 
 
 def test_a_site_learns_at_once_what_would_be_taken(monkeypatch: pytest.MonkeyPatch) -> None:
     """A name that nobody has, and an entry that is not there."""
     trial = "9f" * 16
-    who = MemoryNode().run(commands_site.app, "discharge", trial, "P01", status=1)
+    who = MemoryNode().run(site.app, "discharge", trial, "P01", status=1)
     assert "nobody yet" in who["error"]["detail"]
     entry = ("correct", trial, "3", "26", "--by", "Dr Lee")
-    assert MemoryNode().run(commands_site.app, *entry, status=1)["error"]["code"] == "trials.broken_trail"
+    assert MemoryNode().run(site.app, *entry, status=1)["error"]["code"] == "trials.broken_trail"
 
 
 def test_who_lost_their_slip_gets_another() -> None:
@@ -66,16 +68,16 @@ def test_who_lost_their_slip_gets_another() -> None:
             await book.know(Person(participant=own.participant, name="P01"))
 
     typed = ("consent", trial.hex(), "p01", "--book", "site.book")
-    refused = Site(prepare).run(commands_site.app, *typed, status=1)
+    refused = Site(prepare).run(site.app, *typed, status=1)
     assert refused["error"]["code"] == "trials.name_taken"
     Path("site.book").unlink()
-    made = Site(prepare).run(commands_site.app, *typed, "--lost")
-    assert slip.read(made["code"]).participant.hex() != made["participant"]
+    made = Site(prepare).run(site.app, *typed, "--lost")
+    assert participant_key.read(made["code"]).participant.hex() != made["participant"]
 
 
 def test_files_that_are_none_are_refused_before_anything_is_written() -> None:
     Path("data.xml").write_bytes(FILE[:40])
-    refused = MemoryNode().run(commands_site.app, "import", "9f" * 16, "data.xml", status=2)
+    refused = MemoryNode().run(site.app, "import", "9f" * 16, "data.xml", status=2)
     assert refused["error"]["code"] == "bundle.not_xml"
     assert not Path("trials").exists()
 
@@ -93,9 +95,7 @@ def test_a_site_sees_who_signs_again_and_takes_no_consent_that_does_not_hold(tmp
             await book.know(Person(participant=own.participant, name="P01", of_age_ms=later(care, -1)))
 
     def run(verb: str, *typed: str, status: int = 1) -> Any:
-        return Site(prepare).run(
-            commands_site.app, verb, trial.hex(), *typed, "--book", "site.book", status=status
-        )
+        return Site(prepare).run(site.app, verb, trial.hex(), *typed, "--book", "site.book", status=status)
 
     (one,) = run("people", status=0)
     assert (one["name"], one["form"], one["sign_by_ms"] is None) == ("P01", 1, False)
@@ -108,6 +108,6 @@ def test_a_site_sees_who_signs_again_and_takes_no_consent_that_does_not_hold(tmp
 
 def test_who_only_looks_is_told_a_refusal() -> None:
     """In a process of its own: this one has imported the contract, and with it all codes."""
-    program = f"import {commands_looking.__name__} as commands; print(commands.looking.trial.UNKNOWN())"
+    program = f"import {queries.__name__} as commands; print(commands.looking.trial.UNKNOWN())"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
     assert done.stdout.startswith("trials.unknown: "), done.stderr

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from consilium.applications.trials import drawing, papers, participants, recording, trial
+from consilium.applications.trials.contract import data, documents, participants, randomisation, trial
 from consilium.applications.trials.tests import cases
 from consilium.applications.trials.tests.cases import ANN, BOB, FRESH, TRIAL
 from tests.unit.contracts import world as w
@@ -94,18 +94,18 @@ def test_arms_are_revealed_with_both_seeds() -> None:
     assert world.refused(NORTH, cases.revealing(SOUTH, cases.OTHER_SEED)) == "trials.not_yours"
     go(world, (WEST, cases.revealing(SOUTH, cases.OTHER_SEED)))
     assert course(world).revealed_ms == world.time_ms
-    seeds = [drawing.SEEDS.get(world.state, TRIAL, who.id).seed for who in (NORTH, SOUTH)]
+    seeds = [randomisation.SEEDS.get(world.state, TRIAL, who.id).seed for who in (NORTH, SOUTH)]
     assert seeds == [cases.SEED, cases.OTHER_SEED]
 
 
 def test_the_plan_is_final_once_one_seed_is_revealed() -> None:
     """The sponsor gave the other one, and so knows all arms."""
     world = lived(*cases.LOCKED, (WEST, cases.revealing(SOUTH, cases.OTHER_SEED)))
-    assert world.refused(NORTH, recording.Plan(TRIAL, w.some("a better plan", 32))) == "trials.locked"
+    assert world.refused(NORTH, data.Plan(TRIAL, w.some("a better plan", 32))) == "trials.locked"
 
 
 def test_a_protocol_that_is_taken_back_enrols_nobody(world: World) -> None:
-    go(world, (SOUTH, cases.consenting()), (SOUTH, papers.Revoke(TRIAL, "protocol", 1)))
+    go(world, (SOUTH, cases.consenting()), (SOUTH, documents.Revoke(TRIAL, "protocol", 1)))
     assert world.refused(SOUTH, cases.enrolling()) == "trials.not_approved"
 
 
@@ -142,12 +142,12 @@ def test_a_late_report_of_a_reaction_is_taken(world: World) -> None:
     go(world, (NORTH, cases.ALERT))
     world.time_ms += 9 * w.DAY_MS
     go(world, (NORTH, cases.NOTIFY))
-    known = recording.REACTIONS.get(world.state, cases.REACTION)
+    known = data.REACTIONS.get(world.state, cases.REACTION)
     assert known.told_ms > known.due_ms
 
 
 def test_the_last_day_for_a_report_counts_whole(world: World) -> None:
     go(world, (NORTH, cases.ALERT))
-    known = recording.REACTIONS.get(world.state, cases.REACTION)
+    known = data.REACTIONS.get(world.state, cases.REACTION)
     eighth_ms = (known.learnt_ms // w.DAY_MS + 8) * w.DAY_MS
     assert (known.is_late(eighth_ms - 1), known.is_late(eighth_ms)) == (False, True)

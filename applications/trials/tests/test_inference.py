@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from consilium.applications.trials import client, emergency, entering, looking
-from consilium.applications.trials.book import Book, Person
+from consilium.applications.trials import client
+from consilium.applications.trials.contract.trial import Apart
+from consilium.applications.trials.operations import data_entry, emergency, queries
+from consilium.applications.trials.store import Book, Person
 from consilium.applications.trials.tests.test_client import begun, enrolled, known_as
-from consilium.applications.trials.trial import Apart
 from tests.unit.client.acting import DAY_MS, later, network
 
 SAID = ("Ada Example", "visit 1/pain", "sixty-two", "Dr Lee", "digits swapped", "overdose", "ada")
@@ -35,8 +36,8 @@ async def test_nothing_of_a_person_is_on_the_chain_and_two_trials_have_nothing_i
                 await book.know(
                     Person(participant=own.participant, name=SAID[0], of_age_ms=later(care, DAY_MS))
                 )
-                await entering.enter(care.south, book, own.participant, SAID[1], SAID[2], by=SAID[3])
-                await entering.correct(care.south, book, 1, "26", by=SAID[3], reason=SAID[4])
+                await data_entry.enter(care.south, book, own.participant, SAID[1], SAID[2], by=SAID[3])
+                await data_entry.correct(care.south, book, 1, "26", by=SAID[3], reason=SAID[4])
                 await client.record(care.south, made, book)
             folder = tmp_path / f"desk {place}"
             await emergency.stock(care.west, made, folder)
@@ -47,7 +48,7 @@ async def test_nothing_of_a_person_is_on_the_chain_and_two_trials_have_nothing_i
         for chain in chains:
             assert not [one for one in SAID if one.encode() in chain]
         # What the participant's acts left there in one trial stands nowhere in the other.
-        people = [next(iter(await looking.people(care.north, made))) for made in (first, second)]
+        people = [next(iter(await queries.people(care.north, made))) for made in (first, second)]
         tags = [await known_as("ada")(made) for made in (first, second)]
         for here, there in ((0, 1), (1, 0)):
             assert people[here] in chains[here]

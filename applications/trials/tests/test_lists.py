@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 from hypothesis import given, strategies as st
 
-from consilium.applications.trials import lists, published
-from consilium.applications.trials.trial import Design
+from consilium.applications.trials.contract.trial import Design
+from consilium.applications.trials.formats import randomisation_file
+from consilium.applications.trials.model import allocation_list
 from consilium.ledger.errors import Refused
 from tests.conftest import test_data as test_data
 
@@ -20,30 +21,34 @@ DESIGN = Design([2, 1], [3, 6], 2, 30)
 @given(st.binary(min_size=32, max_size=32), st.sampled_from([([1, 1], 4), ([2, 1], 6), ([1, 1, 1], 3)]))
 def test_every_block_has_each_arms_share(seed: bytes, shape: tuple[list[int], int]) -> None:
     shares, length = shape
-    secret = lists.secret_of([seed, SEEDS[0]])
+    secret = allocation_list.secret_of([seed, SEEDS[0]])
     for number in range(5):
-        arms = lists.block(secret, "0", number, length, shares)
+        arms = allocation_list.block(secret, "0", number, length, shares)
         assert [arms.count(arm) * sum(shares) for arm in range(len(shares))] == [
             one * length for one in shares
         ]
 
 
 def test_an_arm_is_proved_at_its_place_and_at_no_other() -> None:
-    made = lists.make(SEEDS, DESIGN)
-    assert made.root == lists.make(SEEDS, DESIGN).root != lists.make(SEEDS[::-1], DESIGN).root
+    made = allocation_list.make(SEEDS, DESIGN)
+    assert (
+        made.root
+        == allocation_list.make(SEEDS, DESIGN).root
+        != allocation_list.make(SEEDS[::-1], DESIGN).root
+    )
     arm, salt, proof = made.arms[1][7], made.salt(1, 7), made.proof(1, 7)
-    assert lists.stands(made.root, DESIGN, salt, 1, 7, arm, proof)
-    assert not lists.stands(made.root, DESIGN, salt, 1, 7, 1 - arm, proof)
-    assert not lists.stands(made.root, DESIGN, salt, 1, 8, arm, proof)
-    assert not lists.stands(made.root, DESIGN, salt, 0, 7, arm, proof)
-    assert not lists.stands(made.root, DESIGN, made.salt(1, 8), 1, 7, arm, proof)
+    assert allocation_list.stands(made.root, DESIGN, salt, 1, 7, arm, proof)
+    assert not allocation_list.stands(made.root, DESIGN, salt, 1, 7, 1 - arm, proof)
+    assert not allocation_list.stands(made.root, DESIGN, salt, 1, 8, arm, proof)
+    assert not allocation_list.stands(made.root, DESIGN, salt, 0, 7, arm, proof)
+    assert not allocation_list.stands(made.root, DESIGN, made.salt(1, 8), 1, 7, arm, proof)
 
 
 def test_lengths_of_blocks_vary_where_there_are_several() -> None:
     """Who sees arms could otherwise count to the end of a block."""
-    secret = lists.secret_of(SEEDS)
-    mixed = lists.stratum_list(secret, "0", Design([1, 1], [4, 6], 1, 120))
-    fours = lists.stratum_list(secret, "0", Design([1, 1], [4], 1, 120))
+    secret = allocation_list.secret_of(SEEDS)
+    mixed = allocation_list.stratum_list(secret, "0", Design([1, 1], [4, 6], 1, 120))
+    fours = allocation_list.stratum_list(secret, "0", Design([1, 1], [4], 1, 120))
     assert any(mixed[at : at + 4].count(0) != 2 for at in range(0, 120, 4))
     assert all(fours[at : at + 4].count(0) == 2 for at in range(0, 120, 4))
 
@@ -59,10 +64,10 @@ def test_lengths_of_blocks_vary_where_there_are_several() -> None:
 def test_published_lists_are_drawn_again(test_data: Path, name: str, told: str) -> None:
     raw = (test_data / "trials" / "randomisation" / f"{name}.json").read_bytes()
     if not told:
-        assert published.check(raw) == 96
+        assert randomisation_file.check(raw) == 96
         return
     with pytest.raises(Refused) as refused:
-        published.check(raw)
+        randomisation_file.check(raw)
     assert refused.value.detail == told
 
 
@@ -81,5 +86,5 @@ def test_published_lists_are_drawn_again(test_data: Path, name: str, told: str) 
 def test_a_file_that_is_none_is_named(changed: dict[str, object], told: str) -> None:
     good = {"commitments": ["00"], "revealed_seeds": ["00"], "lists": {"0": "AB"}, "blocks": [2]}
     with pytest.raises(Refused) as refused:
-        published.check(json.dumps(good | changed).encode())
+        randomisation_file.check(json.dumps(good | changed).encode())
     assert (refused.value.code, told in refused.value.detail) == ("trials.bad_file", True)

@@ -6,9 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from consilium.applications.trials import entering, importing, odm, trail
-from consilium.applications.trials.book import Book, Person
-from consilium.applications.trials.sealed import Entry
+from consilium.applications.trials.formats import odm
+from consilium.applications.trials.model import audit_trail
+from consilium.applications.trials.model.private_data import Entry
+from consilium.applications.trials.operations import data_entry, data_import
+from consilium.applications.trials.store import Book, Person
 from consilium.applications.trials.tests.test_client import begun, enrolled
 from consilium.ledger.errors import Refused
 from tests.unit.client.acting import network
@@ -38,7 +40,7 @@ async def test_a_file_is_taken_once_and_what_has_no_reason_is_told(tmp_path: Pat
         made = await begun(care)
         own = await enrolled(care, made)
         await book.know(Person(participant=own.participant, name="P01"))
-        taken = await importing.take(care.south, book, odm.read(FILE).items)
+        taken = await data_import.take(care.south, book, odm.read(FILE).items)
         assert [one.refusal and one.refusal.code for one in taken] == [None, None, "trials.no_reason"]
         assert [(one.value, one.reason) for one in book.entries] == [
             ("62", ""),
@@ -46,10 +48,10 @@ async def test_a_file_is_taken_once_and_what_has_no_reason_is_told(tmp_path: Pat
         ]
         assert "lee" in book.entries[0].by
         stranger = odm.Item("S", "1", "P99", "V/F/IG/PAIN", "3")
-        (refused,) = await importing.take(care.south, book, [stranger])
+        (refused,) = await data_import.take(care.south, book, [stranger])
         assert refused.refusal is not None
         assert "P99" in refused.refusal.detail
-        await entering.enter(care.south, book, own.participant, "pain <now>", '5" & more', by="Dr Lee")
+        await data_entry.enter(care.south, book, own.participant, "pain <now>", '5" & more', by="Dr Lee")
 
         written = odm.write("S", "1", "south", book.entries, care.south.clock_ms)
         again = odm.read(written)
@@ -58,7 +60,7 @@ async def test_a_file_is_taken_once_and_what_has_no_reason_is_told(tmp_path: Pat
         ]
         assert [one.change for one in again.items] == ["Insert", "Update", "Insert"]
         assert again.subjects == [("S", own.participant.hex())]
-        assert len(trail.current(book.entries)) == 2
+        assert len(audit_trail.current(book.entries)) == 2
 
 
 @pytest.mark.parametrize(
@@ -103,7 +105,7 @@ async def test_a_trail_that_is_imported_again_changes_nothing(tmp_path: Path) ->
         await book.know(Person(participant=own.participant, name="P01"))
 
         async def new(raw: bytes) -> list[str]:
-            taken = await importing.take(care.south, book, odm.read(raw).items)
+            taken = await data_import.take(care.south, book, odm.read(raw).items)
             assert [one.refusal for one in taken if one.refusal] == []
             return [one.entry.value for one in taken if one.entry]
 

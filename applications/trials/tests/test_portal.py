@@ -7,12 +7,13 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.trials import client, recruiting
-from consilium.applications.trials.abreast import abreast
-from consilium.applications.trials.book import Book
-from consilium.client.acts import consent
-from consilium.client.acts.records import Payload, import_records
-from consilium.client.sealing.envelope import HeaderFields
+from consilium.applications.trials import client
+from consilium.applications.trials.operations import recruiting
+from consilium.applications.trials.operations.sync import abreast
+from consilium.applications.trials.store import Book
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.operations.consent import consent
+from consilium.client.operations.records.records import Payload, import_records
 from tests.portal.conftest import (
     browser_program as browser_program,
     portal_is_built as portal_is_built,

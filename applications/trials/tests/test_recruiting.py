@@ -9,19 +9,23 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.trials import client, fitting, recruiting, recruitment
-from consilium.applications.trials.book import Book
-from consilium.applications.trials.commands_recruiting import app
+from consilium.applications.trials import client
+from consilium.applications.trials.cli.recruitment import app
+from consilium.applications.trials.contract import recruitment
+from consilium.applications.trials.model import eligibility
+from consilium.applications.trials.operations import recruiting
+from consilium.applications.trials.store import Book
 from consilium.applications.trials.tests.test_client import begun
 from consilium.client import wallet as wallets
-from consilium.client.acts import consent, records
-from consilium.client.acts.records import Payload
+from consilium.client.operations.consent import consent
+from consilium.client.operations.records import records
+from consilium.client.operations.records.records import Payload
 from consilium.client.session import Session
 from consilium.client.wallet import Cost, Wallet
+from consilium.config.simulated_clock import reach
 from consilium.ledger.errors import Refused
-from consilium.node.local.clock import reach
+from tests.unit.appkit.cli.memory import MemoryNode
 from tests.unit.client.acting import DAY_MS, code_of, network
-from tests.unit.client.terminal.memory import MemoryNode
 from tests.unit.node.care import HEADER, Ward
 from tests.unit.node.harness import wallet_of
 
@@ -62,7 +66,7 @@ def chart(*, code: str = "J45.9", born: str = "1984-03-02", medicine: str = "", 
     ],
 )
 def test_who_fits(said: dict[str, Any], is_fit: bool) -> None:
-    assert fitting.fits(fitting.read(raw()), chart(**said), TODAY) is is_fit
+    assert eligibility.fits(eligibility.read(raw()), chart(**said), TODAY) is is_fit
 
 
 def test_criteria_are_read_as_people_write_them_or_refused_with_the_way_out() -> None:
@@ -72,7 +76,7 @@ def test_criteria_are_read_as_people_write_them_or_refused_with_the_way_out() ->
         "not": WANTED["not"],
     }
     marked = json.dumps(typed).encode("utf-16")
-    assert fitting.read(marked) == fitting.read(raw())
+    assert eligibility.read(marked) == eligibility.read(raw())
     wrong = {
         b"age > 18": "Expecting value",
         raw(who={}): "names nothing",
@@ -83,7 +87,7 @@ def test_criteria_are_read_as_people_write_them_or_refused_with_the_way_out() ->
     }
     for given, told in wrong.items():
         with pytest.raises(Refused, match=told) as refused:
-            fitting.read(given)
+            eligibility.read(given)
         assert refused.value.code == "trials.bad_criteria"
 
 

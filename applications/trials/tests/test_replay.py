@@ -9,8 +9,9 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.trials import lists, published
-from consilium.applications.trials.trial import Design
+from consilium.applications.trials.contract.trial import Design
+from consilium.applications.trials.formats import randomisation_file
+from consilium.applications.trials.model import allocation_list
 from scripts import _cases
 from scripts.known_answers import report
 from scripts.known_answers.replaying import replay
@@ -114,8 +115,10 @@ def other_cases() -> dict[str, tuple[Any, dict[str, Any]]]:
         "commitments": [sha256(one).hexdigest().upper() for one in seeds],
         "revealed_seeds": [one.hex() for one in seeds],
         "lists": {
-            "east": published.letters(
-                lists.stratum_list(lists.secret_of(seeds), "east", Design([1, 1], [6], 1, 15))
+            "east": randomisation_file.letters(
+                allocation_list.stratum_list(
+                    allocation_list.secret_of(seeds), "east", Design([1, 1], [6], 1, 15)
+                )
             )
         },
     }

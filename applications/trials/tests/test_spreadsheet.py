@@ -7,8 +7,10 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from consilium.applications.trials import entering, importing, looking, results, spreadsheet, typed
-from consilium.applications.trials.book import Book, Person
+from consilium.applications.trials.cli import parsers
+from consilium.applications.trials.formats import spreadsheet
+from consilium.applications.trials.operations import data_entry, data_import, queries, results
+from consilium.applications.trials.store import Book, Person
 from consilium.applications.trials.tests.test_client import enrolled, running
 from consilium.ledger.errors import Refused
 
@@ -66,7 +68,7 @@ async def test_the_same_file_changes_nothing_and_what_differs_needs_its_reason(t
             await book.know(Person(participant=own.participant, name="P01"))
 
             async def take(table: str) -> list[str]:
-                found = await importing.take(care.south, book, spreadsheet.read(table.encode()))
+                found = await data_import.take(care.south, book, spreadsheet.read(table.encode()))
                 return [
                     "taken" if one.entry else one.refusal.code if one.refusal else "known" for one in found
                 ]
@@ -93,7 +95,7 @@ def test_an_official_number_is_read_as_windows_saves_it(tmp_path: Path) -> None:
     found = set()
     for encoding in ("utf-8", "utf-8-sig", "utf-16"):
         (tmp_path / "number.txt").write_text("gb-nhs: 943 476 5919\r\n", encoding)
-        found.add(typed.number_in(tmp_path / "number.txt").encoded)
+        found.add(parsers.number_in(tmp_path / "number.txt").encoded)
     assert len(found) == 1
 
 
@@ -102,7 +104,7 @@ async def test_the_ledger_is_asked_once_for_a_participants_values(
 ) -> None:
     async with running() as (care, made), Book(tmp_path / "south.book") as book:
         await book.know(Person(participant=(await enrolled(care, made)).participant, name="P01"))
-        monkeypatch.setattr(entering, "RECENT_S", 600)
-        monkeypatch.setattr(looking, "participant", asked := AsyncMock(wraps=looking.participant))
-        await importing.take(care.south, book, spreadsheet.read(b"participant,a,b,c\nP01,1,2,3\n"))
+        monkeypatch.setattr(data_entry, "RECENT_S", 600)
+        monkeypatch.setattr(queries, "participant", asked := AsyncMock(wraps=queries.participant))
+        await data_import.take(care.south, book, spreadsheet.read(b"participant,a,b,c\nP01,1,2,3\n"))
         assert (len(book.entries), asked.await_count) == (3, 1)

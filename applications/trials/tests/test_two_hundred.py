@@ -10,17 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from consilium.applications.trials import (
-    client,
-    entering,
-    keeping,
-    looking,
-    published,
-    results,
-    slip,
-    trail,
-)
-from consilium.applications.trials.book import Book
+from consilium.applications.trials import client
+from consilium.applications.trials.formats import randomisation_file
+from consilium.applications.trials.model import audit_trail, participant_key
+from consilium.applications.trials.operations import data_entry, queries, results, unblinded
+from consilium.applications.trials.store import Book
 from consilium.applications.trials.tests.test_client import OUTCOMES, begun, known_as
 from tests.unit.client.acting import later, network
 
@@ -39,7 +33,7 @@ async def test_two_hundred_people_from_registration_to_report(tmp_path: Path) ->
     async with network() as care, Book(tmp_path / "south.book") as book:
         made = await begun(care, numbered=True, places=160)
         until_ms = later(care)
-        slips = [slip.new() for _ in range(PEOPLE)]
+        slips = [participant_key.new() for _ in range(PEOPLE)]
         for number, own in enumerate(slips):
             signed = own.consent(care.north.chain_id, made, care.south.identity, 1, until_ms=until_ms)
             await client.consent(care.south, signed)
@@ -48,7 +42,9 @@ async def test_two_hundred_people_from_registration_to_report(tmp_path: Path) ->
             if number % 20 == 7:
                 await client.leave(care.west, own.leave(care.north.chain_id, until_ms=until_ms))
             else:
-                await entering.enter(care.south, book, own.participant, "pain", str(number % 11), by="Dr Lee")
+                await data_entry.enter(
+                    care.south, book, own.participant, "pain", str(number % 11), by="Dr Lee"
+                )
         told = await client.assign(care.west, made)
         assert len(told) == PEOPLE - 10  # who has left by then is told no arm
         await client.record(care.south, made, book)
@@ -58,28 +54,31 @@ async def test_two_hundred_people_from_registration_to_report(tmp_path: Path) ->
             await client.reveal(session, made)
         await client.report(care.north, made, b"It helps.", OUTCOMES)
 
-        found = await keeping.check(care.south, made)
-        course = await looking.course(care.south, made)
+        found = await unblinded.check(care.south, made)
+        course = await queries.course(care.south, made)
         assert (course.enrolled, course.left, course.randomised, course.reports) == (PEOPLE, 10, PEOPLE, 1)
         sizes = [list(found.arms.values()).count(arm) for arm in (0, 1)]
         assert abs(sizes[0] - sizes[1]) <= 6  # half a block in each stratum
         (row,) = await results.look(care.north, made)
         assert sum(one.values for one in row.arms.values()) == PEOPLE - 10
-        assert len(trail.current(await entering.read(care.north, made, care.south.identity))) == PEOPLE - 10
+        assert (
+            len(audit_trail.current(await data_entry.read(care.north, made, care.south.identity)))
+            == PEOPLE - 10
+        )
 
-        known = await looking.look(care.south, made)
-        seeds = await looking.seeds(care.south, known.trial, made)
+        known = await queries.look(care.south, made)
+        seeds = await queries.seeds(care.south, known.trial, made)
         file = tmp_path / "randomisation.json"
         commitments, revealed = [one.commitment for one in seeds], [one.seed for one in seeds]
         design = known.trial.drawing.design
-        file.write_text(published.write(design, found.root, commitments, revealed, found.places))
-        assert published.check(file.read_bytes()) == PEOPLE
+        file.write_text(randomisation_file.write(design, found.root, commitments, revealed, found.places))
+        assert randomisation_file.check(file.read_bytes()) == PEOPLE
         separate = await asyncio.to_thread(recomputed, file)
         assert separate.returncode == 0, separate.stderr
         arms = dict(line.split() for line in separate.stdout.splitlines())
-        assert arms == {who.hex(): published.letters([arm]) for who, arm in found.arms.items()}
+        assert arms == {who.hex(): randomisation_file.letters([arm]) for who, arm in found.arms.items()}
         one = told[0]
-        assert published.letters([(await keeping.arm(care.west, one)).arm]) == arms[one.hex()]
+        assert randomisation_file.letters([(await unblinded.arm(care.west, one)).arm]) == arms[one.hex()]
 
         file.write_text(file.read_text().replace(revealed[0].hex(), revealed[1].hex()))
         refused = await asyncio.to_thread(recomputed, file)

@@ -8,8 +8,8 @@ from datetime import date
 from typing import Any
 
 from consilium.applications.vaccination import client
-from consilium.applications.vaccination.entry import Vaccination
-from consilium.applications.vaccination.vaccines import Code
+from consilium.applications.vaccination.model.entry import Vaccination
+from consilium.applications.vaccination.model.vaccines import Code
 from tests.unit.client.acting import later, network
 from tests.unit.node.care import Ward
 

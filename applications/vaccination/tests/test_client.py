@@ -10,17 +10,11 @@ from typing import Any
 import msgspec
 import pytest
 
-from consilium.applications.vaccination import (
-    certificate,
-    checking,
-    client,
-    contract,
-    entry,
-    fields,
-    pictures,
-)
+from consilium.applications.vaccination import client, contract
+from consilium.applications.vaccination.formats import qr_codes
+from consilium.applications.vaccination.model import certificate, entry, fields, verification
 from consilium.applications.vaccination.tests.clinic import CALLED, DAY, ada, clinic
-from consilium.client.judging import CertifiedState
+from consilium.client.certified_state import CertifiedState
 from consilium.contracts.kernel.earning import about_key
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -44,7 +38,7 @@ async def test_anybody_checks_offline_what_the_holder_shows() -> None:
         genesis = care.north.genesis
     door = certificate.show(whole, fields.ENTRY)
     raw = certificate.write(door)
-    checked = checking.check(certificate.read(raw), genesis)
+    checked = verification.check(certificate.read(raw), genesis)
     assert checked.texts == {"name": "Ada Example", "complete": "COVID-19"}
     assert (checked.called, checked.institution) == (CALLED, care.north.identity)
     assert checked.certified_ms == checked.stood_ms > 0
@@ -69,14 +63,14 @@ async def test_no_byte_of_a_certificate_can_be_changed() -> None:
         msgspec.structs.replace(door, proof=door.proof[:-1]),
     ):
         with pytest.raises(Refused) as refused:
-            checking.check(forged, genesis)
+            verification.check(forged, genesis)
         assert refused.value.code == "vaccination.not_proved"
     body = certificate.write(door)
     step = 7
     for place in range(len(certificate.MAGIC), len(body), step):
         changed = body[:place] + bytes((body[place] ^ 1,)) + body[place + 1 :]
         with pytest.raises(Refused):
-            checking.check(certificate.read(changed), genesis)
+            verification.check(certificate.read(changed), genesis)
 
 
 async def test_who_was_shown_some_fields_can_show_fewer_and_never_more() -> None:
@@ -86,7 +80,7 @@ async def test_who_was_shown_some_fields_can_show_fewer_and_never_more() -> None
     paper = certificate.show(whole, fields.NAMES)
     assert paper.secret is None
     less = certificate.show(certificate.show(paper, ("name", "day", "lot")), ("day",))
-    assert checking.check(less, genesis).texts == {"day": DAY.isoformat()}
+    assert verification.check(less, genesis).texts == {"day": DAY.isoformat()}
     with pytest.raises(Refused, match="lot") as refused:
         certificate.show(less, ("lot",))
     assert refused.value.code == "vaccination.shown_only"
@@ -109,8 +103,8 @@ async def test_two_desks_press_at_once_and_both_have_the_certificate() -> None:
         one, other = await asyncio.gather(*(client.certify(care.north, ada()) for _ in range(2)))
         assert one.certificate.secret == other.certificate.secret
         assert (
-            checking.check(one.certificate, care.north.genesis).key
-            == checking.check(other.certificate, care.north.genesis).key
+            verification.check(one.certificate, care.north.genesis).key
+            == verification.check(other.certificate, care.north.genesis).key
         )
 
 
@@ -120,12 +114,12 @@ async def test_what_was_taken_back_is_refused_with_a_newer_state_and_proved_with
         genesis = care.north.genesis
         await care.pass_time(MINUTE_MS)
         newer = await client.refresh(care.south, certificate.show(whole, fields.ENTRY))
-        checked = checking.check(newer, genesis)
+        checked = verification.check(newer, genesis)
         assert checked.stood_ms >= checked.certified_ms + MINUTE_MS // 2
         assert await earns(care, checked.key)
         await client.withdraw(care.north, checked.key)
         assert await code_of(client.refresh(care.south, newer)) == "vaccination.withdrawn"
-        assert checking.check(newer, genesis) == checked
+        assert verification.check(newer, genesis) == checked
         assert not await earns(care, checked.key)
         assert (await client.certify(care.north, ada())).done is not None
         assert await earns(care, checked.key)
@@ -139,7 +133,9 @@ async def test_a_corrected_certificate_takes_the_place_of_the_wrong_one() -> Non
         again = await client.correct(care.north, key, ada())
         assert (again.done, again.certificate) == (None, right.certificate)
         assert await code_of(client.refresh(care.south, wrong)) == "vaccination.corrected"
-        new_key = checking.check(await client.refresh(care.south, right.certificate), care.north.genesis).key
+        new_key = verification.check(
+            await client.refresh(care.south, right.certificate), care.north.genesis
+        ).key
         assert [await earns(care, one) for one in (key, new_key)] == [False, True]
         lot = await client.correct(care.north, new_key, ada(lot="FF9999"))
         assert certificate.signing_key(lot.certificate).public == new_key
@@ -190,37 +186,37 @@ async def test_a_certificate_of_another_network_says_so() -> None:
         whole = (await client.certify(care.north, ada())).certificate
         other = msgspec.structs.replace(care.north.genesis, network="another")
     with pytest.raises(Refused, match="another") as refused:
-        checking.check(whole, other)
+        verification.check(whole, other)
     assert refused.value.code == "vaccination.other_network"
 
 
 async def test_pictures_are_read_in_any_order_and_say_which_is_missing(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(pictures, "PART_CHARS_MAX", 700)
+    monkeypatch.setattr(qr_codes, "PART_CHARS_MAX", 700)
     async with clinic() as care:
         whole = (await client.certify(care.north, ada())).certificate
         other = (await client.certify(care.north, ada(name="Eve"))).certificate
     door = certificate.show(whole, fields.ENTRY)
-    texts = pictures.write(door)
+    texts = qr_codes.write(door)
     assert len(texts) > 2
-    assert pictures.read(["  ".join(texts[::-1]).lower(), texts[0]]) == door
+    assert qr_codes.read(["  ".join(texts[::-1]).lower(), texts[0]]) == door
     with pytest.raises(Refused, match=f"picture 2 of {len(texts)} is missing"):
-        pictures.read([texts[0], *texts[2:]])
+        qr_codes.read([texts[0], *texts[2:]])
     with pytest.raises(Refused, match=f"pictures 1, 2 of {len(texts)} are missing"):
-        pictures.read(texts[2:])
+        qr_codes.read(texts[2:])
     with pytest.raises(Refused, match="belong to 2 certificates"):
-        pictures.read([texts[0], *pictures.write(other)[1:]])
+        qr_codes.read([texts[0], *qr_codes.write(other)[1:]])
     with pytest.raises(Refused, match="scan the pictures again"):
-        pictures.read([*texts[:-1], texts[-1][:-9]])
+        qr_codes.read([*texts[:-1], texts[-1][:-9]])
     with pytest.raises(Refused, match="cut off"):
-        pictures.read([texts[0][:28]])
+        qr_codes.read([texts[0][:28]])
 
 
 async def test_an_entry_for_a_door_fits_into_one_picture() -> None:
     async with clinic() as care:
         whole = (await client.certify(care.north, ada())).certificate
-    assert len(pictures.write(certificate.show(whole, fields.ENTRY))) == 1
+    assert len(qr_codes.write(certificate.show(whole, fields.ENTRY))) == 1
 
 
 @pytest.mark.parametrize(

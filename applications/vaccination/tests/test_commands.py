@@ -11,12 +11,15 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-from consilium.applications.vaccination import certificate, client, commands, offers, pictures
-from consilium.applications.vaccination.entry import Vaccination
+from consilium.applications.vaccination import client, hooks
+from consilium.applications.vaccination.cli import commands
+from consilium.applications.vaccination.formats import qr_codes
+from consilium.applications.vaccination.model import certificate
+from consilium.applications.vaccination.model.entry import Vaccination
 from consilium.applications.vaccination.tests.clinic import CALLED, DAY, ada, permit
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import genesis_to_json
-from tests.unit.client.terminal.memory import MemoryNode
+from tests.unit.appkit.cli.memory import MemoryNode
 from tests.unit.node.care import Ward
 
 ADA = ("--name", "Ada Example", "--born", "1985-03-02", "--code", "cvx|208", "--dose", "2 of 2")
@@ -193,13 +196,13 @@ def test_a_table_says_how_many_were_certified_before() -> None:
 def test_a_holder_earns_by_the_file_and_nobody_by_what_is_shown() -> None:
     with_ada()
     whole = certificate.read(Path("ada.vaccination").read_bytes())
-    found = offers.earning_key("ada.vaccination")
+    found = hooks.earning_key("ada.vaccination")
     assert found is not None
     assert found.public == certificate.signing_key(whole).public
     run("show", "ada.vaccination", "--out", "door.vaccination")
     with pytest.raises(Refused, match="no secret"):
-        offers.earning_key("door.vaccination")
-    assert [offers.earning_key(one) for one in ("genesis.json", "K7QM-0000", "none.txt")] == [None] * 3
+        hooks.earning_key("door.vaccination")
+    assert [hooks.earning_key(one) for one in ("genesis.json", "K7QM-0000", "none.txt")] == [None] * 3
 
 
 def test_an_export_is_what_hospitals_read() -> None:
@@ -233,7 +236,7 @@ def test_a_name_in_another_encoding_is_refused_in_words() -> None:
 
 def test_a_missing_picture_and_a_missing_file_are_told_apart(monkeypatch: pytest.MonkeyPatch) -> None:
     with_ada()
-    monkeypatch.setattr(pictures, "PART_CHARS_MAX", 900)
+    monkeypatch.setattr(qr_codes, "PART_CHARS_MAX", 900)
     texts = run("show", "ada.vaccination")["pictures"]
     refused = run("check", texts[0], "--genesis", "genesis.json", status=1)["error"]
     assert "picture 2 of 2 is missing" in refused["detail"]

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 from hypothesis import given, strategies as st
 
-from consilium.applications.vaccination import fields, vaccines
-from consilium.applications.vaccination.entry import sameness
+from consilium.applications.vaccination.model import fields, vaccines
+from consilium.applications.vaccination.model.entry import sameness
+from consilium.applications.vaccination.model.vaccines import Code, code_of
 from consilium.applications.vaccination.tests.clinic import DAY, ada
-from consilium.applications.vaccination.vaccines import Code, code_of
 
 
 @pytest.mark.parametrize(

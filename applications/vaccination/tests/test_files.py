@@ -10,10 +10,11 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.vaccination import cells, entry, fhir, tables
-from consilium.applications.vaccination.entry import Vaccination
+from consilium.applications.vaccination.formats import cells, fhir, tables
+from consilium.applications.vaccination.model import entry
+from consilium.applications.vaccination.model.entry import Vaccination
+from consilium.applications.vaccination.model.vaccines import Code
 from consilium.applications.vaccination.tests.clinic import DAY, ada
-from consilium.applications.vaccination.vaccines import Code
 from consilium.ledger.errors import Refused
 from tests.conftest import test_data as test_data
 

@@ -8,7 +8,9 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.vaccination import certificate, client, pictures
+from consilium.applications.vaccination import client
+from consilium.applications.vaccination.formats import qr_codes
+from consilium.applications.vaccination.model import certificate
 from consilium.applications.vaccination.tests.clinic import ada
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.node.portal.pages import single_file
@@ -50,7 +52,7 @@ async def test_ada_shows_what_a_door_has_to_know(
     door = await visitor.somebody_else()
     await door.go(consilium_cluster)
     await door.turn_to("vaccinated")
-    texts = pictures.write(certificate.show(issued.certificate, ("name", "complete")))
+    texts = qr_codes.write(certificate.show(issued.certificate, ("name", "complete")))
     await door.page.get_by_label("Or what its code says").fill(" ".join(texts))
     await door.page.get_by_role("button", name="Read it").click()
     await door.page.get_by_role("heading", name="Ada Example is completely vaccinated: COVID-19").wait_for()

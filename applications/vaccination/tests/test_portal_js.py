@@ -10,8 +10,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from consilium.applications.vaccination import certificate, checking, client, fields, pictures
-from consilium.applications.vaccination.certificate import Certificate
+from consilium.applications.vaccination import client
+from consilium.applications.vaccination.formats import qr_codes
+from consilium.applications.vaccination.model import certificate, fields, verification
+from consilium.applications.vaccination.model.certificate import Certificate
 from consilium.applications.vaccination.tests.clinic import ada, clinic
 from consilium.ledger.genesis import Genesis, genesis_to_json
 from tests.web.conftest import (
@@ -39,7 +41,7 @@ async def made() -> tuple[Certificate, Certificate, Genesis]:
 
 
 def told(one: Certificate, genesis: Genesis) -> dict[str, Any]:
-    checked = checking.check(one, genesis)
+    checked = verification.check(one, genesis)
     return {
         "texts": checked.texts,
         "institution": checked.institution.hex(),
@@ -63,8 +65,8 @@ async def test_both_show_and_check_the_same(do: Do) -> None:
             part = certificate.show(one, names)
             assert found["checked"] == told(part, genesis)
             assert bytes.fromhex(found["file"]) == certificate.write(part)
-            assert pictures.read(found["pictures"]) == part
-            assert do(genesis, texts=pictures.write(part))["checked"] == told(part, genesis)
+            assert qr_codes.read(found["pictures"]) == part
+            assert do(genesis, texts=qr_codes.write(part))["checked"] == told(part, genesis)
 
 
 async def test_both_refuse_the_same(do: Do, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -80,5 +82,5 @@ async def test_both_refuse_the_same(do: Do, monkeypatch: pytest.MonkeyPatch) -> 
         "vaccination.no_certificate": do(genesis, file=certificate.write(door)[:-5].hex()),
     }
     assert {code: found.get("code") for code, found in refused.items()} == {code: code for code in refused}
-    monkeypatch.setattr(pictures, "PART_CHARS_MAX", 700)
-    assert do(genesis, texts=pictures.write(door)[1:])["missing"] == [1]
+    monkeypatch.setattr(qr_codes, "PART_CHARS_MAX", 700)
+    assert do(genesis, texts=qr_codes.write(door)[1:])["missing"] == [1]

@@ -10,7 +10,7 @@ import msgspec
 
 from consilium.applications.visit import contract
 from consilium.applications.visit.contract import MINUTE_MS
-from consilium.client.acts import carried
+from consilium.client.operations.identity import carried
 from consilium.contracts.kernel import facts, payments
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.network import documents

@@ -8,16 +8,16 @@ from dataclasses import dataclass
 from typing import Any
 
 from consilium.applications.accounts import client as accounts, contract as money
+from consilium.applications.accounts.model.voucher import Voucher
 from consilium.applications.accounts.tests.bank import fund
-from consilium.applications.accounts.voucher import Voucher
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.client import Fee, Hours, Letter, Slip, desk_of
-from consilium.client.acts import credentials, documents
+from consilium.client.operations.network import credentials, documents
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
+from consilium.config.simulated_clock import reach
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.crypto import SigningKey
-from consilium.node.local.clock import reach
 from tests.unit.client.acting import network, staff
 from tests.unit.node.care import Ward
 

@@ -9,9 +9,9 @@ import pytest
 from consilium.applications.accounts import client as accounts, contract as money
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.contract import MINUTE_MS
-from consilium.applications.visit.slip import Slip
+from consilium.applications.visit.model.booking_token import Slip
 from consilium.applications.visit.tests.clinic import FEE, LETTER, PAPER, SLIP, Clinic, clinic
-from consilium.client.acts.carrying import carry
+from consilium.client.operations.identity.carrying import carry
 from consilium.client.session import Session
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused

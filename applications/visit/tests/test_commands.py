@@ -10,20 +10,22 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-from consilium.applications.visit import client, contract, slip, typed
-from consilium.applications.visit.commands import app
+from consilium.appkit.cli import inputs, signing
+from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
+from consilium.applications.visit import client, contract
+from consilium.applications.visit.cli import parsers
+from consilium.applications.visit.cli.commands import app
 from consilium.applications.visit.contract import MINUTE_MS
+from consilium.applications.visit.model import booking_token
 from consilium.applications.visit.tests import clinic
 from consilium.applications.visit.tests.clinic import LETTER, PAPER, SLIP
 from consilium.client import wallet as wallets
-from consilium.client.acts import credentials
-from consilium.client.terminal import inputs, signing
-from consilium.client.terminal.inputs import PASSPHRASE_VARIABLE
+from consilium.client.operations.network import credentials
 from consilium.client.wallet import Cost, Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
+from tests.unit.appkit.cli.memory import MemoryNode
 from tests.unit.client.acting import later, staff
-from tests.unit.client.terminal.memory import MemoryNode
 from tests.unit.node.care import Ward
 from tests.unit.node.harness import START_MS, wallet_of
 
@@ -101,7 +103,7 @@ def test_free_times_are_shown_in_the_readers_zone(monkeypatch: pytest.MonkeyPatc
 
 def test_a_patient_books_at_a_time_as_they_type_it() -> None:
     done = node().run(app, "book", NORTH, FIRST, *AT_HOME)
-    assert slip.read(done["slip"]).visit.hex() == done["visit"]
+    assert booking_token.read(done["slip"]).visit.hex() == done["visit"]
     assert done["from_ms"] == START_MS - START_MS % MINUTE_MS + 60 * MINUTE_MS
     assert node().run(app, "book", NORTH, "next", *AT_HOME)["from_ms"] == done["from_ms"]
 
@@ -131,12 +133,12 @@ def test_what_is_typed_wrong_is_named(changed: tuple[str, str], code: str, statu
 @pytest.mark.parametrize(
     ("read", "text", "code"),
     [
-        (typed.region, "France", "cli.bad_value"),
-        (typed.region, "DEU", "cli.bad_value"),
-        (slip.read, "VISIT-K7QM", "visit.bad_code"),
-        (slip.read, PAPER.code, "visit.bad_code"),
-        (typed.whose, SLIP.code[:-1] + "0", "visit.bad_code"),
-        (typed.moment, "soon", "cli.bad_value"),
+        (parsers.region, "France", "cli.bad_value"),
+        (parsers.region, "DEU", "cli.bad_value"),
+        (booking_token.read, "VISIT-K7QM", "visit.bad_code"),
+        (booking_token.read, PAPER.code, "visit.bad_code"),
+        (parsers.whose, SLIP.code[:-1] + "0", "visit.bad_code"),
+        (parsers.moment, "soon", "cli.bad_value"),
     ],
 )
 def test_what_cannot_be_meant_is_refused_before_a_node_is_asked(read: Any, text: str, code: str) -> None:
@@ -147,7 +149,7 @@ def test_what_cannot_be_meant_is_refused_before_a_node_is_asked(read: Any, text:
 
 @pytest.mark.parametrize("text", ["DE-BY", "de by", " de_by ", "De/By"])
 def test_a_region_is_typed_in_many_ways(text: str) -> None:
-    assert typed.region(text) == "DE-BY"
+    assert parsers.region(text) == "DE-BY"
 
 
 def test_without_a_voucher_only_what_costs_nothing_is_booked() -> None:
@@ -394,6 +396,6 @@ def test_a_patient_is_booked_with_whoever_may_see_them() -> None:
 
 async def test_a_notice_that_is_too_long_is_named() -> None:
     async with clinic.clinic() as here:
-        assert await typed.fee(here.north, "40 usd", 14 * DAY_MS) == (here.currency, 40_00, 14 * DAY_MS)
+        assert await parsers.fee(here.north, "40 usd", 14 * DAY_MS) == (here.currency, 40_00, 14 * DAY_MS)
         with pytest.raises(Refused, match="14 days at most"):
-            await typed.fee(here.north, "40 USD", 15 * DAY_MS)
+            await parsers.fee(here.north, "40 USD", 15 * DAY_MS)

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from consilium.applications.accounts import contract as money
 from consilium.applications.accounts.tests import cases as bank
-from consilium.applications.visit import contract, letter
-from consilium.applications.visit.letter import Letter
-from consilium.applications.visit.slip import Slip
+from consilium.applications.visit import contract
+from consilium.applications.visit.model import booking_note
+from consilium.applications.visit.model.booking_note import Letter
+from consilium.applications.visit.model.booking_token import Slip
 from consilium.applications.visit.tests import cases
-from consilium.client.acts import carried
-from consilium.client.letters import letter_digest
-from consilium.client.sealing import boxes
+from consilium.client.crypto import boxes
+from consilium.client.operations.identity import carried
+from consilium.client.private_data import letter_digest
 from consilium.ledger import codec
 from tests.unit.contracts.world import DAY_MS, SOUTH, Actor, World, some
 
@@ -21,7 +22,7 @@ ADA = Letter("Ada Example", "1969-03-01", "+49 30 1234", "My knee hurts", bytes(
 def booked(world: World, own: Slip, place: int) -> list[codec.Wire]:
     """What the ledger is given of one visit from booking to agreement, each signed by the slip."""
     who = Actor("ada", own.signing, own.visit)
-    text = letter_digest(letter.seal(ADA, own, CLINIC.public))
+    text = letter_digest(booking_note.seal(ADA, own, CLINIC.public))
     bodies = [
         contract.Book(
             some("hours"), place, who.key.public, "DE", cases.form_of(), text, None, carried.UNSIGNED

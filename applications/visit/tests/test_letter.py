@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from consilium.applications.visit import letter
-from consilium.applications.visit.letter import Letter
-from consilium.applications.visit.slip import Slip
-from consilium.client.sealing import boxes
+from consilium.applications.visit.model import booking_note
+from consilium.applications.visit.model.booking_note import Letter
+from consilium.applications.visit.model.booking_token import Slip
+from consilium.client.crypto import boxes
 from consilium.ledger.errors import Refused
 
 SLIP, OTHER = Slip(bytes(16)), Slip(bytes(15) + b"\x01")
@@ -23,22 +23,24 @@ def refusal(*given: object) -> str:
 
 
 def test_clinic_and_patient_open_it_and_nobody_else() -> None:
-    sealed = letter.seal(ADA, SLIP, CLINIC.public)
-    assert letter.open_as_clinic(sealed, CLINIC) == letter.open_as_patient(sealed, SLIP) == ADA
-    assert refusal(sealed, SOMEBODY, letter.open_as_clinic) == "visit.bad_letter"
-    assert refusal(sealed, OTHER, letter.open_as_patient) == "visit.bad_letter"
-    assert refusal(sealed[:40], CLINIC, letter.open_as_clinic) == "visit.bad_letter"
+    sealed = booking_note.seal(ADA, SLIP, CLINIC.public)
+    assert booking_note.open_as_clinic(sealed, CLINIC) == booking_note.open_as_patient(sealed, SLIP) == ADA
+    assert refusal(sealed, SOMEBODY, booking_note.open_as_clinic) == "visit.bad_letter"
+    assert refusal(sealed, OTHER, booking_note.open_as_patient) == "visit.bad_letter"
+    assert refusal(sealed[:40], CLINIC, booking_note.open_as_clinic) == "visit.bad_letter"
 
 
 def test_the_same_letter_is_the_same_bytes_and_another_shares_nothing() -> None:
-    one, again = (letter.seal(ADA, SLIP, CLINIC.public) for _ in range(2))
-    other = letter.seal(Letter("Ada Example"), SLIP, CLINIC.public)
+    one, again = (booking_note.seal(ADA, SLIP, CLINIC.public) for _ in range(2))
+    other = booking_note.seal(Letter("Ada Example"), SLIP, CLINIC.public)
     assert one == again
-    nonces = {sealed[81:105] for sealed in (one, other, letter.seal(ADA, OTHER, CLINIC.public))}
+    nonces = {sealed[81:105] for sealed in (one, other, booking_note.seal(ADA, OTHER, CLINIC.public))}
     assert len(nonces) == 3
 
 
 def test_its_length_says_little() -> None:
     texts = ("", "x" * 300, "My knee hurts. " * 100)
-    assert {len(letter.seal(Letter("Ada", reason=text), SLIP, CLINIC.public)) for text in texts} == {1_024}
-    assert refusal(Letter("x" * 201), SLIP, CLINIC.public, letter.seal) == "visit.bad_letter"
+    assert {len(booking_note.seal(Letter("Ada", reason=text), SLIP, CLINIC.public)) for text in texts} == {
+        1_024
+    }
+    assert refusal(Letter("x" * 201), SLIP, CLINIC.public, booking_note.seal) == "visit.bad_letter"

@@ -11,34 +11,38 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.accounts import client as accounts, contract as money, voucher
+from consilium.applications.accounts import client as accounts, contract as money
 from consilium.applications.accounts.contract import Part
-from consilium.applications.claims import typed as claims
-from consilium.applications.claims.billing import Billing
-from consilium.applications.claims.book import Book as ClaimsBook
+from consilium.applications.accounts.model import voucher
+from consilium.applications.claims.cli import parsers as claims
 from consilium.applications.claims.contract import Evidence
-from consilium.applications.claims.following import catch_up
-from consilium.applications.claims.paying import Paying
+from consilium.applications.claims.store import Book as ClaimsBook
 from consilium.applications.claims.tests.town import published
-from consilium.applications.prescription import client as prescriptions, typed as medicines
-from consilium.applications.prescription.document import Limits
+from consilium.applications.claims.workflows.billing import Billing
+from consilium.applications.claims.workflows.payer import Paying
+from consilium.applications.claims.workflows.sync import catch_up
+from consilium.applications.prescription import client as prescriptions
+from consilium.applications.prescription.formats import typed_orders as medicines
+from consilium.applications.prescription.model.document import Limits
 from consilium.applications.prescription.tests.test_client import WRITTEN, given
-from consilium.applications.supply import client as supply, selling
-from consilium.applications.supply.book import Book as StockBook
+from consilium.applications.supply import client as supply
+from consilium.applications.supply.cli import selling
+from consilium.applications.supply.store.database import Book as StockBook
 from consilium.applications.supply.tests.traders import PREFIX, Trader, code
-from consilium.applications.supply.typed import named
+from consilium.applications.supply.workflows.typed_events import named
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.client import Fee, Letter, desk_of
-from consilium.client.acts import credentials, documents, records
-from consilium.client.acts.records import Payload
-from consilium.client.jointly import as_one
-from consilium.client.sealing.envelope import HeaderFields
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.operations.network import credentials, documents
+from consilium.client.operations.records import records
+from consilium.client.operations.records.records import Payload
 from consilium.client.session import Session
+from consilium.client.transactions.atomic import as_one
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.facts import FACTS
 from consilium.ledger.errors import Refused
-from consilium.node.testing import LocalCluster
+from consilium.testkit.local_cluster import LocalCluster
 from tests.unit.client.acting import code_of, staff
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

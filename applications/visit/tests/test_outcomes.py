@@ -12,7 +12,7 @@ from consilium.applications.visit import contract
 from consilium.applications.visit.contract import MINUTE_MS, Settle
 from consilium.applications.visit.tests import cases
 from consilium.applications.visit.tests.cases import BEGINS_MS, VISIT, joining
-from consilium.client.acts import carried
+from consilium.client.operations.identity import carried
 from consilium.contracts.kernel.earning import about_key
 from consilium.contracts.people.credentials import RevokeCredential
 from tests.unit.contracts.world import DAY_MS, NORTH, SOUTH, WEST, World, some

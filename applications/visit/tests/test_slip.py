@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from consilium.applications.visit import offers, slip
-from consilium.applications.visit.slip import Slip
+from consilium.applications.visit import hooks
+from consilium.applications.visit.model import booking_token
+from consilium.applications.visit.model.booking_token import Slip
 
 SLIP = Slip(bytes(range(16)))
 
@@ -22,15 +23,15 @@ SLIP = Slip(bytes(range(16)))
     ],
 )
 def test_a_slip_is_read_as_it_is_pasted(text: str) -> None:
-    assert slip.read(text) == SLIP
-    key = offers.earning_key(text)
+    assert booking_token.read(text) == SLIP
+    key = hooks.earning_key(text)
     assert key is not None
     assert key.public == SLIP.signing.public
 
 
 @pytest.mark.parametrize("text", ["visit.html", "visits/today", "https://visit.example/#KEPT-1234"])
 def test_other_things_have_the_word_too(text: str) -> None:
-    assert offers.earning_key(text) is None
+    assert hooks.earning_key(text) is None
 
 
 def test_its_link_opens_the_portals_page() -> None:

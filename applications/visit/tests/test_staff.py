@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from consilium.appkit.staff_actions import Desk
 from consilium.applications.visit import client, contract, staff
 from consilium.applications.visit.tests.clinic import FEE, LETTER, SLIP, Clinic, clinic
-from consilium.client.acts import carried
-from consilium.client.desks import Desk
+from consilium.client.operations.identity import carried
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Awaitable
 from contextlib import asynccontextmanager
 from typing import Any
 
-from consilium.client.acts import records
+from consilium.client.operations.records import records
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.people.identity import Roles

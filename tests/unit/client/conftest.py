@@ -8,20 +8,9 @@ from functools import cached_property
 import pytest
 from nacl.utils import random
 
-from consilium.client.sealing import (
-    boxes,
-    envelope,
-    group,
-    records,
-    release,
-    sharing,
-)
-from consilium.client.sealing.envelope import (
-    Context,
-    EnvelopeHead,
-    HeaderFields,
-)
-from consilium.client.sealing.release import Partial
+from consilium.client.crypto import boxes, envelope, group, records, release, sharing
+from consilium.client.crypto.envelope import Context, EnvelopeHead, HeaderFields
+from consilium.client.crypto.release import Partial
 from consilium.ledger.crypto import SigningKey
 
 FIELDS = HeaderFields("Observation", "weight-1", "application/fhir+json", "urn:uuid:1", 0, 86_400_000)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import AsyncExitStack
 
-from consilium.node.local.clock import reach
+from consilium.config.simulated_clock import reach
 from tests.unit.client.acting import EVERY_ROLE
 from tests.unit.node.care import ward
 

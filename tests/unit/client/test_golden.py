@@ -12,23 +12,10 @@ from typing import Any
 
 import pytest
 
-from consilium.client import guest_letters
-from consilium.client.official_numbers import official_number
+from consilium.client.crypto import boxes, envelope, group, records, release, sharing, tag_keys, tagging
+from consilium.client.crypto.envelope import Context, HeaderFields
+from consilium.client.documents import share_link
 from consilium.client.rpc.letters import letter_digest
-from consilium.client.sealing import (
-    boxes,
-    envelope,
-    group,
-    records,
-    release,
-    sharing,
-    tag_keys,
-    tagging,
-)
-from consilium.client.sealing.envelope import (
-    Context,
-    HeaderFields,
-)
 from consilium.client.wallet import (
     cards,
     file as wallet,
@@ -36,6 +23,7 @@ from consilium.client.wallet import (
     recovery_words,
 )
 from consilium.contracts.people.guests import door_id
+from consilium.formats.national_identifiers import official_number
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey, Tag
 
@@ -99,13 +87,13 @@ def make_wallet() -> dict[str, Any]:
 
 def make_guest_link() -> dict[str, Any]:
     """A link with the passcode as the patient reads it out, and the letter behind it."""
-    own = guest_letters.Own(bytes(range(16)), "047 11-9", "Dr Müller")
-    places = (guest_letters.SharedClass(b"\xc2" * 16, 0), guest_letters.SharedClass(b"\xc3" * 16, 3))
-    shared = guest_letters.Shared(b"\xc7" * 32, b"\xc4" * 16, places, own.label, "Petra")
+    own = share_link.Own(bytes(range(16)), "047 11-9", "Dr Müller")
+    places = (share_link.SharedClass(b"\xc2" * 16, 0), share_link.SharedClass(b"\xc3" * 16, 3))
+    shared = share_link.Shared(b"\xc7" * 32, b"\xc4" * 16, places, own.label, "Petra")
     patient = boxes.box_key_of(b"\xc5" * 32)
-    answer, guest = guest_letters.answer_of(own.secret, own.passcode), wallet.Wallet.of_root(shared.root)
-    door = guest_letters.door_of(own.secret).public
-    letter = guest_letters.seal(own, shared, patient.public)
+    answer, guest = share_link.answer_of(own.secret, own.passcode), wallet.Wallet.of_root(shared.root)
+    door = share_link.door_of(own.secret).public
+    letter = share_link.seal(own, shared, patient.public)
     return {
         "answer": answer.hex(),
         "compartments": {one.compartment.hex(): one.class_code for one in places},
@@ -120,7 +108,7 @@ def make_guest_link() -> dict[str, Any]:
         "patient_secret": patient.secret.hex(),
         "place": door_id(door).hex(),
         "root": shared.root.hex(),
-        "token": guest_letters.token_of(own.secret),
+        "token": share_link.token_of(own.secret),
     }
 
 
@@ -302,10 +290,10 @@ def test_a_letter_behind_a_link_opens_for_both() -> None:
     made, letter = make_guest_link(), bytes.fromhex(known["letter"])
     for one in ("answer", "door", "guest", "place", "token"):
         assert made[one] == known[one]
-    secret = guest_letters.secret_in(f"https://hospital.example/#/open/{known['token']}")
-    own = guest_letters.open_own(letter, boxes.box_key_of(bytes.fromhex(known["patient_secret"])))
+    secret = share_link.secret_in(f"https://hospital.example/#/open/{known['token']}")
+    own = share_link.open_own(letter, boxes.box_key_of(bytes.fromhex(known["patient_secret"])))
     assert (own.secret, own.passcode, own.label) == (secret, known["passcode"], known["label"])
-    shared = guest_letters.open_shared(letter, secret, guest_letters.answer_of(secret, "047119"))
+    shared = share_link.open_shared(letter, secret, share_link.answer_of(secret, "047119"))
     assert {one.compartment.hex(): one.class_code for one in shared.compartments} == known["compartments"]
     assert [shared.root.hex(), shared.patient.hex(), shared.name] == [
         known[one] for one in ("root", "patient", "name")

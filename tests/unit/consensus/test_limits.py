@@ -10,7 +10,7 @@ import pytest
 
 from consilium.consensus import evidence, limits, messages, promise, restart
 from consilium.ledger import block, validators, weight
-from consilium.node.agreement import censorship, driver, inbox, lagging_peers
+from consilium.node.consensus import censorship, driver, inbox, lagging_peers
 from consilium.storage import promise as promise_file
 from tests.conftest import PROJECT
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 import msgspec
 
 from consilium import applications
-from consilium.client.sealing import group
+from consilium.client.crypto import group
 from consilium.client.wallet.classes import class_commitment
 from consilium.consensus.evidence import Evidence, make_evidence
 from consilium.consensus.messages import sign_commit

@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 import consilium
-from consilium.storage.files import SECRET_MODE
+from consilium.runtime.files import SECRET_MODE
 from tests.deployed import DEPLOY, parse_command, program, unknown_variables
 
 CHART = DEPLOY / "helm" / "consilium"

@@ -8,8 +8,8 @@ import subprocess
 import tomllib
 from pathlib import Path
 
-from consilium.node.config import load_config, write_config
-from consilium.node.local.ports import Reservation
+from consilium.config.loader import load_config, write_config
+from consilium.runtime.net.ports import Reservation
 from tests.certificates import self_signed
 from tests.deployed import NGINX, nginx_for, program
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from consilium.node.running import HALTED_STATUS
+from consilium.node.app.process import HALTED_STATUS
 from tests.deployed import DEPLOY, parse_command, program
 
 UNITS = sorted((DEPLOY / "systemd").glob("*.service"))

@@ -1,56 +1,28 @@
-"""Small bundles for the gateway's tests: a patient and what each test puts beside it."""
+"""What tests of the FHIR endpoint share: an endpoint, and what real systems export."""
 
 from __future__ import annotations
 
-import json
-from collections.abc import Callable
-from typing import Any
+from collections.abc import AsyncIterator
+from pathlib import Path
 
 import pytest
 
-PATIENT_URL = "urn:uuid:0c2a51d6-5a1f-4a55-9d0e-7a3a6f0e1d01"
-
-
-def _entry(resource: dict[str, Any], full_url: str) -> dict[str, Any]:
-    request = {"method": "POST", "url": resource.get("resourceType", "Basic")}
-    return {"fullUrl": full_url, "resource": resource, "request": request}
+from consilium.gateway.charts.chart import OpenChart
+from consilium.testkit.synthetic.patients import generate_bundle
+from tests.unit.gateway.endpoints import FakeCharts, FhirEndpoint, chart_of, served
 
 
 @pytest.fixture
-def patient() -> dict[str, Any]:
-    return {
-        "resourceType": "Patient",
-        "id": "p1",
-        "identifier": [{"system": "urn:mrn", "value": "12"}],
-        "gender": "other",
-    }
+async def fhir_endpoint() -> AsyncIterator[FhirEndpoint]:
+    """An endpoint with one chart of the project's own making."""
+    async with served(FakeCharts([chart_of(generate_bundle(7, 60))])) as endpoint:
+        yield endpoint
 
 
-@pytest.fixture
-def observation() -> dict[str, Any]:
-    return {
-        "resourceType": "Observation",
-        "id": "o1",
-        "status": "final",
-        "code": {"text": "weight"},
-        "subject": {"reference": PATIENT_URL},
-        "valueQuantity": {"value": 1.5, "unit": "kg"},
-    }
-
-
-@pytest.fixture
-def bundle_of(patient: dict[str, Any]) -> Callable[..., dict[str, Any]]:
-    """A transaction of the patient and the given resources, as a value that a test may spoil."""
-
-    def build(*resources: dict[str, Any]) -> dict[str, Any]:
-        entries = [_entry(patient, PATIENT_URL)]
-        for number, resource in enumerate(resources, start=1):
-            entries.append(_entry(resource, f"urn:uuid:0c2a51d6-5a1f-4a55-9d0e-{number:012}"))
-        return {"resourceType": "Bundle", "type": "transaction", "entry": entries}
-
-    return build
-
-
-@pytest.fixture
-def dumped() -> Callable[[Any], bytes]:
-    return lambda value: json.dumps(value, ensure_ascii=False).encode("utf-8")
+@pytest.fixture(scope="session")
+def synthea_chart(test_data: Path) -> OpenChart:
+    """The smallest chart that Synthea made."""
+    files = sorted((test_data / "synthea").glob("*.json"), key=lambda path: path.stat().st_size)
+    if not files:
+        pytest.skip(f"no charts in {test_data / 'synthea'}")
+    return chart_of(files[0].read_bytes())

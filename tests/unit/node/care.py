@@ -14,16 +14,10 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from consilium.client import rpc
-from consilium.client.acts import records
-from consilium.client.acts.records import (
-    Imported,
-    Payload,
-)
+from consilium.client.crypto.envelope import HeaderFields, envelope_digest
+from consilium.client.operations.records import records
+from consilium.client.operations.records.records import Imported, Payload
 from consilium.client.rpc.values import decode_json, encode_json, from_json_value
-from consilium.client.sealing.envelope import (
-    HeaderFields,
-    envelope_digest,
-)
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.people.identity import Roles
@@ -37,7 +31,7 @@ from consilium.node.rpc.service import Service
 from consilium.storage.kv import MemoryKV
 from consilium.storage.releases import ReleaseJournal
 from consilium.storage.shares import ShareVault
-from consilium.storage.vault import Vault
+from consilium.storage.vault.disk import Vault
 from tests.unit.node.harness import ORDINARY_ROLES, Harness, HostedNode, wallet_of
 from tests.unit.node.hosting import running, service_of
 

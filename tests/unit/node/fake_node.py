@@ -21,23 +21,23 @@ from consilium.client.rpc.answers import (
     Withheld,
 )
 from consilium.client.rpc.values import Cursor
+from consilium.config.sections import RpcSection
 from consilium.ledger.block import CommitCertificate, Seal
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import Event, ReceiptLeaf
 from consilium.ledger.genesis import Genesis, genesis_block
 from consilium.ledger.validators import Validator
-from consilium.node.config_sections import RpcSection
-from consilium.node.emergency.api import EmergencyDesk
-from consilium.node.finding.api import FindingDesk
-from consilium.node.letters.api import LetterDesk
-from consilium.node.metrics import Metrics
+from consilium.node.custody.emergency.api import EmergencyDesk
+from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc.api import (
     AccountingPage,
     Settled,
 )
 from consilium.node.rpc.server import RpcServer
-from consilium.storage.envelopes import ENVELOPE_BYTES_MAX
+from consilium.node.services.patient_index.api import FindingDesk
+from consilium.node.services.private_data.api import LetterDesk
+from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
 
 TOKEN = "0123456789abcdef" * 4
 GENESIS = Genesis(1, "fake", 1_000, [Validator(SigningKey(bytes(32)).public, bytes(16))], [])

@@ -33,15 +33,15 @@ from consilium.ledger.genesis import GENESIS_VERSION, Genesis, genesis_block
 from consilium.ledger.state import MemoryState
 from consilium.ledger.transaction import Operation, Transaction, Verified, sign_transaction
 from consilium.ledger.validators import Validator, ValidatorSet
-from consilium.node.agreement.driver import Driver
-from consilium.node.agreement.evidence_reporter import EvidenceQueue
-from consilium.node.agreement.executor import Commit, Executor
-from consilium.node.agreement.inbox import Inbox
-from consilium.node.founding.network import first_rules
+from consilium.node.consensus.driver import Driver
+from consilium.node.consensus.evidence_reporter import EvidenceQueue
+from consilium.node.consensus.executor import Commit, Executor
+from consilium.node.consensus.inbox import Inbox
+from consilium.node.membership.genesis.ceremony import first_rules
 from consilium.node.mempool.pool import Mempool, MempoolLimits
 from consilium.node.mempool.signatures import Checker
-from consilium.node.metrics import Metrics
-from consilium.node.peer_messages import DecidedBlock
+from consilium.node.metrics.registry import Metrics
+from consilium.node.peers.messages import DecidedBlock
 from consilium.node.rpc.commit_waiters import CommitWaiters
 from consilium.node.rpc.submissions import Submissions
 from consilium.node.stores.promises import PromiseKeeper

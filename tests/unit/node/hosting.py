@@ -13,8 +13,9 @@ from typing import Any
 
 import pytest
 
-from consilium.client.sealing.envelope import envelope_digest
+from consilium.client.crypto.envelope import envelope_digest
 from consilium.client.wallet import Wallet
+from consilium.config.sections import CarryingSection, RoomsSection
 from consilium.consensus.io import (
     BatchesHeld,
     Input,
@@ -27,25 +28,24 @@ from consilium.consensus.io import (
 from consilium.contracts.registry import operation
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.transaction import Operation, Transaction, Verified
-from consilium.node.carrying.desk import CarryingDesk
-from consilium.node.config_sections import CarryingSection, RoomsSection
+from consilium.node.app.institution import letter_kinds
 from consilium.node.custody.custodian import Custodian
 from consilium.node.custody.ledger_reader import LedgerReader
-from consilium.node.institution import letter_kinds
-from consilium.node.letters.desk import LetterDesk
-from consilium.node.metrics import Metrics
-from consilium.node.rooms.desk import RoomDesk
-from consilium.node.rooms.relays import RelayServers
+from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc.accountant import Accountant
 from consilium.node.rpc.institutions import SealedAnswers
 from consilium.node.rpc.methods import METHODS
 from consilium.node.rpc.service import Service
 from consilium.node.rpc.status import NodeIdentity, NodeStatus
-from consilium.storage.clock import NodeClock
-from consilium.storage.envelopes import EnvelopeStore
+from consilium.node.services.private_data.service import LetterDesk
+from consilium.node.services.relay.service import CarryingDesk
+from consilium.node.services.signaling.relays import RelayServers
+from consilium.node.services.signaling.service import RoomDesk
+from consilium.runtime.clock import NodeClock
 from consilium.storage.kv import MemoryKV
-from consilium.storage.letters import LetterIndex
-from consilium.storage.vault import Vault
+from consilium.storage.vault.disk import Vault
+from consilium.storage.vault.port import EnvelopeStore
+from consilium.storage.vault.private_data import LetterIndex
 from tests.unit.node.harness import Harness, HostedNode, enrolment, wallet_of
 
 KINDS = [Started, MessageReceived, PeerHeight, WorkPending, TimerFired, BatchesHeld]

@@ -7,24 +7,15 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from consilium.client.sealing import (
-    records,
-    sharing,
-)
-from consilium.client.sealing.envelope import (
-    Context,
-    HeaderFields,
-)
-from consilium.client.sealing.records import (
-    AuthorKeys,
-    SealedRecord,
-)
-from consilium.client.sealing.sharing import CompartmentSecret
+from consilium.client.crypto import records, sharing
+from consilium.client.crypto.envelope import Context, HeaderFields
+from consilium.client.crypto.records import AuthorKeys, SealedRecord
+from consilium.client.crypto.sharing import CompartmentSecret
 from consilium.contracts.access import summaries
 from consilium.ledger.crypto import SigningKey
-from consilium.node.emergency.api import Signer
-from consilium.node.emergency.summaries import SummaryDesk
-from consilium.storage.clock import NodeClock
+from consilium.node.custody.emergency.api import Signer
+from consilium.node.custody.emergency.summaries import SummaryDesk
+from consilium.runtime.clock import NodeClock
 from tests.unit.contracts import care, summarising, world as w
 from tests.unit.contracts.world import DORA, PETRA, SOUTH, Actor, World, some
 

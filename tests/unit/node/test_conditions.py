@@ -7,20 +7,15 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from consilium.client.acts import (
-    access,
-    consent as consenting,
-    records,
-)
-from consilium.client.acts.records import (
-    Imported,
-    Payload,
-)
-from consilium.client.sealing.envelope import HeaderFields
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.operations.charts import access
+from consilium.client.operations.consent import consent as consenting
+from consilium.client.operations.records import records
+from consilium.client.operations.records.records import Imported, Payload
 from consilium.contracts.access import consent
 from consilium.contracts.kernel.conditions import Condition
-from consilium.gateway.consent_fhir import Known
-from consilium.gateway.consent_intake import take_consent
+from consilium.gateway.consent.fhir_import import Known
+from consilium.gateway.consent.intake import take_consent
 from consilium.ledger.errors import Refused
 from tests.unit.node.care import Ward, ward
 

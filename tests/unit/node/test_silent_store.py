@@ -7,18 +7,18 @@ import time
 
 import pytest
 
-from consilium.client.acts import records
+from consilium.client.operations.records import records
 from consilium.client.rpc import RpcClient
 from consilium.client.wallet import Wallet
+from consilium.config.layout import CONFIG_FILE
 from consilium.ledger.errors import Refused
-from consilium.node.local.cluster import NodeFolder
-from consilium.node.local.folders import CONFIG_FILE
-from consilium.storage import object_client
-from consilium.storage.files import create_secret
+from consilium.runtime.files import create_secret
+from consilium.storage.vault import object_client
+from consilium.testkit.cluster.folder import NodeFolder
 from tests.s3_mock import Dialect, s3_mock
 from tests.unit.client.conftest import build
+from tests.unit.node.app.test_wiring import folder, started
 from tests.unit.node.harness import until
-from tests.unit.node.test_wire import folder, started
 
 pytest.importorskip("aiobotocore", reason="the s3 extra is not installed")
 

@@ -27,7 +27,7 @@ from consilium.client.wallet import Wallet
 from consilium.contracts.records import records
 from consilium.ledger import codec
 from consilium.ledger.transaction import TRANSACTION_BYTES_MAX, VALIDITY_MAX_MS, verify_transaction
-from consilium.node.metrics import Metrics
+from consilium.node.metrics.registry import Metrics
 from consilium.p2p.metrics import LaneMetrics, MeshMetrics
 from scripts.benchmark import load, probe
 from scripts.benchmark.ceiling import Ceiling

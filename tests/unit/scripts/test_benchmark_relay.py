@@ -12,8 +12,8 @@ from typing import Any, cast
 
 import pytest
 
-from consilium.node.config import read_peers
-from consilium.node.local.ports import LOOPBACK
+from consilium.config.loader import read_peers
+from consilium.runtime.net.ports import LOOPBACK
 from scripts.benchmark.relay import Relay
 
 TIMEOUT_S = 60.0

@@ -10,10 +10,10 @@ from typing import Any, ClassVar
 
 import pytest
 
-from consilium.client.refusing import reading
-from consilium.client.replay import Adapter, Case, NotReplayable, Step
 from consilium.client.session import RefusedByLedger
+from consilium.client.transactions.error_origin import reading
 from consilium.ledger.errors import Refused
+from consilium.testkit.cases import Adapter, Case, NotReplayable, Step
 from scripts import _cases
 from scripts.known_answers import report
 from scripts.known_answers.comparing import differences

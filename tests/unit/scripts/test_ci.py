@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from typer.main import get_command
 
-from consilium.node.cli.main import app
+from consilium.cli.main import app
 from scripts import _crash, _drill, _mutants, _simulate, _twins
 
 PROJECT = Path(__file__).resolve().parents[3]

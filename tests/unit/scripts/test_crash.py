@@ -205,7 +205,24 @@ def test_no_store_is_ever_repaired_but_the_vault() -> None:
     """RepairDB makes a damaged store open, without what it lost: envelopes alone can prove what is left."""
     product = [
         path
-        for folder in ("ledger", "contracts", "consensus", "storage", "p2p", "client", "node", "gateway")
+        for folder in (
+            "ledger",
+            "runtime",
+            "consensus",
+            "storage",
+            "p2p",
+            "contracts",
+            "formats",
+            "client",
+            "config",
+            "appkit",
+            "ingest",
+            "gateway",
+            "node",
+            "testkit",
+            "sdk",
+            "cli",
+        )
         for path in (PROJECT / folder).rglob("*.py")
     ]
     assert product

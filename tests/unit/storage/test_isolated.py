@@ -10,7 +10,7 @@ import pytest
 from consilium.ledger.errors import Refused, StoreFailed
 from consilium.storage.isolated import IsolatedStore
 from consilium.storage.kv import MemoryKV
-from consilium.storage.vault import Vault
+from consilium.storage.vault.disk import Vault
 
 
 class Failing(MemoryKV):

@@ -18,11 +18,11 @@ import pytest
 
 from consilium.ledger.errors import Refused, StoreFailed
 from consilium.storage import schema
-from consilium.storage.envelopes import PIECE_BYTES, check_all
 from consilium.storage.leveldb import DAMAGED_FILE, LevelKV
 from consilium.storage.log_tail import PAGE_BYTES
-from consilium.storage.salvage import LOST_FOLDER, SALVAGED_FILE, open_vault
-from consilium.storage.vault import Vault
+from consilium.storage.vault.disk import Vault
+from consilium.storage.vault.port import PIECE_BYTES, check_all
+from consilium.storage.vault.salvage import LOST_FOLDER, SALVAGED_FILE, open_vault
 
 BUFFER_BYTES = 2 * PIECE_BYTES
 LARGE = os.urandom(5 * PIECE_BYTES + 17)
@@ -163,7 +163,7 @@ def test_what_a_full_disk_interrupts_is_gone_on_with(
         raise StoreFailed("store.full", "no room")
 
     with monkeypatch.context() as patch:
-        patch.setattr("consilium.storage.salvage.make_consistent", full)
+        patch.setattr("consilium.storage.vault.salvage.make_consistent", full)
         with pytest.raises(StoreFailed):
             open_vault(folder, write_buffer_bytes=BUFFER_BYTES)
     usable(folder, cut)

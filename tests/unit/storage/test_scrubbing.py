@@ -13,8 +13,8 @@ from consilium.storage.kv import KeyValue, MemoryKV
 from consilium.storage.leveldb import LevelKV
 from consilium.storage.scrubbing import scrub, unscrubbed
 from consilium.storage.shares import ShareVault
-from consilium.storage.vault import Vault
-from tests.unit.storage.test_vault import digest_of, entry
+from consilium.storage.vault.disk import Vault
+from tests.unit.storage.vault.test_disk import digest_of, entry
 
 ROW_BYTES = 4_096
 

@@ -8,13 +8,14 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from consilium.applications.accounts import voucher
-from consilium.applications.visit import client, contract, slip
+from consilium.applications.accounts.model import voucher
+from consilium.applications.visit import client, contract
+from consilium.applications.visit.model import booking_token
 from consilium.applications.visit.tests.clinic import PAPER, clinic
 from consilium.ledger import codec
 from consilium.ledger.genesis import genesis_to_json
 from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX
-from tests.unit.node.carrying.talking import served
+from tests.unit.node.services.relay.talking import served
 from tests.web.conftest import (
     node_program as node_program,
     run_node as run_node,
@@ -42,7 +43,7 @@ async def test_a_patient_books_once_and_joins_over_a_line_that_fails(
         assert told["refused"] == ["accounts.unknown_hold", 0]  # no visit is listed that was never booked
         assert told["lost"] == ["rpc.unreachable", 1]
         assert told["kept"] == [told["slip"]]
-        found = await client.show(here.home, slip.read(told["slip"]).visit)
+        found = await client.show(here.home, booking_token.read(told["slip"]).visit)
         assert (await client.read_letter(here.north, found)).name == "Ada"
         assert await here.left() == 10_00
         assert found.visit.patient_ms is not None

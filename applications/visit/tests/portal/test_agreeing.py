@@ -6,10 +6,10 @@ import json
 from collections.abc import Callable
 from pathlib import Path
 
-from consilium.applications.visit import letter
-from consilium.applications.visit.desk import desk_of
-from consilium.applications.visit.letter import Letter
-from consilium.applications.visit.slip import Slip
+from consilium.applications.visit.model import booking_note
+from consilium.applications.visit.model.booking_note import Letter
+from consilium.applications.visit.model.booking_token import Slip
+from consilium.applications.visit.model.session_key import desk_of
 from consilium.client.wallet import Wallet, recovery_words
 from tests.web.conftest import (
     node_program as node_program,
@@ -28,7 +28,7 @@ def test_slips_letters_and_desks(run_node: Callable[..., str], web_packages: Non
     wrote |= {"patient": (WROTE.patient or b"").hex()}
     given = {
         "code": f"https://portal.example/#/visit/{SLIP.code.lower()}",
-        "sealed": letter.seal(WROTE, SLIP, clinic.encryption.public).hex(),
+        "sealed": booking_note.seal(WROTE, SLIP, clinic.encryption.public).hex(),
         "letter": wrote,
         "clinic": clinic.encryption.public.hex(),
         "words": recovery_words.words_of(dora),
@@ -42,6 +42,6 @@ def test_slips_letters_and_desks(run_node: Callable[..., str], web_packages: Non
     assert told["desk"] == desk_of(dora, chain, offer).public.hex()
     assert told["opened"] == wrote
     sealed = bytes.fromhex(told["sealed"])
-    assert len(sealed) == len(letter.seal(WROTE, SLIP, clinic.encryption.public))
-    assert letter.open_as_clinic(sealed, clinic.encryption) == WROTE
-    assert letter.open_as_patient(sealed, SLIP) == WROTE
+    assert len(sealed) == len(booking_note.seal(WROTE, SLIP, clinic.encryption.public))
+    assert booking_note.open_as_clinic(sealed, clinic.encryption) == WROTE
+    assert booking_note.open_as_patient(sealed, SLIP) == WROTE

@@ -12,14 +12,16 @@ from typing import Any
 import pytest
 from playwright.async_api import Page
 
-from consilium.applications.accounts import client as accounts, voucher
+from consilium import sdk
+from consilium.applications.accounts import client as accounts
 from consilium.applications.accounts.contract import Part, currency_of
-from consilium.applications.rewards import client as rewards, codes
+from consilium.applications.accounts.model import voucher
+from consilium.applications.rewards import client as rewards
+from consilium.applications.rewards.model import codes
 from consilium.applications.visit import client
 from consilium.applications.visit.tests.portal.alone import Alone
 from consilium.applications.visit.tests.portal.talkers import sees, talkers as talkers, visitor_at
-from consilium.client import sdk
-from consilium.client.acts import documents
+from consilium.client.operations.network import documents
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.earning import programme_of

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from consilium.client.crypto.boxes import BOX_OVERHEAD_BYTES, new_box_key, seal_to
 from consilium.client.rpc.sealed_calls import (
     CALL_BYTES_MAX,
     SEAL_BYTES,
@@ -12,7 +13,6 @@ from consilium.client.rpc.sealed_calls import (
     seal_answer,
     seal_call,
 )
-from consilium.client.sealing.boxes import BOX_OVERHEAD_BYTES, new_box_key, seal_to
 from consilium.ledger.errors import Refused
 
 NORTH, SOUTH = new_box_key(), new_box_key()

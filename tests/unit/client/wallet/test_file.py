@@ -13,11 +13,7 @@ import pytest
 from hypothesis import given, strategies as st
 from nacl import bindings
 
-from consilium.client.sealing import (
-    boxes,
-    group,
-    sharing,
-)
+from consilium.client.crypto import boxes, group, sharing
 from consilium.client.wallet import Cost, KeptCompartment, Wallet, file as wallet
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused

@@ -40,8 +40,8 @@ from consilium.ledger.state import MemoryState
 from consilium.ledger.transaction import VALIDITY_MAX_MS, Operation, Transaction, Verified, sign_transaction
 from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.ledger.weight import BLOCK_WEIGHT_MAX, NAME_BYTES, TRANSACTION_WEIGHT_MAX
-from consilium.node.agreement.decided_blocks import VerifiedDecision
-from consilium.node.agreement.executor import Executor
+from consilium.node.consensus.decided_blocks import VerifiedDecision
+from consilium.node.consensus.executor import Executor
 from consilium.storage.chain import ChainStore, create_chain
 from consilium.storage.kv import MemoryKV
 from tests.unit.contracts import world as w

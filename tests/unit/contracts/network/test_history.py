@@ -31,8 +31,8 @@ from consilium.ledger.execution import execute_genesis
 from consilium.ledger.genesis import genesis_block
 from consilium.ledger.snapshot import check_manifest
 from consilium.ledger.state import MemoryState
-from consilium.node.agreement.decided_blocks import VerifiedDecision
-from consilium.node.agreement.executor import Executor
+from consilium.node.consensus.decided_blocks import VerifiedDecision
+from consilium.node.consensus.executor import Executor
 from consilium.node.stores.backup_format import BackupReader, Head, write_backup
 from consilium.node.sync.snapshot_server import make_manifest
 from consilium.storage.chain import ChainStore

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from consilium.appkit.active_items import standing
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.listing import listing
+from consilium.appkit.cli.output import Answer
+from consilium.appkit.cli.signing import anybody, signed
 from consilium.client.session import Session
-from consilium.client.standing import standing
-from consilium.client.terminal.commands import group
-from consilium.client.terminal.listing import listing
-from consilium.client.terminal.output import Answer
-from consilium.client.terminal.signing import anybody, signed
 from tests.unit.contracts.samples import slips
 
 app = group()

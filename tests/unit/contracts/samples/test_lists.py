@@ -7,8 +7,8 @@ import json
 import pytest
 from typer.testing import CliRunner
 
-from consilium.client.standing import standing
-from consilium.client.terminal.listing import plain
+from consilium.appkit.active_items import standing
+from consilium.appkit.cli.listing import plain
 from tests.unit.contracts.samples import commands, slips
 from tests.unit.contracts.samples.nodes import WorldNode
 from tests.unit.contracts.samples.test_samples import REGISTRY, claiming, issuing

@@ -7,9 +7,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from consilium.client.acts import carried
-from consilium.client.letters import letter_digest
-from consilium.client.sealing import group
+from consilium.client.crypto import group
+from consilium.client.operations.identity import carried
+from consilium.client.private_data import letter_digest
 from consilium.contracts.registry import CONTRACTS, Registry
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey

@@ -7,9 +7,9 @@ import itertools
 import pytest
 
 from consilium.gateway.mllp.frames import Frame
-from consilium.gateway.mllp.naming import Names
-from consilium.gateway.mllp.standing import Standing
-from consilium.gateway.mllp.taking import Taking
+from consilium.gateway.mllp.handler import Taking
+from consilium.gateway.mllp.message_store import Standing
+from consilium.gateway.mllp.record_ids import Names
 from tests.unit.gateway.mllp.road import FakeRoad
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from consilium.gateway.server.writing.road import Delivery, Taken
+from consilium.ingest.queue.api import Delivery, Taken
 from consilium.ledger.errors import Refused
 
 

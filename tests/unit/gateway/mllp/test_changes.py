@@ -6,7 +6,7 @@ import base64
 
 import pytest
 
-from tests.unit.gateway.hl7v2.messages import PERSON, admission, letter, message, result, segment
+from tests.unit.ingest.readers.hl7v2.messages import PERSON, admission, letter, message, result, segment
 
 
 def originals(desk) -> list[bytes]:

@@ -10,41 +10,16 @@ from typing import Any
 import msgspec
 import pytest
 
-from consilium.client.acts import (
-    access as reading,
-    consent as consenting,
-    records as recording,
-)
-from consilium.client.acts.access import (
-    Asked,
-    release_digest,
-)
-from consilium.client.acts.records import (
-    Imported,
-    Payload,
-    current_epoch,
-    general_compartment,
-)
+from consilium.client.crypto import boxes, envelope as layout, records as sealing, sharing
+from consilium.client.crypto.envelope import Context, parse
+from consilium.client.crypto.release import open_release, seal_release
+from consilium.client.crypto.sharing import CompartmentKey, make_compartment, seal_parcels
+from consilium.client.operations.charts import access as reading
+from consilium.client.operations.charts.access import Asked, release_digest
+from consilium.client.operations.consent import consent as consenting
+from consilium.client.operations.records import records as recording
+from consilium.client.operations.records.records import Imported, Payload, current_epoch, general_compartment
 from consilium.client.rpc.answers import Released
-from consilium.client.sealing import (
-    boxes,
-    envelope as layout,
-    records as sealing,
-    sharing,
-)
-from consilium.client.sealing.envelope import (
-    Context,
-    parse,
-)
-from consilium.client.sealing.release import (
-    open_release,
-    seal_release,
-)
-from consilium.client.sealing.sharing import (
-    CompartmentKey,
-    make_compartment,
-    seal_parcels,
-)
 from consilium.client.session import Session, new_id
 from consilium.contracts.access import access
 from consilium.contracts.erasure.forgetting import RequestErasure

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from consilium.client.sealing.envelope import envelope_digest
+from consilium.client.crypto.envelope import envelope_digest
 from consilium.contracts.erasure import forgetting
 from consilium.contracts.records import records
 from consilium.ledger.errors import Refused
@@ -18,9 +18,9 @@ from consilium.node.custody.erasure_guard import (
     GuardedVault,
 )
 from consilium.node.custody.replication import CLOCKS_APART_MS_MAX
-from consilium.storage.anchors import AnchoredInState
 from consilium.storage.kv import MemoryKV
 from consilium.storage.scrubbing import unscrubbed
+from consilium.storage.vault.anchors import AnchoredInState
 from tests.unit.node.custody.test_replication import (
     COMPARTMENT,
     ERASURE,

@@ -16,10 +16,10 @@ from consilium.ledger.state import MemoryState
 from consilium.ledger.trie_proof import key_hash
 from consilium.node.custody.ledger_reader import LedgerReader
 from consilium.node.custody.replication import follow_state
-from consilium.storage.anchors import AnchorIndex
 from consilium.storage.chain import Place
 from consilium.storage.events import EVENT_INDEX_LAST
 from consilium.storage.kv import MemoryKV
+from consilium.storage.vault.anchors import AnchorIndex
 from tests.unit.node.harness import some
 
 BASE = 7

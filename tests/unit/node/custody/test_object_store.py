@@ -7,10 +7,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from consilium.client.sealing.envelope import envelope_hasher
-from consilium.storage import object_client
-from consilium.storage.object_store import Bucket, BucketAddress
-from consilium.storage.s3 import S3Vault
+from consilium.client.crypto.envelope import envelope_hasher
+from consilium.storage.vault import object_client
+from consilium.storage.vault.object_store import Bucket, BucketAddress
+from consilium.storage.vault.s3 import S3Vault
 from tests.s3_mock import Store, s3_mock
 from tests.unit.node.custody.test_eraser import of_record, rounds
 from tests.unit.node.custody.test_replication import Chain, Node, sealed

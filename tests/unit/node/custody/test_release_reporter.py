@@ -7,10 +7,8 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from consilium.client.acts import (
-    access,
-    consent,
-)
+from consilium.client.operations.charts import access
+from consilium.client.operations.consent import consent
 from consilium.contracts.access import (
     accounting,
     disclosures,
@@ -27,8 +25,8 @@ from consilium.node.custody.release_reporter import (
     PAUSE_S,
     ReleaseReporter,
 )
+from consilium.node.mempool.submitter import Submitter
 from consilium.node.rpc.status import UNTOLD_LONG_MS
-from consilium.node.submitter import Submitter
 from consilium.storage.kv import MemoryKV
 from consilium.storage.releases import ReleaseJournal, ReleaseKey, ReleaseNote
 from tests.unit.node.care import Ward, ward

@@ -12,17 +12,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from consilium.client.sealing.envelope import (
-    Context,
-    HeaderFields,
-    envelope_digest,
-    envelope_hasher,
-)
-from consilium.client.sealing.records import (
-    AuthorKeys,
-    seal,
-)
-from consilium.client.sealing.sharing import make_compartment
+from consilium.client.crypto.envelope import Context, HeaderFields, envelope_digest, envelope_hasher
+from consilium.client.crypto.records import AuthorKeys, seal
+from consilium.client.crypto.sharing import make_compartment
 from consilium.contracts.erasure import forgetting
 from consilium.contracts.records import (
     records,
@@ -38,16 +30,16 @@ from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.node.custody import replication as replication
 from consilium.node.custody.eraser import Eraser
 from consilium.node.custody.replication import Replicator
-from consilium.node.peer_messages import LIMITS, EnvelopePiece, EnvelopeRequest, Kind
+from consilium.node.peers.messages import LIMITS, EnvelopePiece, EnvelopeRequest, Kind
 from consilium.storage import schema
-from consilium.storage.anchors import AnchorIndex
 from consilium.storage.chain import Place
-from consilium.storage.envelopes import EnvelopeStore
 from consilium.storage.kv import MemoryKV
-from consilium.storage.letters import KeptLetter, LetterIndex
 from consilium.storage.owed import OwedErasures
 from consilium.storage.shares import ShareVault
-from consilium.storage.vault import Vault
+from consilium.storage.vault.anchors import AnchorIndex
+from consilium.storage.vault.disk import Vault
+from consilium.storage.vault.port import EnvelopeStore
+from consilium.storage.vault.private_data import KeptLetter, LetterIndex
 from tests.unit.node.harness import FakePeers
 
 INSTITUTIONS = [bytes([number]) * 16 for number in range(1, 5)]

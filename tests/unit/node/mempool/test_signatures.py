@@ -18,10 +18,10 @@ from consilium.ledger.batch import open_batch, seal_batch
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import Opened, Operation, identity_of, sign_transaction
-from consilium.node.hardening import SECRETS
 from consilium.node.mempool import signatures
 from consilium.node.mempool.signature_process import CLAIMS_MAX
 from consilium.node.mempool.signatures import Checker
+from consilium.runtime.hardening import SECRETS
 
 CHAIN = bytes(range(32))
 KEY = SigningKey(b"k" * 32)

@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from consilium.client.acts import access
-from consilium.client.acts.disclosures import accounting_digest
+from consilium.client.operations.charts import access
+from consilium.client.operations.charts.disclosures import accounting_digest
 from consilium.client.rpc.values import Cursor
 from consilium.client.session import Session
 from consilium.contracts.access import accounting

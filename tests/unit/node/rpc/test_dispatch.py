@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from consilium.ledger.errors import InvariantBroken, Refused
-from consilium.node.metrics import Metrics
+from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc import dispatch
 from consilium.node.rpc.dispatch import (
     Caller,

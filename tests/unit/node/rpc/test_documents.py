@@ -9,11 +9,11 @@ from contextlib import asynccontextmanager
 import aiohttp
 import pytest
 
-from consilium.client.acts import documents
+from consilium.client.operations.network import documents
+from consilium.config.sections import RpcSection
 from consilium.contracts.network.documents import MediaType
 from consilium.ledger.errors import InvariantBroken
-from consilium.node.config_sections import RpcSection
-from consilium.node.metrics import Metrics
+from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc import documents as served
 from consilium.node.rpc.documents import CACHED_S, DocumentRoutes
 from consilium.node.rpc.server import RpcServer

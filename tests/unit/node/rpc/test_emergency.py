@@ -14,12 +14,7 @@ from consilium.contracts.access.emergency import (
 )
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from consilium.node.emergency.api import (
-    Alarms,
-    HandedOut,
-    Owed,
-    Signer,
-)
+from consilium.node.custody.emergency.api import Alarms, HandedOut, Owed, Signer
 from tests.unit.contracts import summarising
 from tests.unit.contracts.world import World
 from tests.unit.node.fake_node import TOKEN, FakeNode, served

@@ -25,7 +25,7 @@ from consilium.contracts.people.sessions import (
 )
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
-from consilium.node.metrics import Metrics
+from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc.dispatch import (
     Caller,
     Dispatcher,

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
+from consilium.client.crypto.boxes import new_box_key
 from consilium.client.rpc.sealed_calls import ANSWER_BYTES_MAX, open_answer, seal_call
-from consilium.client.sealing.boxes import new_box_key
 from consilium.ledger.errors import Refused
-from consilium.node.metrics import Metrics
+from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc.institutions import ANSWERED, SealedAnswers
 from consilium.node.rpc.methods import METHODS
 

@@ -10,7 +10,7 @@ import pytest
 from consilium.ledger import codec
 from consilium.ledger.block import BLOCK_BYTES_MAX, Block
 from consilium.ledger.genesis import GENESIS_BYTES_MAX, Genesis
-from consilium.node.metrics import Metrics
+from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc.dispatch import (
     Caller,
     Dispatcher,

@@ -14,9 +14,10 @@ import pytest
 from hypothesis import given, settings, strategies as st
 
 from consilium.client.rpc import RpcClient
+from consilium.config.sections import RpcSection
 from consilium.ledger.errors import InvariantBroken, Refused
-from consilium.node.config_sections import RpcSection
-from consilium.node.rpc import clients, entrance, server as rpc
+from consilium.node.rpc import clients, server as rpc
+from consilium.runtime.net import http_listener
 from tests.certificates import self_signed
 from tests.unit.node.fake_node import TOKEN, FakeNode, Running, event_at, served, transaction_id
 
@@ -216,7 +217,7 @@ async def test_hanging_up_within_a_body_leaves_no_stack_trace(
 
 
 async def test_a_connection_that_says_nothing_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(entrance, "OPENING_TIMEOUT_S", 0.05)
+    monkeypatch.setattr(http_listener, "OPENING_TIMEOUT_S", 0.05)
     async with served() as running:
         reader, writer = await asyncio.open_connection("127.0.0.1", running.server.port)
         writer.write(b"POST /rpc HTTP/1.1\r\nHost: loc")
@@ -281,7 +282,9 @@ async def test_who_connects_and_never_speaks_keeps_nobody_out(with_tls: bool, tm
         context = ssl.create_default_context(cafile=section["tls_certificate"])
     async with served(**section) as running:
         port = running.server.port
-        silent = [await asyncio.open_connection("127.0.0.1", port) for _ in range(entrance.OPENING_MAX + 10)]
+        silent = [
+            await asyncio.open_connection("127.0.0.1", port) for _ in range(http_listener.OPENING_MAX + 10)
+        ]
         url = f"https://localhost:{port}" if with_tls else running.url
         async with RpcClient(url, tls=context, timeout_s=10) as client:
             assert (await client.status())["height"] == 0

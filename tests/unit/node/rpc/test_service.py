@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
+from consilium.client.crypto.envelope import envelope_digest
 from consilium.client.rpc.answers import EventAt
 from consilium.client.rpc.values import Cursor
-from consilium.client.sealing.envelope import envelope_digest
 from consilium.contracts.people import identity
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import FOUNDER

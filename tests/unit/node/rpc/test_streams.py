@@ -13,33 +13,24 @@ import aiohttp
 import pytest
 import structlog.testing
 
+from consilium.client.crypto.envelope import Context, HeaderFields, Seals, envelope_digest, envelope_hasher
+from consilium.client.crypto.record_streams import open_pieces_as_author, seal_pieces
+from consilium.client.crypto.records import AuthorKeys
+from consilium.client.crypto.sharing import make_compartment
 from consilium.client.rpc.streaming import (
     get_envelope,
     put_envelope,
 )
-from consilium.client.sealing.envelope import (
-    Context,
-    HeaderFields,
-    Seals,
-    envelope_digest,
-    envelope_hasher,
-)
-from consilium.client.sealing.record_streams import (
-    open_pieces_as_author,
-    seal_pieces,
-)
-from consilium.client.sealing.records import AuthorKeys
-from consilium.client.sealing.sharing import make_compartment
+from consilium.config.sections import RpcSection
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import InvariantBroken, Refused
-from consilium.node.config_sections import RpcSection
-from consilium.node.metrics import Metrics
+from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc.server import RpcServer
 from consilium.node.rpc.streams import VaultStreams
 from consilium.storage import schema
 from consilium.storage.kv import KeyValue, MemoryKV
 from consilium.storage.leveldb import LevelKV
-from consilium.storage.vault import Totals, Vault
+from consilium.storage.vault.disk import Totals, Vault
 from tests.unit.node.fake_node import FakeNode
 
 TOKEN = "t" * 32

@@ -14,12 +14,11 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, given, settings, strategies as st
 
-from consilium.client.sealing.envelope import envelope_digest
+from consilium.client.crypto.envelope import envelope_digest
+from consilium.config.loader import Config
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import genesis_block
-from consilium.node.config import Config
-from consilium.node.local import cluster
 from consilium.node.stores import disk
 from consilium.node.stores.backup import (
     backup,
@@ -41,11 +40,12 @@ from consilium.node.stores.disk import (
     read_genesis,
 )
 from consilium.node.stores.promises import promise_owner
+from consilium.runtime.files import load_node_key
 from consilium.storage import schema
-from consilium.storage.files import load_node_key
 from consilium.storage.promise import PromiseStore
 from consilium.storage.shares import ShareVault
-from consilium.storage.vault import Vault
+from consilium.storage.vault.disk import Vault
+from consilium.testkit.cluster import folder as cluster
 
 GOLDEN = Path(__file__).resolve().parents[3] / "golden" / "node" / "backup.json"
 KEY = SigningKey(b"n" * 32)

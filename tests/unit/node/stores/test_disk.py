@@ -9,10 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from consilium.config.layout import CONFIG_FILE
+from consilium.config.loader import Config, load_config
 from consilium.ledger.errors import Refused
-from consilium.node.config import Config, load_config
-from consilium.node.local import cluster
-from consilium.node.local.folders import CONFIG_FILE
 from consilium.node.stores import disk
 from consilium.node.stores.backup import check_stores
 from consilium.node.stores.disk import (
@@ -26,13 +25,14 @@ from consilium.node.stores.disk import (
     renew_stores,
 )
 from consilium.node.stores.promises import promise_owner
+from consilium.runtime.files import create_secret, load_node_key
 from consilium.storage import schema
 from consilium.storage.chain import ChainStore
-from consilium.storage.files import create_secret, load_node_key
 from consilium.storage.leveldb import DAMAGED_FILE, LevelKV
-from consilium.storage.object_store import BucketAddress
-from consilium.storage.s3 import S3Vault
-from consilium.storage.vault import Vault
+from consilium.storage.vault.disk import Vault
+from consilium.storage.vault.object_store import BucketAddress
+from consilium.storage.vault.s3 import S3Vault
+from consilium.testkit.cluster import folder as cluster
 from tests.unit.storage.test_migration import as_format_1
 
 

@@ -15,8 +15,8 @@ import pytest
 from consilium import applications
 from consilium.ledger import codec
 from consilium.ledger.errors import InvariantBroken
-from consilium.node.agreement.executor import Executor
-from consilium.node.peer_messages import BLOCKS_BYTES_MAX, Blocks
+from consilium.node.consensus.executor import Executor
+from consilium.node.peers.messages import BLOCKS_BYTES_MAX, Blocks
 from consilium.node.stores import housekeeping
 from consilium.node.stores.disk import (
     CHAIN_FOLDER,

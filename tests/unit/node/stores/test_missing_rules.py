@@ -11,20 +11,20 @@ from pathlib import Path
 import pytest
 
 from consilium import applications
+from consilium.config.loader import Config
 from consilium.contracts.registry import Rulebook
 from consilium.ledger.errors import Refused
-from consilium.node.config import Config
-from consilium.node.local import cluster
-from consilium.node.startup import open_parts
+from consilium.node.app.startup import open_parts
 from consilium.node.stores.backup import backup_stopped, restore
 from consilium.node.stores.disk import CHAIN_FOLDER, init_stores, open_stores, renew_stores
 from consilium.storage.leveldb import LevelKV
+from consilium.testkit.cluster import folder
 
 
 @pytest.fixture
 def config(tmp_path: Path) -> Config:
     """A node of a network that runs the application `recovery`, among others."""
-    return cluster.create_cluster(tmp_path / "cluster", 1)[0].config()
+    return folder.create_cluster(tmp_path / "cluster", 1)[0].config()
 
 
 @pytest.fixture

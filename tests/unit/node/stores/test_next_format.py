@@ -16,19 +16,19 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
+from consilium.cli.main import app
+from consilium.config.loader import Config
 from consilium.ledger.errors import Refused
-from consilium.node.cli.main import app
-from consilium.node.config import Config
-from consilium.node.local import cluster
 from consilium.node.stores.backup import backup_stopped, check_stores, restore
 from consilium.node.stores.disk import open_stores, read_genesis
 from consilium.node.stores.promises import promise_owner
+from consilium.runtime.files import load_node_key
 from consilium.storage import migration, schema
-from consilium.storage.files import load_node_key
 from consilium.storage.kv import KeyValueReader, MemoryKV
 from consilium.storage.leveldb import LevelKV
 from consilium.storage.migration import Batch, Kind, migrate
 from consilium.storage.shares import ShareVault
+from consilium.testkit.cluster import folder
 from tests.unit.storage.test_migration import as_format_2
 
 CONSTANTS = {"chain": "STORE_FORMAT", "vault": "VAULT_FORMAT", "shares": "SHARES_FORMAT"}
@@ -39,7 +39,7 @@ Raise = Callable[[str], int]
 
 @pytest.fixture
 def config(tmp_path: Path) -> Config:
-    config = cluster.create_cluster(tmp_path / "cluster", 1)[0].config()
+    config = folder.create_cluster(tmp_path / "cluster", 1)[0].config()
     with ExitStack() as stack:
         owner = promise_owner(read_genesis(config).chain_id, load_node_key(config.key_path).public)
         ShareVault(open_stores(config, owner, stack).shares).put_share(b"c" * 16, 3, b"parcel")

@@ -12,13 +12,13 @@ from types import SimpleNamespace
 import pytest
 
 from consilium import applications
+from consilium.config.loader import Config
 from consilium.contracts.registry import Rulebook
-from consilium.node.agreement.executor import Executor
-from consilium.node.config import Config
-from consilium.node.local import cluster
-from consilium.node.peer_messages import Kind
+from consilium.node.consensus.executor import Executor
+from consilium.node.peers.messages import Kind
 from consilium.node.stores.disk import CHAIN_FOLDER, SYNCED_FOLDER, SYNCING_FOLDER, request_staging
 from consilium.node.sync.snapshots import Snapshots
+from consilium.testkit.cluster import folder
 from tests.unit.node.harness import FakePeers, until
 from tests.unit.node.sync.test_state_sync import World
 
@@ -38,7 +38,7 @@ class Blocks:
 @pytest.fixture
 def config(tmp_path: Path) -> Config:
     """The folder of a node that is to begin with a snapshot."""
-    found = cluster.create_cluster(tmp_path / "cluster", 1)[0].config()
+    found = folder.create_cluster(tmp_path / "cluster", 1)[0].config()
     request_staging(found)
     return found
 

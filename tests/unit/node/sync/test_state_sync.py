@@ -22,12 +22,9 @@ from consilium.ledger.genesis import genesis_block
 from consilium.ledger.merkle import EMPTY_ROOT
 from consilium.ledger.snapshot import BranchPart, RowsPart, StateRow, decode_manifest
 from consilium.ledger.state import MemoryState
-from consilium.node.agreement.executor import (
-    Commit,
-    Executor,
-)
-from consilium.node.peer_messages import LIMITS, Kind, Send
-from consilium.node.snapshot_messages import (
+from consilium.node.consensus.executor import Commit, Executor
+from consilium.node.peers.messages import LIMITS, Kind, Send
+from consilium.node.peers.snapshot_messages import (
     LeavesAnswer,
     LeavesRequest,
     PartAnswer,

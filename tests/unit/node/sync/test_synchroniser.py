@@ -14,8 +14,8 @@ from consilium.ledger.batch import VerifiedBatch
 from consilium.ledger.block import Block, CommitCertificate
 from consilium.ledger.errors import InvariantBroken, PeerFault
 from consilium.ledger.weight import BLOCK_WEIGHT_MAX
-from consilium.node.agreement import decided_blocks as decided_blocks
-from consilium.node.agreement.decided_blocks import (
+from consilium.node.consensus import decided_blocks as decided_blocks
+from consilium.node.consensus.decided_blocks import (
     VerifiedDecision,
     check_run,
     open_decided,
@@ -24,8 +24,8 @@ from consilium.node.agreement.decided_blocks import (
     sealed_by,
     verify_decided,
 )
-from consilium.node.agreement.executor import Executor
-from consilium.node.peer_messages import Blocks, BlocksRequest, DecidedBlock, Kind
+from consilium.node.consensus.executor import Executor
+from consilium.node.peers.messages import Blocks, BlocksRequest, DecidedBlock, Kind
 from consilium.node.sync import (
     peer_tips,
     synchroniser,

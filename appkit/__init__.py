@@ -1,0 +1,1 @@
+"""The toolkit for applications: commands, hooks, staff actions and demos."""

@@ -1,0 +1,1 @@
+"""The toolkit for commands: options, input, output, help and signing."""

@@ -1,0 +1,207 @@
+"""Commands and groups of them: when they are loaded, how their help looks, and what is refused before one begins. For
+programs that is an error like any other."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from functools import cache, cached_property
+from types import MappingProxyType
+from typing import Any, ClassVar, Final, TypeVar
+
+import typer
+from typer.core import TyperCommand, TyperGroup
+
+from consilium.appkit.cli import help_pages
+from consilium.appkit.cli.values import read_plainly
+from consilium.ledger.errors import Refused
+
+_F = TypeVar("_F", bound=Callable[..., Any])
+
+
+class Command(TyperCommand):
+    """A command whose help is a page, and that says all that it misses at once."""
+
+    def format_help(self, ctx: Any, formatter: Any) -> None:
+        """Write the page."""
+        formatter.write(help_pages.page(self, ctx))
+
+    def format_usage(self, ctx: Any, formatter: Any) -> None:
+        """Write how it is called."""
+        formatter.write(f"{help_pages.usage(self, ctx)}\n")
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Read the arguments. An option that is missing is named with all others."""
+        given = list(args)
+        for one in self.get_params(ctx):
+            read_plainly(one)
+        try:
+            return super().parse_args(ctx, args)
+        except typer.BadParameter as caught:
+            error: Any = caught
+            missing = self._missing(ctx, given) if hasattr(error, "param_type") else []
+            if len(missing) > 1:
+                error.param, error.param_type = None, "options" if missing[0][0] == "-" else "arguments"
+                error.param_hint = f"{', '.join(missing[:-1])} and {missing[-1]}"
+            raise
+
+    def _missing(self, ctx: Any, given: list[str]) -> list[str]:
+        found, _, _ = self.make_parser(ctx).parse_args(args=given)
+        needed = (one for one in self.get_params(ctx) if one.required)
+        absent = [one for one in needed if one.consume_value(ctx, found)[0] in (None, (), [])]
+        return [
+            max(one.opts, key=len) if one.param_type_name == "option" else help_pages.value_name(one)
+            for one in sorted(absent, key=lambda one: one.param_type_name != "option")
+        ]
+
+
+class Group(TyperGroup):
+    """A group whose help is a page."""
+
+    sections: help_pages.Sections | None = None
+    """What the page lists under which heading, where it is known without the commands."""
+
+    def format_help(self, ctx: Any, formatter: Any) -> None:
+        """Write the page."""
+        formatter.write(help_pages.page(self, ctx, self.sections))
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Read the group's own options."""
+        for one in self.get_params(ctx):
+            read_plainly(one)
+        return super().parse_args(ctx, args)
+
+    def format_usage(self, ctx: Any, formatter: Any) -> None:
+        """Write how it is called."""
+        formatter.write(f"{help_pages.usage(self, ctx)}\n")
+
+
+class Commands(Group):
+    """The root of the commands. With `--json` among the arguments, wrong usage gives one JSON value on standard output
+    too, `{"error": {…}}` with `cli.bad_value`; the parser's own words go to standard error, and the status is 2."""
+
+    only_tells: ClassVar[bool] = False
+    """That the commands are asked for help or completion alone, and so meet no names."""
+    _arguments: tuple[str, ...] = ()
+
+    def make_context(self, info_name: str | None, args: list[str], parent: Any = None, **extra: Any) -> Any:
+        """Parse the root's own options."""
+        self._arguments = tuple(args)
+        with _told(self._arguments):
+            return super().make_context(info_name, args, parent, **extra)
+
+    def invoke(self, ctx: Any) -> Any:
+        """Parse and run a command."""
+        with _told(self._arguments), self._naming(ctx):
+            return super().invoke(ctx)
+
+    def _naming(self, ctx: Any) -> AbstractContextManager[object]:
+        if self.only_tells:
+            return nullcontext()
+        from consilium.appkit.cli import lazy_imports
+
+        with lazy_imports.quickly():
+            from consilium.appkit.cli.naming import naming
+        return naming(self._arguments, ctx.obj)
+
+
+PLAIN: Final[Mapping[str, Any]] = {
+    "no_args_is_help": True,
+    "pretty_exceptions_enable": False,
+    "rich_markup_mode": None,
+}
+"""How a group is made whose words are plain text."""
+
+
+@contextmanager
+def _told(arguments: Sequence[str]) -> Iterator[None]:
+    as_json = "--json" in arguments
+    try:
+        yield
+    except Refused as refusal:  # by the `parser` of an option
+        from consilium.appkit.cli.output import Report, exit_status
+
+        Report(as_json).error(refusal.code, refusal.detail)
+        raise typer.Exit(exit_status(refusal.code)) from None
+    except Exception as error:
+        if as_json and hasattr(error, "format_message"):  # the parser's own: the command was called wrongly
+            from consilium.appkit.cli.output import error_value, write_value
+
+            detail = str(error.format_message())
+            value = {"error": error_value("cli.bad_value", detail)}
+            write_value(value)
+        raise
+
+
+class Subject(typer.Typer):
+    """Collects the commands of a module. `elsewhere` are those of other modules, which are imported once one of them is
+    asked for."""
+
+    elsewhere: Mapping[str, Callable[[], typer.Typer]] = MappingProxyType({})
+
+    def command(self, name: str | None = None, *, cls: Any = Command, **settings: Any) -> Callable[[_F], _F]:
+        """Add a command, as `typer.Typer.command` does."""
+        return super().command(name, cls=cls, **settings)
+
+
+def group() -> Subject:
+    """A group of commands, which by itself ends as `consilium` does: `CliRunner().invoke(app, …)`."""
+    app = Subject(cls=Commands, **PLAIN)
+    app.callback()(_nothing)  # without one, typer takes a single command for the whole program
+    return app
+
+
+def _nothing() -> None:
+    pass
+
+
+def when_asked_for(name: str, help: str, load: Callable[[], typer.Typer]) -> TyperGroup:
+    """A group whose module is imported once one of its commands is asked for, so that no command waits for others."""
+    commands: Any = _Inner(load)  # typer only reads it
+    return Group(name=name, help=help, commands=commands, no_args_is_help=True, rich_markup_mode=None)
+
+
+class Loaded(Mapping[str, Any]):
+    """Commands by name, each loaded when somebody looks at it."""
+
+    def __init__(self, names: Iterable[str], load: Callable[[str], Any]) -> None:
+        self._names, self._load = tuple(names), cache(load)
+
+    def __getitem__(self, name: str) -> Any:
+        if name not in self._names:
+            raise KeyError(name)
+        return self._load(name)
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._names)
+
+    def __len__(self) -> int:
+        return len(self._names)
+
+
+class _Inner(Mapping[str, Any]):
+    def __init__(self, load: Callable[[], typer.Typer]) -> None:
+        self._load = load
+
+    @cached_property
+    def _commands(self) -> Mapping[str, Any]:
+        app = self._load()
+        here = typer.main.get_group(app).commands
+        elsewhere: Mapping[str, Callable[[], typer.Typer]] = getattr(app, "elsewhere", {})
+        if not elsewhere:
+            return here
+        return Loaded(
+            (*elsewhere, *here),
+            lambda name: (
+                typer.main.get_group(elsewhere[name]()).commands[name] if name in elsewhere else here[name]
+            ),
+        )
+
+    def __getitem__(self, name: str) -> Any:
+        return self._commands[name]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._commands)
+
+    def __len__(self) -> int:
+        return len(self._commands)

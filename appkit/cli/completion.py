@@ -1,0 +1,80 @@
+"""What the shell offers behind an option: purposes, classes of records, error codes, names. Each is a function of what
+was typed so far, and imports what it needs when the shell asks."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+CONFIG_FILE: Final = "consilium.toml"
+PEERS_FILE: Final = "peers.toml"
+FILE_BYTES_MAX: Final = 256 * 1024
+
+_SPECIAL: Final = re.compile(r"[^\w.,-]")
+_HARMLESS: Final = re.compile(r"\w[\w .,-]*")
+"""Others chose these names: nothing in them may mean something to a shell."""
+
+
+def purposes(typed: str) -> list[str]:
+    """Codes of HL7's PurposeOfUse."""
+    from consilium.contracts.kernel.purposes import PURPOSES
+
+    return _beginning(PURPOSES, typed)
+
+
+def classes(typed: str) -> list[str]:
+    """Classes of records, and `all`."""
+    from consilium.contracts.kernel.classes import NAMES
+
+    return _beginning((*NAMES.values(), "all"), typed)
+
+
+def codes(typed: str) -> list[str]:
+    """Error codes."""
+    from consilium.ledger.catalogue import CATALOGUE
+
+    return _beginning(sorted(CATALOGUE), typed)
+
+
+def names(typed: str) -> list[str]:
+    """Names from the address book, and those of institutions in the files of the node that the line names."""
+    from consilium.client.address_book import AddressBook, book_path
+    from consilium.runtime.display_names import Names, cleaned
+
+    own = [cleaned(one.name) for one in Names(AddressBook(book_path()).known()).named()]
+    others = sorted({one for one in map(cleaned, _in_files()) if _HARMLESS.fullmatch(one)} - {*own})
+    found = _beginning((*own, *others), typed)
+    return [_SPECIAL.sub(r"\\\g<0>", one) for one in found] if _is_bash() else found
+
+
+def _in_files() -> Iterator[str]:
+    """What the node's own files call it and its peers. A shell that completes complains about none of them."""
+    from consilium.ledger.errors import Refused
+    from consilium.runtime.edited_files import read_toml
+
+    node = _node()
+    for file in (CONFIG_FILE, PEERS_FILE) if node is not None else ():
+        with suppress(Refused, OSError, ValueError, AttributeError):
+            told = read_toml(Path(node or "", file).expanduser(), FILE_BYTES_MAX).document
+            for one in (told.get("node", {}), *told.get("peers", ())):
+                yield str(one.get("name", ""))
+
+
+def _node() -> str | None:
+    """What the line gives to `--node`, else the environment."""
+    line = os.environ.get("COMP_WORDS") or os.environ.get("_TYPER_COMPLETE_ARGS") or ""
+    given = re.search(r"\s--node[\s=]+(\S+)", line)
+    return given[1] if given else os.environ.get("CONSILIUM_NODE")
+
+
+def _is_bash() -> bool:
+    """Bash puts what it is offered into the line as it is; other shells quote it."""
+    return "COMP_WORDS" in os.environ
+
+
+def _beginning(words: Iterable[str], typed: str) -> list[str]:
+    return [word for word in words if word.lower().startswith(typed.lower())]

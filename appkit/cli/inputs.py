@@ -1,0 +1,267 @@
+"""What commands are given: ids, times, passphrases, wallets. What is wrong is a Refused with one clear line."""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
+from datetime import UTC, datetime, time, timedelta
+from functools import cache, partial
+from pathlib import Path
+from typing import Final
+
+import typer
+
+from consilium.appkit.cli import naming
+from consilium.appkit.cli.timestamps import when as when
+from consilium.client import wallet as wallets
+from consilium.client.wallet import Wallet
+from consilium.client.wallet.did import (
+    KeyKind,
+    parse_did,
+)
+from consilium.contracts.kernel.operation import ID_BYTES
+from consilium.contracts.kernel.purposes import require_purpose
+from consilium.ledger.crypto import DIGEST_BYTES
+from consilium.ledger.errors import Refused
+from consilium.ledger.transaction import identity_of
+from consilium.runtime import clock, files
+
+PASSPHRASE_VARIABLE: Final = "CONSILIUM_PASSPHRASE"
+
+KEPT_PASSPHRASE_FILE: Final = "passphrase"
+"""Beside the wallets that an institution keeps for its patients."""
+
+_ACCOUNT: Final = re.compile(r"[0-9a-f]{4,32}")
+_KEPT: Final = re.compile(r"(?:[0-9a-f]{32}-[0-9a-f]{16}|[0-9a-f]{64})\.wallet")
+_HEX: Final = re.compile(r"[0-9a-f]*")
+_DAY: Final = re.compile(r"\d{4}-\d{2}-\d{2}", re.ASCII)
+_DURATION: Final = re.compile(
+    r"\s*([1-9][0-9]{0,5})\s*(?:([smhdwy])|(sec|min|hr|hour|day|week|wk|year|yr)(?:ond|ute)?s?)\s*", re.ASCII
+)
+_UNITS: Final[Mapping[str, timedelta]] = {
+    "s": timedelta(seconds=1),
+    "m": timedelta(minutes=1),
+    "h": timedelta(hours=1),
+    "d": timedelta(days=1),
+    "w": timedelta(weeks=1),
+    "y": timedelta(days=365),
+}
+
+
+# --- ids and times --------------------------------------------------------------------------------------------------
+
+
+def identity_id(text: str) -> bytes:
+    """An identity: its name or first digits, where it is known here; 32 hexadecimal digits; or the did:key of its first
+    signing key."""
+    if text.startswith("did:"):
+        parsed = parse_did(text)
+        if parsed.kind is not KeyKind.ED25519:
+            raise Refused(
+                "cli.bad_value", f"{text} is an encryption key; an identity is named by its signing key"
+            )
+        return identity_of(parsed.key)
+    if _is_whole(text, ID_BYTES):
+        return bytes.fromhex(text.strip())
+    return naming.current().identity(text)
+
+
+def transaction_id(text: str) -> bytes:
+    """A transaction's id: 64 hexadecimal digits."""
+    return hexadecimal(text, DIGEST_BYTES, "a transaction's id")
+
+
+def hexadecimal(text: str, size: int, what: str) -> bytes:
+    """Bytes from hexadecimal digits of either case, or from the first of them, where it is known here.
+    Raises Refused `cli.bad_value`, `cli.ambiguous`."""
+    if _is_whole(text, size):
+        return bytes.fromhex(text.strip())
+    return naming.current().shown(text, size, what)
+
+
+def _is_whole(text: str, size: int) -> bool:
+    digits = text.strip().lower()
+    return len(digits) == 2 * size and _HEX.fullmatch(digits) is not None
+
+
+def digits(size: int, what: str) -> Callable[[str], bytes]:
+    """A `parser` for what has so many bytes, in hexadecimal digits."""
+    return partial(hexadecimal, size=size, what=what)
+
+
+def exact(size: int, what: str) -> Callable[[str], bytes]:
+    """As `digits`, for what is compared with something from elsewhere, which its first digits alone would not prove."""
+
+    def parse(text: str) -> bytes:
+        if not _is_whole(text, size):
+            raise Refused("cli.bad_value", f"{text[:100]!r}: {what} has {2 * size} hexadecimal digits")
+        return bytes.fromhex(text.strip())
+
+    return parse
+
+
+def identifier(what: str) -> Callable[[str], bytes]:
+    """A `parser` for a random id, such as a credential's."""
+    return digits(ID_BYTES, what)
+
+
+class FromNow(int):
+    """A moment that was typed as a duration: as an integer by this computer's clock. What is signed has it counted from
+    block time (`terminal.durations`)."""
+
+    text: str
+    duration_ms: int
+
+    def __new__(cls, text: str, now_ms: int) -> FromNow:
+        """Raises Refused `cli.bad_value`."""
+        duration_ms = duration(text)
+        made = super().__new__(cls, now_ms + duration_ms)
+        made.text, made.duration_ms = text, duration_ms
+        return made
+
+
+def time_from_now(text: str) -> int:
+    """As `moment`; a duration is a `FromNow`."""
+    return FromNow(text, wall_ms()) if _DURATION.fullmatch(text) else moment(text, 0)
+
+
+def wall_ms() -> int:
+    """This computer's clock, in milliseconds since 1970, or that of the test network that the environment names."""
+    return (clock.named_clock(None) or clock.wall_ms)()
+
+
+def duration(text: str) -> int:
+    """`90m`, `12h`, `30d`, `2w` or `1y` as milliseconds, also as `90 minutes`. Raises Refused `cli.bad_value`."""
+    matched = _DURATION.fullmatch(text)
+    if matched is None:
+        raise Refused("cli.bad_value", f"{text[:100]!r}: give 90m, 12h, 30d, 2w or 1y")
+    return int(matched[1]) * (_UNITS[matched[2] or matched[3][0]] // timedelta(milliseconds=1))
+
+
+def in_utf8(text: str) -> str:
+    """An argument that is written down for others. A terminal in another encoding gives bytes that Python hands on
+    unread, and nothing can store. Raises Refused `cli.bad_value`."""
+    try:
+        text.encode()
+    except UnicodeEncodeError:
+        shown = text[:100].encode(errors="replace").decode()
+        raise Refused(
+            "cli.bad_value", f"{shown!r} is not in UTF-8: set the terminal to that encoding"
+        ) from None
+    return text
+
+
+def is_duration(text: str) -> bool:
+    """Whether `duration` reads it."""
+    return _DURATION.fullmatch(text) is not None
+
+
+def moment(text: str, now_ms: int) -> int:
+    """A moment as milliseconds since 1970: a duration from now (`90m`, `12h`, `30d`, `2w`, `1y`), a date-time with its
+    zone, or a date, which means the end of that day in UTC."""
+    try:
+        if _DURATION.fullmatch(text):
+            return now_ms + duration(text)
+        if "T" not in text and " " not in text:
+            day = datetime.combine(datetime.strptime(text, "%Y-%m-%d").date(), time(), UTC)
+            return _milliseconds(day + timedelta(days=1))
+        given = datetime.fromisoformat(text)
+    except (ValueError, OverflowError):
+        raise Refused(
+            "cli.bad_value", f"{text[:100]!r}: give 30d, 12h, 2026-12-31 or 2026-12-31T18:00:00+01:00"
+        ) from None
+    if given.tzinfo is None:
+        raise Refused("cli.bad_value", f"{text}: a time needs its zone, such as Z or +01:00")
+    return _milliseconds(given)
+
+
+def purpose_code(text: str) -> str:
+    """A code of HL7's PurposeOfUse. Raises Refused `consent.unknown_purpose`."""
+    require_purpose(text)
+    return text
+
+
+def beginning(text: str) -> int:
+    """As `moment`, for what begins then: a date means the beginning of that day in UTC."""
+    is_day = _DAY.fullmatch(text) is not None
+    return moment(text, wall_ms()) - (timedelta(days=1) // timedelta(milliseconds=1) if is_day else 0)
+
+
+def _milliseconds(given: datetime) -> int:
+    return (given - datetime(1970, 1, 1, tzinfo=UTC)) // timedelta(milliseconds=1)
+
+
+# --- secrets --------------------------------------------------------------------------------------------------------
+
+
+_before_asking: ContextVar[Callable[[], object]] = ContextVar("before_asking", default=lambda: None)
+
+
+@contextmanager
+def asking_after(check: Callable[[], object]) -> Iterator[None]:
+    """Have whoever sits at the terminal asked for a passphrase only once this was checked: nobody types one in vain."""
+    token = _before_asking.set(cache(check))
+    try:
+        yield
+    finally:
+        _before_asking.reset(token)
+
+
+def passphrase(
+    file: Path | None, what: str, *, confirm: bool = False, variable: str = PASSPHRASE_VARIABLE
+) -> str:
+    """From the file, the environment, or whoever sits at the terminal. Raises Refused `cli.no_passphrase`."""
+    found = optional_passphrase(file, variable)
+    if found is not None:
+        return found
+    if not sys.stdin.isatty():
+        raise Refused("cli.no_passphrase", f"for {what}")
+    _before_asking.get()()
+    return str(typer.prompt(f"Passphrase of {what}", hide_input=True, confirmation_prompt=confirm, err=True))
+
+
+def optional_passphrase(file: Path | None, variable: str = PASSPHRASE_VARIABLE) -> str | None:
+    """From the file or the environment, or None."""
+    if file is not None:
+        return files.read_secret(file)
+    return os.environ.get(variable) or None
+
+
+def open_wallet(path: Path, passphrase_file: Path | None) -> Wallet:
+    """A wallet from its file, or from the folder that an institution keeps it in and the first digits of the account,
+    as in `patients/5b0c`. Such a folder has the passphrase too.
+
+    Raises Refused `wallet.*`, `cli.no_passphrase`, `cli.ambiguous`, `config.*`.
+    """
+    found = find_wallet(path)
+    if not found.is_file():
+        raise Refused("wallet.missing", f"{path}: there is no such file")
+    beside = found.parent / KEPT_PASSPHRASE_FILE
+    is_kept = _KEPT.fullmatch(found.name) is not None and beside.exists()
+    return wallets.load(found, passphrase(beside if is_kept else passphrase_file, str(found)))
+
+
+def find_wallet(path: Path) -> Path:
+    """The file that `open_wallet` opens, or `path`. Raises Refused `cli.ambiguous`."""
+    if path.exists() or not _ACCOUNT.fullmatch(path.name):
+        return path
+    found = sorted(path.parent.glob(f"{path.name}*-*.wallet"))
+    if len(found) > 1:
+        raise Refused("cli.ambiguous", f"{path}: {len(found)} wallets begin so, {found[0].name} first")
+    return found[0] if found else path
+
+
+def secret_words(file: Path | None) -> str:
+    """Recovery words from the file, or whoever sits at the terminal: never from an argument, which others can read.
+
+    Raises Refused `cli.no_words`, `config.insecure_file`.
+    """
+    if file is not None:
+        return files.read_secret(file)
+    if not sys.stdin.isatty():
+        raise Refused("cli.no_words")
+    return str(typer.prompt("Recovery words", hide_input=True, err=True))

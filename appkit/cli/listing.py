@@ -1,0 +1,48 @@
+"""Lists of what stands for somebody, as a command answers them.
+
+@app.command("list", epilog=example("consilium slips list --node demo/node-0"))
+@signed(by=anybody)
+async def list_(session: Session) -> Answer:
+    \"\"\"List the slips that this pharmacy holds.\"\"\"
+    return listing("slips", await standing(session, contract.HELD, contract.SLIPS), "state", "fill_until_ms")
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from consilium.appkit.active_items import Standing
+from consilium.appkit.cli.inputs import when
+from consilium.appkit.cli.output import Answer, table
+from consilium.ledger import codec
+
+
+def listing(what: str, found: Sequence[Standing[Any]], *columns: str) -> Answer:
+    """People see a table of these fields beside id and end; programs get all fields, as `plain` has them. Where a
+    thing has a field `id` or `until_ms` of its own, that is what they get."""
+    value = [{"id": one.id.hex(), "until_ms": one.until_ms, **plain(one.thing)} for one in found]
+    rows = [
+        (one.id.hex(), *(_cell(name, getattr(one.thing, name)) for name in columns), when(one.until_ms))
+        for one in found
+    ]
+    titles = ("id", *(name.removesuffix("_ms").replace("_", " ") for name in columns), "listed until")
+    return Answer(value, table(f"{len(found)} {what}", titles, rows))
+
+
+def plain(value: Any) -> Any:
+    """What the ledger keeps, as JSON has it: bytes in hexadecimal digits, parts by the names of their fields."""
+    if isinstance(value, codec.Wire):
+        return {name: plain(getattr(value, name)) for name in value.__struct_fields__}
+    if isinstance(value, list):
+        return [plain(one) for one in value]
+    return value.hex() if isinstance(value, bytes) else value
+
+
+def _cell(name: str, value: Any) -> str:
+    if value is None:
+        return "-"
+    if name.endswith("_ms") and isinstance(value, int):
+        return when(value)
+    shown = plain(value)
+    return ", ".join(map(str, shown)) if isinstance(shown, list) else str(shown)

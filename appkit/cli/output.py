@@ -1,0 +1,303 @@
+"""What a command says, and how it ends: results on standard output, everything else on standard error.
+
+`reporting` stands around every command. With `--json` standard output gets exactly one JSON value, also where the
+command is refused: then `{"error": {…}}`, beside whatever was done before and stands (`Report.stands`). The status
+tells programs what happened, see `ExitStatus`.
+"""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+import sys
+import traceback
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from enum import IntEnum
+from functools import partial
+from typing import Any, Final
+
+import typer
+from rich.console import Console, RenderableType
+from rich.markup import escape
+from rich.table import Table
+
+from consilium.appkit.cli import naming
+from consilium.appkit.cli.help_pages import example as example, folded
+from consilium.appkit.cli.tables import Fitted
+from consilium.appkit.cli.timestamps import dated
+from consilium.ledger.catalogue import CATALOGUE
+from consilium.ledger.errors import InvariantBroken, Refused, StoreFailed, sole_error
+from consilium.runtime import disk_errors
+
+
+class ExitStatus(IntEnum):
+    """How a command ended."""
+
+    OK = 0
+    REFUSED = 1
+    """The ledger, a custodian or a node said no; or a receipt does not prove what it should."""
+    BAD_INPUT = 2
+    """The command was called wrongly, or a file that it was given is not what it should be."""
+    UNREACHABLE = 3
+    """No node answered, or the ledger did not decide, in time: the same command may work later."""
+    INTERNAL = 4
+    """A bug, or a node that contradicts itself."""
+    INTERRUPTED = 130
+    """Ctrl-C."""
+
+
+UNREACHABLE_CODES: Final = frozenset(
+    {
+        "cluster.not_ready",
+        "following.undecided",
+        "mempool.full",
+        "rpc.behind",
+        "rpc.busy",
+        "rpc.shutting_down",
+        "rpc.timeout",
+        "rpc.unreachable",
+    }
+)
+INTERNAL_CODES: Final = frozenset({"cli.internal", "contract.fault", "rpc.internal"})
+FILE_COLUMNS: Final = 400
+SHEET: Final = ("what", "value")
+"""The columns of a table about one thing."""
+INPUT_CODES: Final = frozenset(
+    {
+        "consent.unknown_purpose",
+        "invitation.damaged",
+        "patients.bad_card",
+        "patients.bad_number",
+        "patients.placeholder",
+        "patients.unknown_scheme",
+        "records.imported_before",
+        "store.exists",
+    }
+)
+COMPARED_CODES: Final = frozenset({"cli.unconfirmed"})
+"""Here people compare the ids in the message, so no names stand in their place."""
+REFUSED_CODES: Final = frozenset({"cli.done_before", "cluster.node_died"})
+INPUT_GROUPS: Final = frozenset(
+    {"bundle", "classification", "cli", "cluster", "config", "did", "founding", "genesis", "money", "wallet"}
+)
+
+
+def exit_status(code: str) -> ExitStatus:
+    """The status of a command that ended with this catalogue code."""
+    if code in UNREACHABLE_CODES:
+        return ExitStatus.UNREACHABLE
+    if code in INTERNAL_CODES:
+        return ExitStatus.INTERNAL
+    if code in INPUT_CODES or (code not in REFUSED_CODES and code.partition(".")[0] in INPUT_GROUPS):
+        return ExitStatus.BAD_INPUT
+    return ExitStatus.REFUSED
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """A command's result: its JSON value, what people see in its place (a sentence, a table), and how it ends."""
+
+    value: Any
+    shown: RenderableType
+    status: ExitStatus = ExitStatus.OK
+
+
+class Report:
+    """Where a command puts its result."""
+
+    def __init__(self, as_json: bool) -> None:
+        self.as_json = as_json
+        self._said = False
+        self._standing: tuple[dict[str, Any], Callable[[Console], None]] | None = None
+        self._when_told: list[Callable[[], None]] = []
+        self.console = _console(stderr=False)
+        self.errors = _console(stderr=True)
+
+    def stands(self, value: dict[str, Any], show: Callable[[Console], None] = lambda console: None) -> None:
+        """What is done by now, and stays so whatever follows. Where the command ends in an error it is told with that,
+        as `result` would: a batch that fails at its last item does not hide the others."""
+        self._standing = value, show
+
+    def when_told(self, act: Callable[[], None]) -> None:
+        """Do this once the result was said, and never where the command ends without one."""
+        self._when_told.append(act)
+
+    def result(self, value: Any, show: Callable[[Console], None]) -> None:
+        """The command's result: its JSON value, or `show` for people."""
+        self._standing = None
+        if self.as_json:
+            self._say(value)
+        else:
+            show(self.console)
+        while self._when_told:
+            self._when_told.pop(0)()
+
+    def answer(self, answer: Answer) -> None:
+        """The command's result, as a value. A status other than OK ends the command."""
+        shown = answer.shown
+        self.result(
+            answer.value,
+            lambda console: say(console, shown) if isinstance(shown, str) else console.print(shown),
+        )
+        if answer.status is not ExitStatus.OK:
+            raise typer.Exit(answer.status)
+
+    def note(self, text: str) -> None:
+        """A word on the way, for people."""
+        if not self.as_json:
+            self.errors.print(escape(_fitting(self.errors, text)))
+
+    def error(self, code: str, detail: str) -> None:
+        """Why the command did not do it, and what to do."""
+        refusal = Refused(code, detail)
+        done, show = self._taken_back()
+        if self.as_json:
+            self._say({**done, "error": error_value(code, detail)})
+        else:
+            show(self.console)
+        words = dated(refusal.words)
+        if self.errors.is_terminal and code not in COMPARED_CODES:
+            words = naming.current().readable(words)
+        self._headed("error:", "bold red", f"{code}: {words}")
+        self._headed("what to do:", "bold", refusal.entry.remedy)
+
+    def interrupted(self) -> None:
+        """Somebody ended the command: what is done by then stands."""
+        done, show = self._taken_back()
+        if done and self.as_json:
+            self._say(done)
+        elif done:
+            show(self.console)
+        self.errors.print("interrupted")
+
+    def _taken_back(self) -> tuple[dict[str, Any], Callable[[Console], None]]:
+        standing, self._standing = self._standing, None
+        return standing or ({}, lambda console: None)
+
+    def _headed(self, head: str, style: str, text: str) -> None:
+        told = _fitting(self.errors, f"{head} {text}").removeprefix(head)
+        self.errors.print(f"[{style}]{head}[/]{escape(told)}")
+
+    def _say(self, value: Any) -> None:
+        """Standard output gets one value: a result that is a refusal too (a denied reading) is not said twice."""
+        if not self._said:
+            self._said = True
+            write_value(value)
+
+    @contextmanager
+    def progress(self, what: str) -> Iterator[Callable[[int, int], None]]:
+        """A bar on standard error for long work, if that is a terminal: call it with (done, total)."""
+        if not self.errors.is_terminal:
+            yield lambda done, total: None
+            return
+        from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
+
+        columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
+        with Progress(*columns, console=self.errors, transient=True) as bar:
+            task = bar.add_task(escape(what), total=None)
+            yield lambda done, total: bar.update(task, completed=done, total=total)
+
+
+@contextmanager
+def reporting(as_json: bool, *, is_look_up: bool = False) -> Iterator[Report]:
+    """Stand around a command: expected errors become one clear line and a status, never a traceback. Unless it only
+    looks something up, whoever was named is confirmed first."""
+    report = Report(as_json)
+    try:
+        if not is_look_up:
+            naming.current().require_meant(report.note)
+        yield report
+    except Refused as refusal:
+        report.error(refusal.code, refusal.detail)
+        raise typer.Exit(exit_status(refusal.code)) from None
+    except InvariantBroken as broken:
+        raise _halted(report, broken) from None
+    except KeyboardInterrupt:
+        report.interrupted()
+        raise typer.Exit(ExitStatus.INTERRUPTED) from None
+    except BrokenPipeError:
+        # Who read our output has seen enough. Python would complain once more when it flushes at the end.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        raise typer.Exit(ExitStatus.OK) from None
+    except Exception as error:
+        # The command's own task groups wrap what their tasks raised.
+        inner = sole_error(error)
+        if isinstance(inner, Refused):
+            report.error(inner.code, inner.detail)
+            raise typer.Exit(exit_status(inner.code)) from None
+        if isinstance(inner, InvariantBroken):
+            raise _halted(report, inner) from None
+        if isinstance(error, (typer.Exit, typer.Abort, typer.BadParameter)) or is_usage(error):
+            raise
+        if isinstance(inner, OSError) and inner.errno == errno.ENAMETOOLONG:  # only what was typed is so long
+            report.error("cli.unreadable", f"{str(inner.filename)[:100]}…: {inner.strerror}")
+            raise typer.Exit(exit_status("cli.unreadable")) from None
+        if (told := disk_errors.refusal_of(inner)) is not None:
+            report.error(told.code, told.detail)
+            raise typer.Exit(exit_status(told.code)) from None
+        traceback.print_exception(error, file=sys.stderr)
+        report.error("cli.internal", f"{type(error).__name__}: {error}")
+        raise typer.Exit(ExitStatus.INTERNAL) from None
+
+
+def _halted(report: Report, broken: InvariantBroken) -> typer.Exit:
+    if isinstance(broken, StoreFailed) and broken.code != "store.corrupt":
+        report.error(broken.code, str(broken))
+        return typer.Exit(exit_status(broken.code))
+    report.errors.print(f"[bold red]halted:[/] {escape(str(broken))}")
+    report.error(broken.code, str(broken))
+    return typer.Exit(ExitStatus.INTERNAL)
+
+
+def _console(stderr: bool) -> Console:
+    console = Console(stderr=stderr, highlight=False, soft_wrap=True, emoji=False)
+    if not console.is_terminal:
+        console.width = FILE_COLUMNS  # lines of a file or pipe are not folded
+    return console
+
+
+def say(console: Console, text: str) -> None:
+    """Plain text for people: with names for the ids in it, and no word broken at the end of a line."""
+    console.print(_fitting(console, naming.current().readable(text)), markup=False)
+
+
+def _fitting(console: Console, text: str) -> str:
+    return folded(text, console.width) if console.is_terminal else text
+
+
+def table(title: str, columns: Sequence[str], rows: Sequence[Sequence[object]]) -> Table:
+    """A table for people. Cells are plain text, with names for the ids in them; a sheet about one thing has both."""
+    called = naming.current()
+    named = called.beside if tuple(columns) == SHEET else partial(called.readable, is_cell=True)
+    made = Fitted(title=escape(title))
+    for column in columns:
+        made.add_column(escape(column))
+    for row in rows:
+        texts = (cell if isinstance(cell, str) else str(cell) for cell in row)
+        made.add_row(*(escape(named(text)) for text in texts))
+    return made
+
+
+def write_value(value: Any) -> None:
+    """One JSON value on standard output. What its encoding cannot show is escaped, as JSON allows."""
+    text = json.dumps(value, ensure_ascii=False, indent=2)
+    try:
+        text.encode(sys.stdout.encoding or "utf-8")
+    except UnicodeError:
+        text = json.dumps(value, indent=2)
+    sys.stdout.write(f"{text}\n")
+    sys.stdout.flush()
+
+
+def error_value(code: str, detail: str) -> dict[str, str]:
+    """The JSON form of an error of the catalogue."""
+    entry = CATALOGUE[code]
+    return {"code": code, "detail": detail, "cause": entry.cause, "remedy": entry.remedy}
+
+
+def is_usage(error: BaseException) -> bool:
+    """Whether it is the parser's own way to say that the command was called wrongly."""
+    return hasattr(error, "exit_code") and hasattr(error, "format_message")

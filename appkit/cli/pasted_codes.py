@@ -1,0 +1,25 @@
+"""Codes in a file that people hand in: a printed page, or what a photo's text says."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, TypeVar
+
+from consilium.client.user_files import read_given
+from consilium.formats import secret_codes
+from consilium.ledger.errors import Refused
+
+PAGE_BYTES_MAX: Final = 1024 * 1024
+
+_T = TypeVar("_T")
+
+
+def codes_in(path: Path, read: Callable[[str], _T]) -> list[_T]:
+    """What those codes say that `read` does not refuse. Raises Refused `cli.unreadable`, `cli.bad_value` (too long)."""
+    found = []
+    for code in secret_codes.in_text(read_given(path, PAGE_BYTES_MAX).decode("utf-8", "replace")):
+        with suppress(Refused):
+            found.append(read(code))
+    return found

@@ -1,0 +1,148 @@
+"""Tables that fit the terminal: no word and no id is broken.
+
+Every column is at least as wide as its longest word. Those that matter most stand first: one that has no room beside
+them is left out, and a line says so. Where not even two have room, each row becomes a paragraph. What is longer than a
+whole line stays in one piece, for the terminal to fold: so it can still be copied.
+
+A row that needs no folding is written as it is: rich looks at each word of it, and there may be tens of thousands.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import groupby
+from typing import Final
+
+from rich.box import SIMPLE_HEAD
+from rich.cells import cell_len
+from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
+from rich.markup import escape, render
+from rich.measure import Measurement
+from rich.segment import Segment
+from rich.table import Table
+from rich.text import Text
+
+from consilium.appkit.cli.help_pages import wrapped
+
+BESIDE: Final = 2
+"""What a column takes beside its text, with the room between two."""
+INDENT: Final = "  "
+VALUE: Final = "value"
+"""The second of two columns whose first names it in each row."""
+
+
+class Fitted(Table):
+    """A table whose cells are text."""
+
+    def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
+        """Lay it out in this width."""
+        titles = [_plain(column.header) for column in self.columns]
+        rows = list(zip(*([_plain(cell) for cell in column.cells] for column in self.columns), strict=True))
+        columns = list(zip(titles, *rows, strict=True))
+        needs = [max(map(_longest_word, cells)) for cells in columns]
+        shown: list[int] = []
+        for place in range(len(columns)):
+            if _width([needs[one] for one in (*shown, place)]) <= options.max_width:
+                shown.append(place)
+        if len(shown) < min(2, len(columns)) or 0 not in shown:
+            yield from _paragraphs(_plain(self.title or ""), titles, rows, options.max_width)
+            return
+        least = [needs[one] for one in shown]
+        wishes = [max(map(_longest_line, columns[one])) for one in shown]
+        widths = _shared(least, wishes, options.max_width - _width(least))
+        head = _empty(widths, title=str(self.title or ""))
+        for column, place in zip(head.columns, shown, strict=True):
+            column.header = escape(titles[place])
+        yield from head.__rich_console__(console, options)
+        cells = ([row[one] for one in shown] for row in rows)
+        for is_whole, found in groupby(cells, lambda row: _has_room(row, widths)):
+            if is_whole:
+                for row in found:
+                    yield Segment(_line(row, widths))
+                    yield Segment.line()
+                continue
+            folded = _empty(widths, show_header=False)
+            for row in found:
+                folded.add_row(*map(escape, row))
+            yield from folded.__rich_console__(console, options)
+        others = ", ".join(title or "…" for place, title in enumerate(titles) if place not in shown)
+        if others:
+            told = f"left out, for want of room: {others} (--json has all)"
+            yield Text(wrapped(told, options.max_width), style="dim")
+
+    def __rich_measure__(self, console: Console, options: ConsoleOptions) -> Measurement:
+        """It takes what it gets."""
+        return Measurement(1, options.max_width)
+
+
+def _empty(widths: Sequence[int], *, title: str = "", show_header: bool = True) -> Table:
+    """A table without rows, whose columns have these widths."""
+    made = Table(
+        title=title or None,
+        title_justify="left",
+        box=SIMPLE_HEAD,
+        padding=(0, 1, 0, 0),
+        pad_edge=False,
+        show_edge=False,
+        show_header=show_header,
+    )
+    for width in widths:
+        made.add_column(width=width)
+    return made
+
+
+def _has_room(row: Sequence[str], widths: Sequence[int]) -> bool:
+    """Whether each cell is one line that its column has room for."""
+    return all(
+        cell_len(cell) <= width and "\n" not in cell and "\t" not in cell
+        for cell, width in zip(row, widths, strict=True)
+    )
+
+
+def _line(row: Sequence[str], widths: Sequence[int]) -> str:
+    """A row as rich writes it where it has room."""
+    cells = (cell + " " * (width - cell_len(cell)) for cell, width in zip(row, widths, strict=True))
+    return (" " * BESIDE).join(cells)
+
+
+def _plain(cell: RenderableType) -> str:
+    return cell.plain if isinstance(cell, Text) else render(str(cell), emoji=False).plain
+
+
+def _longest_word(text: str) -> int:
+    return max(map(cell_len, text.split()), default=1)
+
+
+def _longest_line(text: str) -> int:
+    return max(map(cell_len, text.splitlines()), default=1)
+
+
+def _width(columns: Sequence[int]) -> int:
+    return sum(columns) + BESIDE * (len(columns) - 1)
+
+
+def _shared(needs: Sequence[int], wishes: Sequence[int], spare: int) -> list[int]:
+    """What is spare goes to those that wish for more: first to who wishes for little."""
+    widths = list(needs)
+    order = sorted(range(len(needs)), key=lambda one: wishes[one] - needs[one])
+    for done, one in enumerate(order):
+        more = max(0, min(wishes[one] - needs[one], spare // (len(order) - done)))
+        widths[one] += more
+        spare -= more
+    return widths
+
+
+def _paragraphs(
+    title: str, titles: Sequence[str], rows: Sequence[Sequence[str]], width: int
+) -> Iterator[Text]:
+    """Each row by itself: a sheet of `what` and `value` as it is, others with the names of the columns."""
+    yield Text(title, style="italic")
+    is_sheet = titles[1:] == [VALUE]
+    for row in rows:
+        if not is_sheet:
+            yield Text()
+        for name, value in [row] if is_sheet else zip(titles, row, strict=True):
+            whole = f"{INDENT}{name}: {value}"
+            if cell_len(whole) > width:
+                whole = f"{INDENT}{name}:\n{wrapped(value, width, INDENT * 2)}"
+            yield Text(whole)

@@ -1,0 +1,1 @@
+"""The `consilium accounts` commands."""

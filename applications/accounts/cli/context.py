@@ -1,0 +1,92 @@
+"""What the commands have in common: a folder in which stands what was not answered yet, and what payments were for.
+
+What a payment was for, its receiver and the other nodes learn in other ways: on the chain it would be there for ever.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from consilium.appkit.cli.idempotency import Keep, Once, Retyped
+from consilium.appkit.cli.nodes import Node, folder_of
+from consilium.appkit.cli.output import Report
+from consilium.client.rpc import Committed
+from consilium.client.session import Session
+from consilium.client.user_files import SECRET_MODE, private_folder, read_bounded, write_over
+from consilium.ledger.errors import Refused
+from consilium.runtime.files import alone
+
+FOLDER: Final = "accounts"
+NOTES_FILE: Final = "notes"
+NOTES_BYTES_MAX: Final = 64 * 1024 * 1024
+NOTE_CHARS_MAX: Final = 200
+
+NoteOption = Annotated[
+    str | None,
+    typer.Option(
+        "--note",
+        metavar="TEXT",
+        show_default=False,
+        help="What it is for: shown in your own statements, and to nobody else.",
+    ),
+]
+
+
+class Desk:
+    """See the module."""
+
+    def __init__(self, session: Session, chosen: Node, report: Report) -> None:
+        self._session = session
+        self._report = report
+        self._folder: Final = (folder_of(chosen) or Path()) / FOLDER
+
+    async def once(
+        self,
+        typed: Sequence[object],
+        perform: Callable[[Keep], Awaitable[Committed]],
+        *,
+        beside: Sequence[str] = (),
+        note: str | None = None,
+        however_late: bool = False,
+    ) -> Once:
+        """Do it, unless the same was done and nobody was told."""
+        words = json.dumps([one.hex() if isinstance(one, bytes) else one for one in typed])
+        try:
+            retyped = Retyped(self._folder, self._report.when_told)
+            done = await retyped.once(self._session, words, perform, beside, however_late=however_late)
+        except Refused as refusal:
+            if refusal.code.startswith("rpc."):
+                self._report.note(
+                    "Nobody knows yet whether the ledger took it. Type the same again: it is done once."
+                )
+            raise
+        if done.is_again:
+            self._report.note("The same had not been answered. It took effect, and nothing else was done.")
+        if note:
+            self._write(done.committed.id, note)
+        return done
+
+    def notes(self) -> Mapping[bytes, str]:
+        """What was written down, by transaction. Raises Refused `cli.bad_value` where the file is none."""
+        path = self._folder / NOTES_FILE
+        if not path.exists():
+            return {}
+        try:
+            lines = read_bounded(path, NOTES_BYTES_MAX).decode().splitlines()
+            return {bytes.fromhex(line[:64]): str(json.loads(line[65:])) for line in lines}
+        except (ValueError, RecursionError) as error:
+            raise Refused("cli.bad_value", f"{path}: {error}") from None
+
+    def _write(self, transaction: bytes, note: str) -> None:
+        private_folder(self._folder)
+        with alone(self._folder):
+            path = self._folder / NOTES_FILE
+            before = read_bounded(path, NOTES_BYTES_MAX) if path.exists() else b""
+            shown = "".join(one if one.isprintable() else " " for one in note[:NOTE_CHARS_MAX])
+            line = f"{transaction.hex()} {json.dumps(shown)}\n"
+            write_over(path, before + line.encode(), SECRET_MODE)

@@ -1,0 +1,249 @@
+"""`consilium accounts`, money that waits: what of a voucher is set aside, and what people earn of a programme."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from consilium.appkit.cli import completion, options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.idempotency import Keep
+from consilium.appkit.cli.inputs import duration, identifier, identity_id, when
+from consilium.appkit.cli.nodes import Node
+from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.signing import anybody, committed, signed, unsigned
+from consilium.applications.accounts import client, contract
+from consilium.applications.accounts.cli import output, parsers
+from consilium.applications.accounts.cli.context import Desk
+from consilium.applications.accounts.cli.parsers import Asked, Issuer, To, in_sums
+from consilium.applications.accounts.contract import Awaited
+from consilium.applications.accounts.model.voucher import Voucher
+from consilium.applications.accounts.operations import queries
+from consilium.applications.accounts.operations.queries import Pledged
+from consilium.client.rpc import Committed
+from consilium.client.session import Session
+
+app = group()
+
+VoucherArgument = Annotated[
+    Voucher,
+    typer.Argument(
+        metavar="VOUCHER",
+        parser=parsers.shown_voucher,
+        show_default=False,
+        help="Its code or link, or a file with it.",
+    ),
+]
+Thing = Annotated[
+    bytes,
+    typer.Argument(
+        metavar="ID",
+        parser=identifier("the id of what money waits for"),
+        show_default=False,
+        help="For what the money waits: a visit, a filling.",
+    ),
+]
+
+
+@app.command("show", epilog=example("consilium accounts show GR3X-… --node demo/node-0"))
+@unsigned
+async def show(session: Session, held: VoucherArgument) -> Answer:
+    """Show what a voucher is worth, until when, where it is taken, and what of it waits for whom."""
+    found = await parsers.standing_hold(session, held.hold)
+    bound = await session.state(contract.BOUND, found.held.source)
+    await parsers.name_programmes(session, (found.held.source,))
+    return output.voucher(found, [] if bound is None else bound.places, await session.tip_ms())
+
+
+@app.command(
+    "pledge",
+    context_settings=parsers.UNKNOWN_OPTIONS,
+    epilog=example(
+        "consilium accounts pledge GR3X-… 25 --to 'North Hospital' --fact visit.owed --about 9f3e… --until 7d "
+        "--node demo/node-0"
+    ),
+)
+@signed(by=anybody)
+async def pledge(
+    session: Session,
+    chosen: Node,
+    report: Report,
+    held: VoucherArgument,
+    asked: Asked,
+    to: To,
+    until: options.Until,
+    fact: Annotated[
+        str,
+        typer.Option("--fact", metavar="KIND", show_default=False, help="What must happen: visit.owed."),
+    ],
+    about: Annotated[
+        bytes,
+        typer.Option(
+            "--about", metavar="ID", parser=identifier("a fact's id"), show_default=False, help="To what."
+        ),
+    ],
+) -> Answer:
+    """Set some of a voucher aside for somebody, who gets it once something has happened, and not before.
+
+    Nobody else can take it until then. At the end it is the voucher's again by itself.
+    """
+    found = await parsers.standing_hold(session, held.hold)
+    units, awaited = asked.of(found.currency), Awaited(fact, to, about)
+    with in_sums(found.currency):
+        done = await Desk(session, chosen, report).once(
+            ("pledge", held.hold, to, units, fact, about),
+            lambda keep: client.pledge(session, held, to, units, awaited, until, keep=keep),
+        )
+    value = {"hold": held.hold.hex(), "to": to.hex(), "about": about.hex(), "until_ms": int(until)}
+    return Answer(
+        {
+            **value,
+            **output.in_currency(units, found.currency),
+            "is_again": done.is_again,
+            **committed(done.committed),
+        },
+        f"{found.currency.written(units)} wait for {to.hex()} until {when(until)}",
+    )
+
+
+@app.command("collect", epilog=example("consilium accounts collect 9f3e… --node demo/node-0"))
+@signed(by=anybody)
+async def collect(session: Session, chosen: Node, report: Report, thing: Thing) -> Answer:
+    """Take the money that waits for you and a thing, once that has happened: out of a voucher, or out of a hold."""
+
+    async def perform(keep: Keep) -> Committed:
+        one = await _waiting(session, thing)
+        if one.is_part:
+            return await client.collect(session, one.id, thing, keep=keep)
+        return await client.take(session, one.id, keep=keep)
+
+    done = await Desk(session, chosen, report).once(("collect", thing), perform)
+    (moved,) = [
+        one
+        for hold in await queries.left(session, thing)
+        async for one in queries.moves(session, hold)
+        if one.transaction == done.committed.id
+    ]
+    value = {"to": moved.to.hex(), **output.in_currency(moved.units, moved.currency)}
+    return Answer(
+        {**value, "is_again": done.is_again, **committed(done.committed)},
+        f"{moved.currency.written(moved.units)} went to {moved.to.hex()}",
+    )
+
+
+@app.command("waive", epilog=example("consilium accounts waive 9f3e… --node demo/node-0"))
+@signed(by=anybody)
+async def waive(session: Session, thing: Thing) -> Answer:
+    """Give up the money that waits for you and a thing. Whose it was has it again at once."""
+    one = await _waiting(session, thing)
+    done = await (client.waive(session, one.id, thing) if one.is_part else client.release(session, one.id))
+    value = {"hold": one.id.hex(), **output.in_currency(one.units, one.currency), **committed(done)}
+    return Answer(value, f"{one.currency.written(one.units)} wait for you no more")
+
+
+async def _waiting(session: Session, thing: bytes) -> Pledged:
+    """Raises Refused `accounts.not_pledged`, which says for whom it waits, if for anybody."""
+    own = {session.identity, *(one.id for one in await queries.programmes(session))}
+    found = await client.pledged(session, thing)
+    for one in found:
+        if one.to in own:
+            return one
+    told = ", ".join(f"{one.currency.written(one.units)} for {one.to.hex()}" for one in found[:3])
+    raise contract.NOT_PLEDGED(told or thing.hex())
+
+
+# --- programmes whose money people earn -----------------------------------------------------------------------------
+
+
+@app.command(
+    "bind",
+    epilog=example(
+        "consilium accounts bind 'Kept appointments' --until 1y --fact rewards.earned --at 'Linden Pharmacy' "
+        "--node demo/node-0"
+    ),
+)
+@signed(by=anybody)
+async def bind(
+    session: Session,
+    name: Annotated[str, typer.Argument(metavar="NAME", show_default=False, help="What everybody calls it.")],
+    until: options.Until,
+    fact: Annotated[
+        str,
+        typer.Option(
+            "--fact",
+            metavar="KIND",
+            show_default=False,
+            help="By what people earn its money: rewards.earned.",
+        ),
+    ],
+    at: Annotated[
+        list[bytes],
+        typer.Option(
+            "--at",
+            metavar="WHO",
+            parser=identity_id,
+            autocompletion=completion.names,
+            show_default=False,
+            help="Which institution takes its vouchers; give it again for each.",
+        ),
+    ],
+    lifetime: Annotated[
+        int,
+        typer.Option("--lifetime", metavar="TIME", parser=duration, help="So long a voucher lasts."),
+    ] = "90d",  # type: ignore[assignment]
+) -> Answer:
+    """Begin a programme whose money goes to people who earn it, as vouchers, and to nobody else before its end.
+
+    Said again, with further places or a later end. What it promised stays. `consilium rewards start` does this too.
+    """
+    called = parsers.programme_name(name)
+    done = await client.bind(session, called, until, fact=fact, places=at, lifetime_ms=lifetime)
+    value = {
+        "programme": contract.programme_of(session.identity, called).hex(),
+        "name": called,
+        "places": [one.hex() for one in at],
+        "until_ms": int(until),
+    }
+    return Answer({**value, **committed(done)}, f"People earn the money of {called} until {when(until)}")
+
+
+@app.command(
+    "grant",
+    context_settings=parsers.UNKNOWN_OPTIONS,
+    epilog=example(
+        "consilium accounts grant GR3X-… 5 USD --of 'Health Fund' --programme 'Kept appointments' --node demo/node-1"
+    ),
+)
+@signed(by=anybody)
+async def grant(
+    session: Session,
+    earned: VoucherArgument,
+    asked: Asked,
+    of: Annotated[
+        bytes,
+        typer.Option(
+            "--of",
+            metavar="WHO",
+            parser=identity_id,
+            autocompletion=completion.names,
+            show_default=False,
+            help="Whose programme it is.",
+        ),
+    ],
+    programme: Annotated[
+        str, typer.Option("--programme", metavar="NAME", show_default=False, help="Which programme.")
+    ],
+    issuer: Issuer = None,
+) -> Answer:
+    """Make the voucher that somebody earned, where your institution has told the ledger that they did.
+
+    Applications such as rewards do this by themselves, in one step with the earning.
+    """
+    source = await parsers.programme(session, of, programme)
+    currency = await queries.currency(session, asked.code, issuer=issuer, holder=source)
+    units = asked.of(currency)
+    with in_sums(currency):
+        done = await client.grant(session, earned, source, currency.id, units)
+    value = {"hold": earned.hold.hex(), **output.in_currency(units, currency), **committed(done)}
+    return Answer(value, f"The voucher has {currency.written(units)}")

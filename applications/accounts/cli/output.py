@@ -1,0 +1,326 @@
+"""What commands of accounts say, to people and to programs."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import UTC, date, datetime
+from html import escape
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from rich.console import Group, RenderableType
+
+from consilium.appkit.cli import naming, qr
+from consilium.appkit.cli.inputs import when
+from consilium.appkit.cli.output import Answer, table
+from consilium.applications.accounts.contract import Held, Rule, free, waiting
+from consilium.applications.accounts.model.voucher import Voucher
+from consilium.applications.accounts.operations.queries import Balance, Currency, Waiting
+from consilium.applications.accounts.operations.statement import VOUCHERS, Statement
+from consilium.client.user_files import SECRET_MODE, write_new
+from consilium.formats import money
+
+PICTURES_MAX: Final = 3
+"""So many vouchers are shown as QR codes; more are too long for a screen."""
+_PAGE: Final = """<!doctype html>
+<html lang="en"><meta charset="utf-8"><title>Vouchers</title>
+<style>
+  body {{ font: 11pt/1.4 sans-serif; margin: 2cm; }}
+  section {{ break-inside: avoid; border: 1px solid; padding: 1em 1.5em; margin-bottom: 1.5em; min-height: 4.5cm; }}
+  svg {{ float: right; width: 4.5cm; height: 4.5cm; }}
+  code {{ font-size: 13pt; }}
+</style>
+{vouchers}
+</html>
+"""
+_VOUCHER: Final = """<section>
+{picture}
+<h1>{amount}</h1>
+<p>Until the end of {last_day}, at any institution of the network {network}.</p>
+<p><code>{code}</code></p>
+<p>Whoever has this voucher has the money: keep it like cash.</p>
+</section>"""
+
+
+def in_currency(units: int, currency: Currency) -> dict[str, Any]:
+    """A sum for programs."""
+    return {
+        "amount": money.written(units, currency.digits),
+        "currency": currency.code,
+        "issuer": currency.issuer.hex(),
+    }
+
+
+def currencies(found: Sequence[Currency]) -> Answer:
+    """Each with what is out, and for how much its issuer stands."""
+    value = [
+        {
+            "id": one.id.hex(),
+            "currency": one.code,
+            "issuer": one.issuer.hex(),
+            "digits": one.digits,
+            "out": money.written(one.out, one.digits),
+            "limit": money.written(one.limit, one.digits),
+        }
+        for one in found
+    ]
+    rows = [
+        (one.code, one.issuer.hex(), one.written(one.out), one.written(one.limit), one.id.hex())
+        for one in found
+    ]
+    return Answer(value, table("Currencies", ("code", "issuer", "out", "at most", "id"), rows))
+
+
+def balances(found: Sequence[Balance], ends: Mapping[bytes, int], time_ms: int) -> Answer:
+    """Of an institution and its programmes, whose ends are given."""
+    value = [
+        {
+            "holder": one.holder.hex(),
+            **in_currency(one.units, one.currency),
+            "entries": one.entries,
+            "until_ms": ends.get(one.holder),
+        }
+        for one in found
+    ]
+    rows = [
+        (one.holder.hex(), one.currency.written(one.units), _end(ends.get(one.holder), time_ms))
+        for one in found
+    ]
+    if not found:
+        return Answer(value, "Nothing yet: an account begins with the first payment.")
+    return Answer(value, table("What is there", ("account", "balance", "until"), rows))
+
+
+def holds(found: Sequence[Waiting], time_ms: int) -> Answer:
+    """Each with who can take it, and until when."""
+    value = [
+        {
+            "hold": one.id.hex(),
+            **in_currency(one.held.amount, one.currency),
+            "from": one.held.source.hex(),
+            "to": None if one.held.to is None else one.held.to.hex(),
+            "rule": one.held.rule,
+            "fact": None if one.held.fact is None else one.held.fact.name,
+            "until_ms": one.held.until_ms,
+            "is_over": time_ms >= one.held.until_ms,
+            "waits": _waits(one, time_ms),
+        }
+        for one in found
+    ]
+    if not found:
+        return Answer(value, "Nothing is held.")
+    alike: dict[object, list[Waiting]] = {}
+    for one in found:
+        held = one.held
+        is_voucher = held.rule == "key"
+        is_free = is_voucher and not waiting(held, time_ms)
+        key = (held.currency, held.source, held.amount, held.until_ms) if is_free else one.id
+        alike.setdefault(key, []).append(one)
+    rows = [
+        row
+        for one, *others in alike.values()
+        for row in (_row(one, len(others), time_ms), *_pledged(one, time_ms))
+    ]
+    columns = ("hold", "amount", "from", "for", "goes on", "until")
+    return Answer(value, table(f"Held: {total(found)}", columns, rows))
+
+
+def _row(one: Waiting, others: int, time_ms: int) -> tuple[str, ...]:
+    """A hold, or vouchers that differ by their codes alone."""
+    held, amount = one.held, one.currency.written(one.held.amount)
+    return (
+        f"{others + 1} vouchers" if others else one.id.hex(),
+        f"{others + 1} × {amount}" if others else amount,
+        held.source.hex(),
+        held.to.hex() if held.to else "whoever has the voucher",
+        "back: release it" if time_ms >= held.until_ms else _by(held),
+        when(held.until_ms),
+    )
+
+
+def _pledged(one: Waiting, time_ms: int) -> list[tuple[str, ...]]:
+    """What of a voucher waits for whom, until when."""
+    return [
+        (
+            "  of this",
+            one.currency.written(part.amount),
+            "",
+            part.to.hex(),
+            f"with the fact {part.fact.name}",
+            when(part.until_ms),
+        )
+        for part in waiting(one.held, time_ms)
+    ]
+
+
+def _waits(one: Waiting, time_ms: int) -> list[dict[str, Any]]:
+    return [
+        {
+            **in_currency(part.amount, one.currency),
+            "to": part.to.hex(),
+            "fact": part.fact.name,
+            "about": part.fact.subject.hex(),
+            "until_ms": part.until_ms,
+        }
+        for part in waiting(one.held, time_ms)
+    ]
+
+
+def voucher(one: Waiting, places: Sequence[bytes], time_ms: int) -> Answer:
+    """What it is worth, and for whom some of it waits."""
+    held, written = one.held, one.currency.written
+    units = free(held, time_ms)
+    value = {
+        **in_currency(units, one.currency),
+        "left": money.written(held.amount, one.currency.digits),
+        "from": held.source.hex(),
+        "until_ms": held.until_ms,
+        "is_over": time_ms >= held.until_ms,
+        "places": [place.hex() for place in places],
+        "waits": _waits(one, time_ms),
+    }
+    if time_ms >= held.until_ms:
+        return Answer(value, f"It is over since {when(held.until_ms)}: nobody takes it any more.")
+    lines = [f"{written(units)}, until the end of {last_day(held.until_ms)}."]
+    lines += [
+        f"{written(part.amount)} more wait for {part.to.hex()} until {when(part.until_ms)} ({part.fact.name})."
+        for part in waiting(held, time_ms)
+    ]
+    if places:
+        lines.append(f"It is taken at {', '.join(place.hex() for place in places)}.")
+    else:
+        lines.append("Any institution of the network takes it.")
+    return Answer(value, "\n".join(lines))
+
+
+def total(found: Sequence[Waiting]) -> str:
+    """What is left of all of them: `120.50 USD, 30.00 EUR`."""
+    sums: dict[Currency, int] = {}
+    for one in found:
+        sums[one.currency] = sums.get(one.currency, 0) + one.held.amount
+    return ", ".join(currency.written(units) for currency, units in sums.items())
+
+
+def statement(found: Statement, notes: Mapping[bytes, str]) -> Answer:
+    """Opening, entries, closing."""
+    currency = found.currency
+    value = {
+        "holder": found.holder.hex(),
+        "currency": currency.code,
+        "issuer": currency.issuer.hex(),
+        "opening": money.written(found.opening, currency.digits),
+        "closing": money.written(found.closing, currency.digits),
+        "faults": list(found.faults),
+        "entries": [
+            {
+                "entry": one.number,
+                "time_ms": one.time_ms,
+                "what": one.what,
+                "change": money.written(one.change, currency.digits),
+                "balance": money.written(one.balance, currency.digits),
+                "with": None if one.other is None else one.other.hex(),
+                "hold": None if one.hold is None else one.hold.hex(),
+                "payment": None if one.payment is None else one.payment.hex(),
+                "note": notes.get(one.transaction, ""),
+                "transaction": one.transaction.hex(),
+            }
+            for one in found.entries
+        ],
+    }
+    rows = [
+        (
+            one.number,
+            when(one.time_ms),
+            one.what,
+            money.written(one.change, currency.digits),
+            money.written(one.balance, currency.digits),
+            one.other.hex() if one.other else VOUCHERS,
+            notes.get(one.transaction, ""),
+        )
+        for one in found.entries
+    ]
+    title = naming.current().readable(f"{found.holder.hex()}, in {currency.code}")
+    columns = ("entry", "time", "what", "change", "balance", "with", "note")
+    parts: list[RenderableType] = [
+        f"Before: {currency.written(found.opening)}",
+        table(title, columns, rows),
+        f"After: {currency.written(found.closing)}",
+    ]
+    return Answer(value, Group(*parts))
+
+
+class Given(NamedTuple):
+    """A voucher that was made, and for which person of how many."""
+
+    voucher: Voucher
+    units: int
+    person: int
+
+
+def vouchers(given: Sequence[Given], currency: Currency, until_ms: int) -> Answer:
+    """Codes for people, on a screen."""
+    value = [
+        {
+            "code": one.voucher.code,
+            "link": one.voucher.link,
+            "hold": one.voucher.hold.hex(),
+            "person": one.person,
+            **in_currency(one.units, currency),
+        }
+        for one in given
+    ]
+    parts: list[RenderableType] = []
+    if len(given) <= PICTURES_MAX:
+        for one in given:
+            parts += [qr.shown(one.voucher.link), f"{currency.written(one.units)}: {one.voucher.code}"]
+    else:
+        rows = [(one.person, currency.written(one.units), one.voucher.code) for one in given]
+        parts.append(table(f"{len(given)} vouchers", ("person", "amount", "code"), rows))
+    parts.append(
+        f"Until the end of {last_day(until_ms)}. Whoever has a code has the money, and nobody shows it again."
+    )
+    return Answer({"vouchers": value, "until_ms": until_ms}, Group(*parts))
+
+
+def print_vouchers(
+    path: Path, given: Sequence[Given], currency: Currency, until_ms: int, network: str
+) -> None:
+    """As a page that a browser prints. Raises Refused `cli.unwritable`."""
+    sections = "\n".join(
+        _VOUCHER.format(
+            picture=qr.inline(one.voucher.link),
+            amount=escape(currency.written(one.units)),
+            last_day=last_day(until_ms),
+            network=escape(network),
+            code=one.voucher.code,
+        )
+        for one in given
+    )
+    write_new(path, _PAGE.format(vouchers=sections).encode(), SECRET_MODE)
+
+
+def last_day(until_ms: int) -> date:
+    """The last day (UTC) on which something is taken that ends then."""
+    return datetime.fromtimestamp((until_ms - 1) / 1000, UTC).date()
+
+
+def next_step(rule: Rule) -> str:
+    """Who types what lets a hold go on."""
+    return "You let it go on" if rule == "payer" else "Its receiver takes it"
+
+
+def _by(held: Held) -> str:
+    match held.rule:
+        case "payer":
+            return "when its payer says so"
+        case "fact":
+            return f"with the fact {held.fact.name if held.fact else ''}"
+        case "key":
+            return "when it is shown"
+    return "when its receiver likes"
+
+
+def _end(until_ms: int | None, time_ms: int) -> str:
+    if until_ms is None:
+        return ""
+    return f"ended {when(until_ms)}" if time_ms >= until_ms else when(until_ms)

@@ -1,0 +1,232 @@
+"""What a treasurer types: sums, currencies, programmes by their names, vouchers and holds."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Annotated, Final, NamedTuple
+
+import typer
+
+from consilium.appkit.cli import completion, naming
+from consilium.appkit.cli.inputs import beginning, duration, hexadecimal, identity_id, moment, wall_ms, when
+from consilium.appkit.cli.pasted_codes import codes_in
+from consilium.appkit.cli.signing import Made
+from consilium.applications.accounts import contract
+from consilium.applications.accounts.client import VOUCHERS_MAX
+from consilium.applications.accounts.errors import BAD_CODE, NO_PROGRAMME
+from consilium.applications.accounts.model import voucher
+from consilium.applications.accounts.model.voucher import Voucher
+from consilium.applications.accounts.operations import queries
+from consilium.applications.accounts.operations.queries import Currency, Waiting
+from consilium.client.session import Session
+from consilium.client.user_files import named_file
+from consilium.contracts.kernel.operation import ID_BYTES
+from consilium.formats import money
+from consilium.ledger.errors import Refused
+from consilium.runtime.display_names import NAME_CHARS_MAX, Known, cleaned, likeness
+
+HELD: Final = "a hold's id"
+UNKNOWN_OPTIONS: Final = {"ignore_unknown_options": True}
+"""For a command that takes a sum: `-5` is one, and no option."""
+
+_HOLD: Final = re.compile(r"[0-9a-f]{4,32}…?")
+_UNITS: Final = re.compile(r"\b([0-9]+)( of [0-9]+)? minor units")
+
+Amount = Annotated[
+    list[str],
+    typer.Argument(
+        metavar="AMOUNT",
+        show_default=False,
+        help="So much: 120.50, or with its currency, 1,234.50 USD.",
+    ),
+]
+Issuer = Annotated[
+    bytes | None,
+    typer.Option(
+        "--issuer",
+        metavar="WHO",
+        parser=identity_id,
+        autocompletion=completion.names,
+        show_default="the one whose money is there",
+        help="Whose currency, where two issuers have one of the same code.",
+    ),
+]
+Source = Annotated[
+    str | None,
+    typer.Option(
+        "--from",
+        metavar="PROGRAMME",
+        show_default="the institution's own account",
+        help="Which programme pays.",
+    ),
+]
+
+
+class Sum(NamedTuple):
+    """A number as it was typed, and the code beside it."""
+
+    text: str
+    code: str | None
+
+    def of(self, currency: Currency) -> int:
+        """In minor units of a currency, which is the one that was meant. Raises Refused `money.*`."""
+        if self.code not in (None, currency.code):
+            raise Refused("money.bad_currency", f"it is {currency.code}, and not {self.code}")
+        found = money.minor_units(self.text, currency.digits)
+        if found <= 0:
+            raise Refused("money.not_positive", self.text)
+        return found
+
+
+def sum_(amount: Amount) -> Sum:
+    """A sum, in one argument or two. Raises Refused `money.*`, `cli.bad_value`."""
+    option = next((one for one in amount if re.match(r"-[^0-9.,]", one)), None)
+    if option is not None:
+        raise Refused("cli.bad_value", f"there is no option {option}")
+    return Sum(*money.with_currency(" ".join(amount)))
+
+
+Asked = Annotated[Sum, Made(sum_)]
+To = Annotated[
+    bytes,
+    typer.Option(
+        "--to",
+        metavar="WHO",
+        parser=identity_id,
+        autocompletion=completion.names,
+        show_default=False,
+        help="Which institution gets it.",
+    ),
+]
+TheirProgramme = Annotated[
+    str | None,
+    typer.Option(
+        "--programme", metavar="NAME", show_default=False, help="Which programme of that institution gets it."
+    ),
+]
+
+
+async def payer(
+    session: Session, source: str | None, asked: Sum, issuer: bytes | None, partner: bytes | None = None
+) -> tuple[bytes, Currency, int]:
+    """Whose account pays, in which currency, and how much."""
+    holder = session.identity if source is None else await programme(session, session.identity, source)
+    found = await queries.currency(session, asked.code, partner, issuer=issuer, holder=holder)
+    return holder, found, asked.of(found)
+
+
+def parted(units: int, each: str | None, currency: Currency) -> list[int]:
+    """A sum in small ones of so much, and the rest. Raises Refused `money.*`, `cli.bad_value`."""
+    if each is None:
+        return [units]
+    small = sum_([each]).of(currency)
+    count, rest = divmod(units, small)
+    if count > VOUCHERS_MAX:
+        raise Refused("cli.bad_value", f"that is {count} vouchers; {VOUCHERS_MAX} are made at once")
+    return [small] * count + ([rest] if rest else [])
+
+
+def programme_name(text: str) -> str:
+    """A name that everybody reads as it was typed. Raises Refused `cli.bad_value`."""
+    name = " ".join(text.split())
+    if not name or cleaned(name) != name:
+        raise Refused("cli.bad_value", f"{text[:100]!r} cannot be a name: {NAME_CHARS_MAX} letters at most")
+    return name
+
+
+def since(text: str) -> int:
+    """When a period begins that is over: a date, whose day belongs to it, or `30d` for so long ago."""
+    return _ago(text) or beginning(text)
+
+
+def until(text: str) -> int:
+    """When it ends: as `since`."""
+    return _ago(text) or moment(text, 0)
+
+
+def _ago(text: str) -> int | None:
+    try:
+        return wall_ms() - duration(text)
+    except Refused:
+        return None
+
+
+async def programme(session: Session, owner: bytes, name: str) -> bytes:
+    """The id of an institution's programme, by its name, however that is written. Raises Refused
+    `accounts.no_programme`."""
+    exact = contract.programme_of(owner, name)
+    if await session.state(contract.PROGRAMMES, exact) is not None:
+        return exact
+    known = await queries.programmes(session, owner)
+    alike = [one.id for one in known if likeness(one.thing.name) == likeness(name)]
+    if len(alike) == 1:
+        return alike[0]
+    told = ", ".join(cleaned(one.thing.name) for one in known[:5])
+    raise NO_PROGRAMME(f"{name[:64]!r}; there is {told or 'none'}")
+
+
+async def name_programmes(session: Session, holders: Iterable[bytes]) -> None:
+    """Let an answer call the programmes among them by their names."""
+    ids, called = list(dict.fromkeys(holders)), naming.current()
+    found = zip(ids, await session.states(contract.PROGRAMMES, ids) if ids else (), strict=True)
+    for id_, one in found:
+        if one is not None:
+            owner = called.called(one.owner)
+            called.know([Known(id_, one.name, voucher=owner, at=owner)])
+
+
+async def standing_hold(session: Session, identifier: bytes) -> Waiting:
+    """A hold of which something is left. Raises Refused `accounts.unknown_hold`, which says where it went."""
+    found = await queries.hold(session, identifier)
+    if found is None:
+        gone = [one async for one in queries.moves(session, identifier)]
+        raise contract.UNKNOWN_HOLD(
+            f"{gone[-1].currency.written(gone[-1].units)} went to {gone[-1].to.hex()}, {when(gone[-1].time_ms)}"
+            if gone
+            else identifier.hex()
+        )
+    return found
+
+
+def held(text: str) -> bytes | Voucher:
+    """A hold by its id, or the first digits of one that was shown; or a voucher by its code or link, or a file in which
+    that stands.
+
+    Raises Refused `accounts.bad_code`, `cli.bad_value`, `cli.ambiguous`, `cli.unreadable`.
+    """
+    if _HOLD.fullmatch(text.strip().lower()):
+        return hexadecimal(text, ID_BYTES, HELD)
+    return shown_voucher(text)
+
+
+def shown_voucher(text: str) -> Voucher:
+    """A voucher by its code or link, or a file in which that stands. Raises Refused `accounts.bad_code`."""
+    path = named_file(text)
+    return voucher.read(text) if path is None else _in_file(path)
+
+
+def _in_file(path: Path) -> Voucher:
+    """The only voucher of a text, as of a printed page."""
+    found = set(codes_in(path, voucher.read))
+    if len(found) != 1:
+        there = f"{len(found)} vouchers stand in it; type the code of one"
+        raise BAD_CODE(f"{path}: {there if found else 'no voucher stands in it'}")
+    return next(iter(found))
+
+
+@contextmanager
+def in_sums(currency: Currency) -> Iterator[None]:
+    """The ledger counts minor units. Whoever is refused reads sums."""
+    try:
+        yield
+    except Refused as refusal:
+
+        def written(found: re.Match[str]) -> str:
+            of = found[2].removeprefix(" of ") if found[2] else ""
+            return currency.written(int(found[1])) + (f" of {currency.written(int(of))}" if of else "")
+
+        refusal.detail = _UNITS.sub(written, refusal.detail)
+        raise

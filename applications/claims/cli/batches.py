@@ -1,0 +1,117 @@
+"""What became of the parts of a file, or of many claims at once: each counts or is refused by itself, and one that is
+refused holds up no other."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Hashable, Sequence
+from typing import Final, NamedTuple, TypeVar
+
+from consilium.appkit.cli.output import Answer, ExitStatus
+from consilium.applications.claims.cli.tables import Json, table
+from consilium.applications.claims.formats.input_items import Part, Parts
+from consilium.ledger.errors import Refused
+
+AT_ONCE: Final = 64
+"""What is done within moments goes as one transaction."""
+
+_T = TypeVar("_T")
+
+
+class Outcome(NamedTuple):
+    """What became of one. `called` is what people call it."""
+
+    called: str
+    said: str
+    value: Json
+    line: int | None = None
+    refusal: Refused | None = None
+
+
+async def each(
+    things: Sequence[_T],
+    act: Callable[[_T], Awaitable[Outcome]],
+    called: Callable[[_T], str],
+    about: Callable[[_T], Hashable],
+) -> list[Outcome]:
+    """What became of each, in their order. Those that are `about` the same go one after the other. Once no node answers
+    the rest is not tried: who hands in all of it again does nothing twice."""
+    room = asyncio.Semaphore(AT_ONCE)
+    groups: defaultdict[Hashable, list[int]] = defaultdict(list)
+    for place, one in enumerate(things):
+        groups[about(one)].append(place)
+    found: dict[int, Outcome] = {}
+    silence: list[Refused] = []
+
+    async def one_after_the_other(places: Sequence[int]) -> None:
+        for place in places:
+            async with room:
+                try:
+                    if silence:
+                        raise silence[0]
+                    found[place] = await act(things[place])
+                except Refused as refusal:
+                    if refusal.code.startswith("rpc."):
+                        silence.append(refusal)
+                    found[place] = Outcome(called(things[place]), "", {}, refusal=refusal)
+
+    await asyncio.gather(*map(one_after_the_other, groups.values()))
+    return [found[place] for place in range(len(things))]
+
+
+async def each_part(
+    parts: Parts[_T], act: Callable[[_T], Awaitable[Outcome]], about: Callable[[_T], Hashable]
+) -> list[Outcome]:
+    """The same for the parts of a file, each refusal with its line."""
+
+    async def one(part: Part[_T]) -> Outcome:
+        if isinstance(part.said, Refused):
+            raise part.said
+        return await act(part.said)
+
+    def subject(part: Part[_T]) -> Hashable:
+        return part.place if isinstance(part.said, Refused) else about(part.said)
+
+    done = await each(parts.all, one, lambda part: part.called, subject)
+    return [
+        outcome._replace(
+            called=outcome.called or part.called, line=None if outcome.refusal is None else parts.line(part)
+        )
+        for part, outcome in zip(parts.all, done, strict=True)
+    ]
+
+
+def answer(done: Sequence[Outcome], what: str) -> Answer:
+    """All outcomes; of one alone its own sentence. The status is 1 where one was refused. Raises Refused where there is
+    one alone, and it was refused."""
+    if len(done) == 1 and done[0].refusal is None:
+        return Answer([done[0].value], done[0].said)
+    if len(done) == 1 and done[0].refusal is not None:
+        refusal = done[0].refusal
+        raise Refused(refusal.code, _why(refusal, done[0].line), refusal.entry)
+    refused = sum(one.refusal is not None for one in done)
+    rows = [(one.called, _said(one)) for one in done]
+    title = f"{len(done)} {what}" + (f", {refused} refused" if refused else "")
+    status = ExitStatus.REFUSED if refused else ExitStatus.OK
+    return Answer([_value(one) for one in done], table(title, ("which", "what became of it"), rows), status)
+
+
+def _value(outcome: Outcome) -> Json:
+    refusal = outcome.refusal
+    if refusal is None:
+        return outcome.value
+    told = {"code": refusal.code, "detail": refusal.detail, "remedy": refusal.entry.remedy}
+    return {"called": outcome.called, "line": outcome.line, "error": told}
+
+
+def _said(outcome: Outcome) -> str:
+    refusal = outcome.refusal
+    if refusal is not None:
+        return f"{refusal.code}: {_why(refusal, outcome.line)}"
+    return outcome.said.removeprefix(f"{outcome.called}: ")  # it stands beside
+
+
+def _why(refusal: Refused, line: int | None) -> str:
+    """A refusal's words, behind the line."""
+    return refusal.words if line is None else f"line {line}: {refusal.words}"

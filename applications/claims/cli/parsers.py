@@ -1,0 +1,263 @@
+"""What clerks type, as the FHIR resources that everybody else writes: a coverage, a claim, one for the next payer.
+
+Typed twice it is the same document, with the same number. So it is known again, and counts once.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from datetime import date
+from decimal import Decimal
+from typing import Any, Final, NamedTuple
+
+from consilium.applications.claims.contract import Use
+from consilium.applications.claims.errors import NOTHING_ASKED
+from consilium.applications.claims.formats import fhir_builders as write
+from consilium.applications.claims.formats.fhir import read_bills, read_covers
+from consilium.applications.claims.formats.fhir_builders import Json, lean
+from consilium.applications.claims.formats.fhir_explanation import original
+from consilium.applications.claims.formats.fhir_patients import patient_of
+from consilium.applications.claims.model.adjudication import Plan, listed_price
+from consilium.applications.claims.model.documents import (
+    WORD_CHARS_MAX,
+    Bill,
+    Cover,
+    Decided,
+    Line,
+    Names,
+    Reply,
+)
+from consilium.applications.claims.store import KnownClaim, KnownCover
+from consilium.applications.claims.workflows.eligibility import Question, read_questions
+from consilium.contracts.network.documents import NAME_CHARS_MAX
+from consilium.formats import money
+from consilium.formats.fhir.document import encoded, items
+from consilium.ledger.crypto import Tag
+from consilium.ledger.errors import Refused
+
+PERSON: Final = "urn:consilium:person"
+COVERAGE: Final = "urn:consilium:coverage"
+CLAIM: Final = "urn:consilium:claim"
+INSTITUTION: Final = "urn:consilium:institution"
+NUMBER_CHARS: Final = 10
+
+_OF_ONE_PAYER: Final = frozenset(
+    {"id", "identifier", "insurer", "insurance", "meta", "patient", "related", "text"}
+)
+"""Members of a claim that the next payer's has otherwise."""
+_NUMBER: Final = Tag("consilium/claims/typed-number/1")
+_ID: Final = re.compile(r"[0-9a-f]{32}")
+_UNITS: Final = re.compile(r"[0-9]{1,6}(?:\.[0-9]{1,3})?")
+
+
+class Service(NamedTuple):
+    """A service that somebody typed. `asked` is None where the plan has a price."""
+
+    code: str
+    units: Decimal
+    first_day: date
+    asked: str | None
+
+
+def units(text: str) -> Decimal:
+    """How many units of a service. Raises Refused `cli.bad_value`."""
+    if not _UNITS.fullmatch(text.strip()) or not Decimal(text):
+        raise Refused("cli.bad_value", f"{text[:40]!r}: give 1, 6 or 0.5")
+    return Decimal(text)
+
+
+def day(text: str) -> date:
+    """A day of the calendar. Raises Refused `cli.bad_value`."""
+    try:
+        return date.fromisoformat(text.strip())
+    except ValueError:
+        raise Refused("cli.bad_value", f"{text[:40]!r}: give a day such as 2026-03-02") from None
+
+
+def document_name(title: str) -> str:
+    """What a document can be called that has this title."""
+    return re.sub(r"[^a-z0-9]+", "-", title.casefold()).strip("-")[:NAME_CHARS_MAX] or "plan"
+
+
+def person_in(cover: Cover) -> bytes | None:
+    """The patient's id on the network, where a coverage says it."""
+    found = [one.rpartition("|")[2] for one in cover.patient if one.startswith(f"{PERSON}|")]
+    return bytes.fromhex(found[0]) if found and _ID.fullmatch(found[0]) else None
+
+
+def coverage(payer: bytes, person: bytes, name: str, first_day: date | None, last_day: date | None) -> Cover:
+    """Of a patient, who has one with this payer."""
+    said = {
+        "resourceType": "Coverage",
+        "identifier": [{"system": COVERAGE, "value": _number((payer, person))}],
+        "status": "active",
+        "beneficiary": {"identifier": {"system": PERSON, "value": person.hex()}, "display": name},
+        "payor": [{"identifier": {"system": INSTITUTION, "value": payer.hex()}}],
+        "period": write.period(first_day, last_day),
+    }
+    (cover,) = read_covers(encoded(lean(said)))
+    return cover
+
+
+def claim(
+    provider: bytes,
+    cover: KnownCover,
+    plan: Plan | None,
+    service: Service,
+    *,
+    today: date,
+    use: Use = "claim",
+    number: str | None = None,
+    authorisation: str | None = None,
+) -> Bill:
+    """One service, billed to a coverage; or an authorisation for it. Raises Refused `cli.bad_value`, `money.*`,
+    `claims.nothing_asked`."""
+    name, called = _service(service.code, plan)
+    currency, net = _sum(service, name, plan)
+    about = (cover.view.look, name, service.first_day, service.units, net, use)
+    insurance = {
+        "sequence": 1,
+        "focal": True,
+        "coverage": write.reference(cover.text.cover.names),
+        "preAuthRef": [authorisation or ""],
+    }
+    item = {
+        "sequence": 1,
+        "productOrService": write.service((name,), called),
+        "servicedDate": service.first_day.isoformat(),
+        "quantity": {"value": service.units},
+        "net": write.amount(net, currency),
+    }
+    asked = {
+        "use": "claim" if use == "claim" else "preauthorization",
+        "priority": {"coding": [{"code": "stat" if use == "urgent" else "normal"}]},
+        "created": today.isoformat(),
+        "provider": {"identifier": {"system": INSTITUTION, "value": provider.hex()}},
+        "item": [item],
+    }
+    return _bill(asked, cover, [insurance], number or _number(about))
+
+
+def question(
+    cover: KnownCover, plan: Plan | None, services: Sequence[str], first_day: date | None, today: date
+) -> Question:
+    """Whether a patient is covered, and what services would cost. Raises Refused `cli.bad_value`."""
+    named = [_service(one, plan) for one in services]
+    said = {
+        "resourceType": "CoverageEligibilityRequest",
+        "status": "active",
+        "purpose": ["benefits"],
+        "patient": write.reference(cover.text.cover.patient),
+        "servicedDate": None if first_day is None else first_day.isoformat(),
+        "created": today.isoformat(),
+        "insurance": [{"focal": True, "coverage": write.reference(cover.text.cover.names)}],
+        "item": [{"productOrService": write.service((name,), called)} for name, called in named],
+    }
+    (found,) = read_questions(encoded(lean(said)))
+    return found
+
+
+def onwards(before: KnownClaim, cover: KnownCover, today: date, number: str | None = None) -> Bill:
+    """The same services for the next payer, with the answers of those before it. Raises Refused
+    `claims.nothing_asked`."""
+    said = original(before.text.bill)
+    if not said or before.reply is None:
+        raise NOTHING_ASKED("the payer before this one has not answered")
+    earlier = [{**one, "focal": False} for one in items(said.get("insurance"))]
+    for one in earlier:
+        one.setdefault("claimResponse", write.reference(before.reply.reply.names))
+    last = {"sequence": len(earlier) + 1, "focal": True, "coverage": write.reference(cover.text.cover.names)}
+    kept = {name: one for name, one in said.items() if name not in _OF_ONE_PAYER}
+    about = (before.id, cover.view.look)
+    return _bill({**kept, "created": today.isoformat()}, cover, [*earlier, last], number or _number(about))
+
+
+def reply(claim: KnownClaim, denied: str | None, today: date) -> Reply:
+    """A payer's answer in a word: all that is asked; or nothing, and why it is `denied`."""
+    bill = claim.text.bill
+    before = {one.number: one for answer in claim.text.earlier for one in answer.reply.lines}
+    lines = tuple(_decided(line, before.get(line.number), denied) for line in bill.lines)
+    paid = sum(one.paid or 0 for one in lines)
+    return Reply(
+        document=b"",
+        names=(),
+        claim=bill.names,
+        patient=bill.patient,
+        payer=bill.payer,
+        written=today,
+        outcome="granted" if denied is None else "denied",
+        use=bill.use,
+        currency=bill.currency,
+        lines=lines,
+        submitted=bill.total,
+        allowed=sum(one.allowed or 0 for one in lines),
+        paid=paid,
+        payment=paid if bill.use == "claim" else None,
+    )
+
+
+# --- inside ---------------------------------------------------------------------------------------------------------
+
+
+def _decided(line: Line, before: Decided | None, denied: str | None) -> Decided:
+    if denied is not None:
+        reasons = (f"|{denied}"[:WORD_CHARS_MAX],)
+        return Decided(
+            number=line.number, submitted=line.net, allowed=0, paid=0, denied=True, reasons=reasons
+        )
+    price = line.net if before is None or before.denied or before.allowed is None else before.allowed
+    left = price if before is None else max(price - (before.paid or 0), 0)
+    return Decided(number=line.number, submitted=line.net, allowed=price, paid=left, patient_pays=0)
+
+
+def _bill(said: Json, cover: KnownCover, insurance: Sequence[Json], number: str) -> Bill:
+    known = cover.text.cover
+    whole = {
+        **said,
+        "resourceType": "Claim",
+        "identifier": [{"system": CLAIM, "value": number}],
+        "status": "active",
+        "patient": {**write.reference(known.patient), "display": patient_of(known)},
+        "insurer": write.reference(known.payer) if known.payer else None,
+        "insurance": list(insurance),
+    }
+    (bill,) = read_bills(encoded(lean(whole)))
+    return bill
+
+
+def _number(about: Sequence[Any]) -> str:
+    """A number that follows from what it is about."""
+    return _NUMBER.digest(repr(about).encode()).hex()[:NUMBER_CHARS].upper()
+
+
+def _service(code: str, plan: Plan | None) -> tuple[str, str]:
+    """The whole name of a service of which somebody typed the code, and what the plan calls it."""
+    known: Names = () if plan is None else tuple(one for entry in plan.services for one in entry.codes)
+    found = [one for one in known if one.rpartition("|")[2].casefold() == code.casefold()]
+    if "|" not in code and len(found) != 1:
+        listed = ", ".join(one.rpartition("|")[2] for one in known)
+        raise Refused(
+            "cli.bad_value", f"{code[:80]!r}: give SYSTEM|CODE, or one of the plan's: {listed[:200]}"
+        )
+    name = code if "|" in code else found[0]
+    place = None if plan is None else plan.entry_for((name,))
+    return name, "" if plan is None or place is None else plan.services[place].title
+
+
+def _sum(service: Service, name: str, plan: Plan | None) -> tuple[str, int]:
+    """The currency, and what is asked in its minor units."""
+    if service.asked is None:
+        place = None if plan is None else plan.entry_for((name,))
+        listed = None if plan is None or place is None else listed_price(plan.services[place], service.units)
+        if plan is None or listed is None:
+            raise NOTHING_ASKED("the plan has no price for it: say one (`--sum`)")
+        return plan.currency, listed
+    text, code = money.with_currency(service.asked)
+    currency = code or ("" if plan is None else plan.currency)
+    if not currency:
+        raise Refused("money.bad_currency", f"{service.asked}: say in which")
+    units = money.minor_units(text, money.digits_of(currency))
+    if units <= 0:
+        raise Refused("money.not_positive", service.asked)
+    return currency, units

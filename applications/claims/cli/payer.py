@@ -1,0 +1,469 @@
+"""`consilium claims plan`, `cover`, `answer`, `pay`: what payers do."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from datetime import date
+from functools import partial
+from importlib.resources import files
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from consilium import applications
+from consilium.appkit.cli import completion, naming
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import hexadecimal, identity_id
+from consilium.appkit.cli.nodes import Node
+from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.signing import anybody, signed
+from consilium.applications.claims.cli import batches, parsers, printout, tables
+from consilium.applications.claims.cli.batches import Outcome
+from consilium.applications.claims.cli.context import BookOption, Office, opened
+from consilium.applications.claims.cli.printout import Covered
+from consilium.applications.claims.contract import CLAIMS
+from consilium.applications.claims.errors import NO_PLAN
+from consilium.applications.claims.formats.fhir_coverages import cover_of
+from consilium.applications.claims.formats.fhir_patients import patient_of
+from consilium.applications.claims.formats.fhir_payments import remittance_of
+from consilium.applications.claims.formats.fhir_responses import reply_of
+from consilium.applications.claims.formats.input_items import Parts
+from consilium.applications.claims.model.documents import TRANSFER_BYTES_MAX, Cover, Remittance, Reply
+from consilium.applications.claims.model.plan_terms import read as read_plan
+from consilium.applications.claims.model.totals import counted_in
+from consilium.applications.claims.plans import examples
+from consilium.applications.claims.store import KnownClaim, KnownPayment
+from consilium.applications.claims.workflows.payer import TOGETHER_MAX, Account, Due
+from consilium.client.operations.network import documents
+from consilium.client.session import Session
+from consilium.client.user_files import free_path, read_given, write_new
+from consilium.contracts.network.documents import DOCUMENT_BYTES_MAX, document_digest
+from consilium.formats import money
+from consilium.ledger.crypto import DIGEST_BYTES
+from consilium.ledger.errors import Refused
+
+app = group()
+
+JSON: Final = "application/json"
+
+
+# --- plans ----------------------------------------------------------------------------------------------------------
+
+
+@app.command(
+    "plan",
+    epilog=example(
+        "consilium claims plan employer --copy silver.json --node demo/node-1",
+        "consilium claims plan silver.json --node demo/node-1",
+    ),
+)
+@signed(by=anybody)
+async def plan(
+    session: Session,
+    what: Annotated[
+        str,
+        typer.Argument(
+            metavar="FILE|EXAMPLE",
+            show_default=False,
+            help=f"The plan; or an example that comes with this program: {', '.join(examples())}.",
+        ),
+    ],
+    copy: Annotated[
+        Path | None,
+        typer.Option(
+            "--copy",
+            metavar="FILE",
+            parser=free_path,
+            show_default=False,
+            help="Publish nothing: write it to a file, to be changed.",
+        ),
+    ] = None,
+    name: Annotated[
+        str | None,
+        typer.Option(
+            "--name",
+            metavar="NAME",
+            show_default="what the plan is called",
+            help="The same for all versions: small letters, digits, dots and hyphens.",
+        ),
+    ] = None,
+) -> Answer:
+    """Publish what a plan covers, once it is checked. Then payer, clinics and patients work out the same answers.
+
+    A later version takes its place from the first day that it names.
+    """
+    raw = _plan_file(what)
+    found = read_plan(raw)
+    if copy is not None:
+        write_new(copy, raw)
+        return Answer(
+            {"file": str(copy)}, f"{copy}: change it, and publish it with `consilium claims plan {copy}`"
+        )
+    called = name or parsers.document_name(found.name)
+    digest = document_digest(session.identity, called, found.version, JSON, raw)
+    known = await documents.find(session.rpc, session.identity, called)
+    if digest not in [one.digest for one in known]:
+        await documents.publish(session, raw, called, found.version, JSON)
+    value = {
+        "digest": digest.hex(),
+        "name": called,
+        "version": found.version,
+        "from": found.from_day.isoformat(),
+    }
+    return Answer(value, f"{found.name}, version {found.version}: `--plan {called}` covers somebody by it")
+
+
+def _plan_file(what: str) -> bytes:
+    """A file, or an example by its name."""
+    if what in examples() and not Path(what).exists():
+        return files("consilium.applications.claims.plans").joinpath(f"{what}.json").read_bytes()
+    return read_given(Path(what), DOCUMENT_BYTES_MAX)
+
+
+async def _plan(session: Session, text: str) -> bytes:
+    """The digest of a plan that somebody names. Raises Refused `claims.no_plan`."""
+    if len(text) == 2 * DIGEST_BYTES:
+        return hexadecimal(text, DIGEST_BYTES, "a document's digest")
+    own = await documents.find(session.rpc, session.identity)
+    found = [
+        one for one in own if text in (one.about.name, one.digest.hex()) and one.about.withdrawn_ms is None
+    ]
+    if not found:
+        known = ", ".join(one.about.name for one in own)
+        raise NO_PLAN(f"{text[:80]!r} is none that you have published; these are: {known or 'none'}")
+    return found[0].digest
+
+
+# --- coverages ------------------------------------------------------------------------------------------------------
+
+
+@app.command(
+    "cover",
+    epilog=example(
+        "consilium claims cover --patient 'Ada Example' --plan north-silver --print ada.html --node demo/node-1",
+        "consilium claims cover members.ndjson --plan north-silver --print cards.html --node demo/node-1",
+    ),
+)
+@signed(by=anybody)
+async def cover(
+    session: Session,
+    chosen: Node,
+    file: Annotated[
+        Path | None,
+        typer.Argument(
+            metavar="[FILE]",
+            show_default="what the options say",
+            help="Coverages as your system writes them: FHIR R4, JSON or XML.",
+        ),
+    ] = None,
+    patient: Annotated[
+        bytes | None,
+        typer.Option(
+            "--patient",
+            metavar="WHO",
+            parser=identity_id,
+            autocompletion=completion.names,
+            show_default="as before, or as the file says",
+            help="The patient's id on the network: the same for each of their insurers.",
+        ),
+    ] = None,
+    name: Annotated[
+        str | None,
+        typer.Option(
+            "--name",
+            metavar="NAME",
+            show_default="as before",
+            help="What the patient is called, for you and for clinics.",
+        ),
+    ] = None,
+    plan: Annotated[
+        str | None,
+        typer.Option(
+            "--plan",
+            metavar="NAME|DIGEST",
+            show_default="as before",
+            help="The published plan that says what is paid.",
+        ),
+    ] = None,
+    first_day: Annotated[
+        date | None,
+        typer.Option(
+            "--from",
+            metavar="DAY",
+            parser=parsers.day,
+            show_default="as before, or today",
+            help="The first day.",
+        ),
+    ] = None,
+    last_day: Annotated[
+        date | None,
+        typer.Option(
+            "--until",
+            metavar="DAY",
+            parser=parsers.day,
+            show_default="as before, or none",
+            help="The last day.",
+        ),
+    ] = None,
+    print_to: Annotated[
+        Path | None,
+        typer.Option(
+            "--print",
+            metavar="FILE",
+            parser=free_path,
+            show_default=False,
+            help="Write the cards to print, as a page for browsers.",
+        ),
+    ] = None,
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """Cover a patient, or change that: another last day ends it. The patient gets the card.
+
+    The same again changes nothing.
+    """
+    digest = None if plan is None else await _plan(session, plan)
+    async with opened(session, chosen, book) as office:
+        covered: list[Covered] = []
+
+        async def act(said: Cover) -> Outcome:
+            done = await _cover(office, said, patient, digest)
+            covered.append(done)
+            return Outcome("", f"shown at counters: {done.card.shown.code}", printout.value(done))
+
+        if file is None:
+            said = await _typed_cover(office, patient, name, first_day, last_day)
+            await act(said)
+            answer = printout.answer(covered[0])
+        else:
+            if name or first_day or last_day:
+                raise Refused("cli.bad_value", f"{file} says itself who is covered, and when")
+            parts = Parts(read_given(file, TRANSFER_BYTES_MAX), cover_of, "Coverage")
+            done = await batches.each_part(parts, act, lambda one: one.names)
+            answer = batches.answer(done, "coverages")
+            answer = answer if len(done) > 1 else printout.answer(covered[0])
+    if print_to is not None:
+        printout.write(print_to, covered)
+    return answer
+
+
+async def _cover(office: Office, said: Cover, patient: bytes | None, plan: bytes | None) -> Covered:
+    """One coverage. What is not said stays as it was. Raises Refused `cli.bad_value`, `identity.unknown`."""
+    known = next((one for one in await office.book.covers(said.names) if one.card is not None), None)
+    before = None if known is None else known.text.person
+    person = patient or parsers.person_in(said) or before
+    if person is None:
+        raise Refused("cli.bad_value", "whose coverage is it? Give --patient")
+    if patient not in (
+        None,
+        before,
+    ):  # who types a digit wrong would cover somebody whom no other payer knows
+        await office.session.identity_of(person)
+    card = await office.paying.cover(said, person, plan or (None if known is None else known.text.plan))
+    return Covered(card, said, person, naming.current().called(office.session.identity))
+
+
+async def _typed_cover(
+    office: Office, patient: bytes | None, name: str | None, first_day: date | None, last_day: date | None
+) -> Cover:
+    """A coverage without a document of its own."""
+    if patient is None:
+        raise Refused("cli.bad_value", "give a file, or at least --patient")
+    payer = office.session.identity
+    names = parsers.coverage(payer, patient, "", None, None).names
+    known = next(iter(await office.book.covers(names)), None)
+    before = None if known is None else known.text.cover
+    return parsers.coverage(
+        payer,
+        patient,
+        name or (naming.current().called(patient) if before is None else patient_of(before)),
+        first_day or (office.today if before is None else before.first_day),
+        last_day or (None if before is None else before.last_day),
+    )
+
+
+# --- answers --------------------------------------------------------------------------------------------------------
+
+
+@app.command(
+    "answer",
+    epilog=example(
+        "consilium claims answer responses.json --node demo/node-1",
+        "consilium claims answer --all --by-plan --node demo/node-1",
+        "consilium claims answer 4711 --deny 'The treatment was cosmetic.' --node demo/node-1",
+    ),
+)
+@signed(by=anybody)
+async def answer(
+    session: Session,
+    chosen: Node,
+    what: Annotated[
+        list[str] | None,
+        typer.Argument(
+            metavar="[FILE|CLAIM]...",
+            show_default=False,
+            help="Answers as your system writes them: FHIR ClaimResponse. Or the claims that are answered as you say.",
+        ),
+    ] = None,
+    everything: Annotated[bool, typer.Option("--all", help="All claims that wait for an answer.")] = False,
+    by_plan: Annotated[bool, typer.Option("--by-plan", help="As the published plan says.")] = False,
+    reviewed: Annotated[
+        bool,
+        typer.Option("--reviewed", help="You looked at it, and agree to what the plan leaves to you."),
+    ] = False,
+    grant: Annotated[bool, typer.Option("--grant", help="All that is asked.")] = False,
+    deny: Annotated[
+        str | None,
+        typer.Option("--deny", metavar="REASON", show_default=False, help="Nothing, and why."),
+    ] = None,
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """Answer claims, requests for authorisations, and appeals: by documents, by the plan, or by a word.
+
+    Each is answered or refused by itself.
+    """
+    ways = [by_plan, grant, deny is not None]
+    if sum(ways) > 1 or (reviewed and not by_plan) or bool(what) == everything:
+        raise Refused(
+            "cli.bad_value", "name files, or claims (or --all) with one of --by-plan, --grant, --deny"
+        )
+    async with opened(session, chosen, book) as office:
+        if not any(ways):
+            done = [one for file in what or () for one in await _answer_file(office, Path(file))]
+            return batches.answer(done, "answers")
+        claims = await office.to_answer() if everything else [await office.claim(one) for one in what or ()]
+        if not claims:
+            return Answer([], "No claim waits for an answer.")
+
+        async def act(claim: KnownClaim) -> Outcome:
+            if by_plan:
+                reply = await office.paying.decide(claim, reviewed=reviewed)
+            else:
+                reply = parsers.reply(claim, deny, office.today)
+            return await _answer(office, reply, claim)
+
+        done = await batches.each(claims, act, tables.called, lambda one: one.look)
+        return batches.answer(done, "claims")
+
+
+async def _answer_file(office: Office, file: Path) -> list[Outcome]:
+    parts = Parts(read_given(file, TRANSFER_BYTES_MAX), reply_of, "ClaimResponse", "ExplanationOfBenefit")
+    return await batches.each_part(parts, partial(_answer, office), lambda one: one.claim)
+
+
+async def _answer(office: Office, reply: Reply, claim: KnownClaim | None = None) -> Outcome:
+    known = await office.paying.answer(reply, claim)
+    (state,) = await office.session.states(CLAIMS, [known.id])
+    seen = tables.Seen(known, state)
+    time_ms = await office.session.tip_ms()
+    said = f"{tables.called(known)}: {tables.summary(seen, time_ms)}"
+    return Outcome(tables.called(known), said, tables.value(seen, time_ms))
+
+
+# --- payments -------------------------------------------------------------------------------------------------------
+
+
+@app.command(
+    "pay",
+    epilog=example(
+        "consilium claims pay --all --node demo/node-1",
+        "consilium claims pay --all --from USD --node demo/node-1",
+        "consilium claims pay transfer.json --node demo/node-1",
+    ),
+)
+@signed(by=anybody)
+async def pay(
+    session: Session,
+    chosen: Node,
+    file: Annotated[
+        Path | None,
+        typer.Argument(
+            metavar="[FILE]",
+            show_default=False,
+            help="Payments as your system writes them: FHIR PaymentReconciliation.",
+        ),
+    ] = None,
+    everything: Annotated[
+        bool,
+        typer.Option("--all", help="All that was granted, less what comes back: a payment to each provider."),
+    ] = False,
+    source: Annotated[
+        str | None,
+        typer.Option(
+            "--from",
+            metavar="CURRENCY",
+            parser=money.currency_code,
+            show_default="you pay outside",
+            help="Let the money move on the ledger in the same moment, from your account in this currency.",
+        ),
+    ] = None,
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """Pay providers, or tell what you paid: each payment with its claims, all of them or none."""
+    if (file is None) != everything:
+        raise Refused("cli.bad_value", "give a file, or --all")
+    async with opened(session, chosen, book) as office:
+        if file is not None:
+            parts = Parts(read_given(file, TRANSFER_BYTES_MAX), remittance_of, "PaymentReconciliation")
+            done = await batches.each_part(
+                parts, partial(_pay_document, office, source), lambda one: one.payer
+            )
+            return batches.answer(done, "payments")
+        due = await office.paying.due()
+        groups: defaultdict[tuple[bytes, str], list[Due]] = defaultdict(list)
+        for one in due:
+            groups[one.claim.provider, one.claim.text.bill.currency].append(one)
+        chosen_ones = [
+            some[start : start + TOGETHER_MAX]
+            for (_, code), some in groups.items()
+            if source in (None, code)
+            for start in range(0, len(some), TOGETHER_MAX)
+        ]
+        if not chosen_ones:
+            left = f" in {source}" if source and due else ""
+            return Answer([], f"Nothing is to be paid{left}.")
+        done = await batches.each(
+            chosen_ones, partial(_pay_due, office, source), lambda one: one[0].claim.provider.hex(), id
+        )
+        return batches.answer(done, "payments")
+
+
+async def _pay_document(office: Office, source: str | None, remittance: Remittance) -> Outcome:
+    claims = [await office.paying.paid_for(part) for part in remittance.parts]
+    account = None if source is None else await _account(office.session, source, claims[0].provider)
+    with counted_in(remittance.currency):
+        paid = await office.paying.pay(remittance, account)
+    return _paid((remittance.names or ("",))[0].rpartition("|")[2], paid, is_outside=False)
+
+
+def _paid(called: str, payments: list[KnownPayment], *, is_outside: bool) -> Outcome:
+    value = {"payments": [tables.payment_value(one, {}) for one in payments]}
+    said = "; ".join(map(tables.paid, payments))
+    if is_outside and any(one.text.remittance.total > 0 for one in payments):
+        said += ". Transfer the money, and name the payment: nothing moved on the ledger."
+    return Outcome(called, said, value)
+
+
+async def _pay_due(office: Office, source: str | None, due: list[Due]) -> Outcome:
+    provider = due[0].claim.provider
+    account = None if source is None else await _account(office.session, source, provider)
+    with counted_in(due[0].claim.text.bill.currency):
+        paid = await office.paying.pay_due(due, account)
+    return _paid(provider.hex(), paid, is_outside=account is None)
+
+
+async def _account(session: Session, code: str, provider: bytes) -> Account:
+    """Money on the ledger, as whichever application has it. Raises Refused as that one does."""
+    found = await applications.offered("currency")(session, code, provider)
+    if found.digits != money.digits_of(code):
+        raise Refused("money.bad_currency", f"{code} has {found.digits} digits on the ledger")
+    transfer = applications.offered("payments")
+
+    async def move(part: Session, moved: Sequence[tuple[bytes, int, bytes]]) -> None:
+        await transfer(part, found.id, moved)
+
+    return Account(found.id, move)

@@ -1,0 +1,243 @@
+"""`consilium claims ask-move`, `hand-over`, `take-over`, `authorised`: a patient changes payers.
+
+And `keep`, `check-copy`: what an institution keeps of a claim, longer than the ledger does.
+"""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from consilium.appkit.cli import completion, options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import identity_id
+from consilium.appkit.cli.nodes import Node
+from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.signing import anybody, signed, unsigned
+from consilium.applications.claims import client
+from consilium.applications.claims.cli.context import BookOption, ClaimArgument, opened, whole_card
+from consilium.applications.claims.errors import UNKNOWN_CARD
+from consilium.applications.claims.formats.fhir_payer_transfer import read_bundle
+from consilium.applications.claims.model import archive
+from consilium.applications.claims.model.cards import Card
+from consilium.applications.claims.store import Book, KnownCover
+from consilium.applications.claims.workflows import payer_transfer
+from consilium.client.session import Session
+from consilium.client.user_files import SECRET_MODE, free_path, read_given, write_new
+from consilium.ledger.receipt_format import RECEIPT_BYTES_MAX
+
+app = group()
+
+Out = Annotated[
+    Path,
+    typer.Option("--out", metavar="FILE", parser=free_path, show_default=False, help="The file to write."),
+]
+File = Annotated[Path, typer.Argument(metavar="FILE", show_default=False, help="The file that came.")]
+Coverage = Annotated[
+    str,
+    typer.Argument(
+        metavar="COVERAGE", show_default=False, help="The patient's coverage here, as its document calls it."
+    ),
+]
+
+
+# --- a patient changes payers -----------------------------------------------------------------------------------------
+
+
+@app.command(
+    "ask-move",
+    epilog=example(
+        "consilium claims ask-move card.txt --to node-2 --until 30d --out move.json --node demo/node-0"
+    ),
+)
+@unsigned
+async def ask_move(
+    session: Session,
+    card: Annotated[
+        bytes,
+        typer.Argument(
+            metavar="CARD",
+            parser=whole_card,
+            show_default=False,
+            help="The file with the card's whole code, or the code itself.",
+        ),
+    ],
+    to: Annotated[
+        bytes,
+        typer.Option(
+            "--to",
+            metavar="PAYER",
+            parser=identity_id,
+            autocompletion=completion.names,
+            show_default=False,
+            help="The new payer.",
+        ),
+    ],
+    until: options.Until,
+    out: Out,
+) -> Answer:
+    """Ask your old payer, as a patient, to tell the new one what it knows. Either of them takes the file.
+
+    It says neither who you are nor how you are insured: only the old payer reads that.
+    """
+    shown = await client.payer_of(session, Card(b"", card).look)
+    asked = await payer_transfer.ask(session, Card(shown.payer, card), to, until)
+    write_new(out, asked, SECRET_MODE)
+    value = {"file": str(out), "payer": shown.payer.hex(), "to": to.hex(), "until_ms": until}
+    return Answer(value, f"{out}: give it to {shown.payer.hex()}, or to {to.hex()}")
+
+
+@app.command(
+    "hand-over",
+    epilog=example("consilium claims hand-over move.json --out history.sealed --node demo/node-1"),
+)
+@signed(by=anybody)
+async def hand_over(session: Session, chosen: Node, file: File, out: Out, book: BookOption = None) -> Answer:
+    """Write what you know, as the old payer, of a patient who asked for it: for the new payer alone to read.
+
+    It goes five years back. Left out are payments, what the patient paid, and authorisations that were denied.
+    """
+    async with opened(session, chosen, book) as office:
+        history = await payer_transfer.hand_over(
+            session, office.book, read_given(file, payer_transfer.ASKED_BYTES_MAX)
+        )
+    write_new(out, history, SECRET_MODE)
+    return Answer(
+        {"file": str(out), "bytes": len(history)}, f"{out}: send it to the payer whom the patient names"
+    )
+
+
+@app.command("take-over", epilog=example("consilium claims take-over history.sealed 4711 --node demo/node-2"))
+@signed(by=anybody)
+async def take_over(
+    session: Session, chosen: Node, file: File, coverage: Coverage, book: BookOption = None
+) -> Answer:
+    """Take, as the new payer, what the old one knows of a patient whom you cover. Said twice, it is kept once."""
+    async with opened(session, chosen, book) as office:
+        cover = await _cover(office.book, coverage)
+        moved = await payer_transfer.take(
+            session, office.book, read_given(file, payer_transfer.HISTORY_BYTES_MAX), cover
+        )
+    count = len(read_bundle(moved.bundle))
+    value = {"from": moved.payer.hex(), "claims": count}
+    return Answer(value, f"{moved.payer.hex()} knows {count} claims and authorisations")
+
+
+@app.command(
+    "authorised",
+    epilog=example(
+        "consilium claims authorised 4711 --node demo/node-2",
+        "consilium claims authorised 4711 --out history.json --node demo/node-2",
+    ),
+)
+@signed(by=anybody)
+async def authorised(
+    session: Session,
+    chosen: Node,
+    coverage: Coverage,
+    out: Annotated[
+        Path | None,
+        typer.Option(
+            "--out",
+            metavar="FILE",
+            parser=free_path,
+            show_default=False,
+            help="Write all that the last payer told, as a FHIR Bundle.",
+        ),
+    ] = None,
+    book: BookOption = None,
+) -> Answer:
+    """Show what a patient's earlier payers authorised, and what is left of it today."""
+    async with opened(session, chosen, book) as office:
+        histories = await office.book.moved((await _cover(office.book, coverage)).view.look)
+    if out is not None and histories:
+        write_new(out, max(histories, key=lambda one: one.made_ms).bundle, SECRET_MODE)
+    today = datetime.fromtimestamp(await session.tip_ms() / 1000, UTC).date()
+    found = [
+        {
+            "number": one.number,
+            "service": list(one.service.names),
+            "units": one.service.units,
+            "until": None if one.service.last_day is None else one.service.last_day.isoformat(),
+            "provider": list(one.provider),
+            "payer": one.payer.hex(),
+        }
+        for one in payer_transfer.running(histories, today)
+    ]
+    return Answer(found, _table(found) if found else "Nothing that an earlier payer authorised is left.")
+
+
+# --- what is kept -----------------------------------------------------------------------------------------------------
+
+
+@app.command("keep", epilog=example("consilium claims keep 2027-0815 --out 0815.claim --node demo/node-0"))
+@signed(by=anybody)
+async def keep(
+    session: Session,
+    chosen: Node,
+    claim: ClaimArgument,
+    out: Out,
+    book: BookOption = None,
+) -> Answer:
+    """Keep a claim that is over, with all that was written on it, and what proves it.
+
+    Nodes let go of it 400 days after its last change. Beside FILE stands its receipt, FILE.receipt.
+    """
+    receipt = free_path(f"{out}.receipt")
+    async with opened(session, chosen, book) as office:
+        found = await office.claim(claim)
+        cover = await office.book.cover(found.look)
+    if cover is None:
+        raise UNKNOWN_CARD(f"that of claim {found.id.hex()}")
+    view = cover.view if cover.card is None else await client.view_of(session, cover.card, found.provider)
+    copy, proof = await archive.keep(session, view, found.id), await archive.proof(session, found.id)
+    known_now = archive.checked(copy, proof, session.genesis)
+    write_new(out, copy, SECRET_MODE)
+    write_new(receipt, proof)
+    value = {
+        "claim": found.id.hex(),
+        "state": known_now.state.state,
+        "file": str(out),
+        "receipt": str(receipt),
+    }
+    return Answer(value, f"{out}: {known_now.state.state}; {receipt} proves it")
+
+
+@app.command("check-copy", epilog=example("consilium claims check-copy 0815.claim --node demo/node-1"))
+@unsigned
+async def check_copy(session: Session, file: File) -> Answer:
+    """Hold a claim that somebody kept against the receipt beside it: it says who was asked for what, and the answer."""
+    copy = read_given(file, archive.COPY_BYTES_MAX)
+    known = archive.checked(copy, read_given(Path(f"{file}.receipt"), RECEIPT_BYTES_MAX), session.genesis)
+    bill = known.bill.bill
+    value = {
+        "state": known.state.state,
+        "provider": known.state.provider.hex(),
+        "payer": known.state.payer.hex(),
+        "numbers": list(bill.numbers),
+        "services": [list(line.service) for line in bill.lines],
+        "answer": None if known.reply is None else known.reply.reply.outcome,
+    }
+    return Answer(value, f"The ledger had exactly this: {', '.join(bill.numbers)}, {known.state.state}.")
+
+
+# --- inside -----------------------------------------------------------------------------------------------------------
+
+
+async def _cover(book: Book, text: str) -> KnownCover:
+    """The coverage that somebody means. Raises Refused `claims.unknown_card`."""
+    found = await book.covers((text, text.replace("/", "|"), f"Coverage|{text}"))
+    if len(found) != 1:
+        raise UNKNOWN_CARD(f"{text!r}: {len(found) or 'none'}")
+    return found[0]
+
+
+def _table(found: list[dict[str, Any]]) -> Any:
+    rows = [
+        (one["number"], ", ".join(one["service"]), one["units"], one["until"] or "", one["payer"])
+        for one in found
+    ]
+    return table("Authorised by earlier payers", ("number", "service", "units left", "until", "payer"), rows)

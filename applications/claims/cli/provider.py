@@ -1,0 +1,437 @@
+"""`consilium claims card`, `eligible`, `submit`, `confirm`, `void`, `appeal`: what clinics and pharmacies do."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from pathlib import Path
+from typing import Annotated, NamedTuple
+
+import typer
+from msgspec.structs import replace
+
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.nodes import Node
+from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.signing import Made, anybody, committed, signed
+from consilium.applications.claims import client
+from consilium.applications.claims.cli import batches, context, parsers, tables
+from consilium.applications.claims.cli.batches import Outcome
+from consilium.applications.claims.cli.context import BookOption, ClaimArgument, Office, opened
+from consilium.applications.claims.contract import CLAIMS, Use
+from consilium.applications.claims.errors import UNKNOWN_CARD
+from consilium.applications.claims.formats.fhir_claims import bill_of
+from consilium.applications.claims.formats.fhir_patients import patient_of
+from consilium.applications.claims.formats.input_items import Parts
+from consilium.applications.claims.model.adjudication import covers
+from consilium.applications.claims.model.documents import TRANSFER_BYTES_MAX, Bill, Names
+from consilium.applications.claims.model.explanations import day_in_words
+from consilium.applications.claims.store import KnownClaim, KnownCover
+from consilium.applications.claims.workflows import confirmations, eligibility
+from consilium.applications.claims.workflows.billing import used_on
+from consilium.applications.claims.workflows.confirmations import SLIP_BYTES_MAX, Handed
+from consilium.applications.claims.workflows.coverage_match import as_payer_names, called as called_in, meant
+from consilium.client.session import Session
+from consilium.client.user_files import free_path, read_given, write_new
+from consilium.ledger.errors import Refused
+
+app = group()
+
+CardOption = Annotated[
+    str | None,
+    typer.Option(
+        "--card",
+        metavar="CODE|FILE",
+        show_default="for a file those that were taken before, else you are asked",
+        help="What the patient shows: a code, a link, or a file with either.",
+    ),
+]
+SlipOption = Annotated[
+    Path | None,
+    typer.Option(
+        "--slip",
+        metavar="FILE",
+        show_default=False,
+        help="The patient's word that the service was given: the claim rests on it, and needs no card.",
+    ),
+]
+
+
+# --- cards ----------------------------------------------------------------------------------------------------------
+
+
+@app.command(
+    "card",
+    epilog=example(
+        "consilium claims card KBR4-… --node demo/node-0",
+        "consilium claims card KBR4-… --called Coverage/4711 --node demo/node-0",
+    ),
+)
+@signed(by=anybody)
+async def card(
+    session: Session,
+    chosen: Node,
+    code: Annotated[
+        str | None,
+        typer.Argument(
+            metavar="[CODE|FILE]",
+            show_default="you are asked: scan it, or type it",
+            help="What the patient shows: a code, a link, or a file with either.",
+        ),
+    ] = None,
+    called: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--called",
+            metavar="NAME",
+            show_default=False,
+            help="What your own system calls this coverage in its claims; may be given again.",
+        ),
+    ] = None,
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """Take a patient's card, once: who covers them, and from when until when. Claims can follow."""
+    look = context.shown_card(context.asked_card(code))
+    async with opened(session, chosen, book) as office:
+        known = await _take(office, look, _names(called or ()))
+    cover, today = known.text.cover, office.today
+    in_force = covers(cover, today)
+    value = {
+        "payer": known.view.payer.hex(),
+        "in_force": in_force,
+        "first_day": None if cover.first_day is None else cover.first_day.isoformat(),
+        "last_day": None if cover.last_day is None else cover.last_day.isoformat(),
+        "coverage": list(cover.names),
+        "patient": list(cover.patient),
+    }
+    until = "" if cover.last_day is None else f", until the end of {day_in_words(cover.last_day)}"
+    name = patient_of(cover)
+    said = (
+        f"{name} is covered by {known.view.payer.hex()}{until}."
+        if in_force
+        else f"{name} is not covered today."
+    )
+    return Answer(
+        {"name": name, **value}, f"{said} The coverage's number is {cover.names[-1].rpartition('|')[2]}."
+    )
+
+
+async def _take(office: Office, look: bytes, called: Names = ()) -> KnownCover:
+    known = await office.book.cover(look)
+    shown = await client.payer_of(office.session, look) if known is None else known.view
+    return await office.billing.take(shown, called)
+
+
+def _names(called: Sequence[str]) -> Names:
+    """What a system calls a coverage: `Coverage/4711`, `system|number`, or the id alone."""
+    return tuple(one if "|" in one else f"Coverage|{one.removeprefix('Coverage/')}" for one in called)
+
+
+# --- before a treatment ---------------------------------------------------------------------------------------------
+
+
+@app.command(
+    "eligible",
+    epilog=example(
+        "consilium claims eligible --card KBR4-… --service PHYSIO --node demo/node-0",
+        "consilium claims eligible request.json --out response.json --node demo/node-0",
+    ),
+)
+@signed(by=anybody)
+async def eligible(
+    session: Session,
+    chosen: Node,
+    file: Annotated[
+        Path | None,
+        typer.Argument(
+            metavar="[FILE]",
+            show_default="what the options say",
+            help="A question as your system writes it: FHIR CoverageEligibilityRequest.",
+        ),
+    ] = None,
+    card: CardOption = None,
+    service: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--service", metavar="CODE", show_default=False, help="What would it cost? May be given again."
+        ),
+    ] = None,
+    day: Annotated[
+        date | None,
+        typer.Option("--day", metavar="DAY", parser=parsers.day, show_default="today", help="On which day."),
+    ] = None,
+    out: Annotated[
+        Path | None,
+        typer.Option(
+            "--out",
+            metavar="FILE",
+            parser=free_path,
+            show_default=False,
+            help="Write the answer for your system: FHIR CoverageEligibilityResponse.",
+        ),
+    ] = None,
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """Say whether a patient is covered on a day, and what the payer would pay. Nobody else is asked.
+
+    What the patient paid elsewhere this year only the payer knows.
+    """
+    async with opened(session, chosen, book) as office:
+        if file is not None:
+            questions = eligibility.read_questions(read_given(file, TRANSFER_BYTES_MAX))
+            if len(questions) != 1:
+                raise Refused("cli.bad_value", f"{file}: {len(questions) or 'no'} questions stand in it")
+            question = questions[0]
+            known = await _named(office, question.asked)
+        else:
+            known = await _shown(office, card)
+            plan = await office.billing.plans.on(known.text.plan, day or office.today)
+            question = parsers.question(known, plan, service or (), day, office.today)
+        if known is not None:
+            question = replace(question, asked=as_payer_names(question.asked, known))
+        cover = None if known is None else known.text.cover
+        about = None if known is None else known.text.plan
+        plan = await office.billing.plans.on(about, question.first_day or office.today)
+        before = () if known is None else await used_on(session, office.book, known.view.look)
+        here = datetime.fromtimestamp(session.clock_ms / 1000, UTC).astimezone().tzinfo
+        if here is None:
+            raise Refused("cli.bad_value", "this computer does not know its time zone")
+        found = eligibility.judge(question, cover, plan, before, time_ms=session.clock_ms, zone=here)
+    if out is not None:
+        write_new(out, eligibility.write_answer(question, found))
+    return tables.eligible(found)
+
+
+async def _named(office: Office, bill: Bill) -> KnownCover | None:
+    """The coverage that a document names, in its newest version."""
+    about = await office.book.about(bill, office.session.identity)
+    if not about.covers:
+        return None
+    return await office.billing.take(meant(about.covers, about.linked, bill).view)
+
+
+async def _shown(office: Office, card: str | None) -> KnownCover:
+    return await _take(office, context.shown_card(context.asked_card(card)))
+
+
+# --- claims ---------------------------------------------------------------------------------------------------------
+
+
+class Asked(NamedTuple):
+    """What somebody typed in place of a document."""
+
+    service: str | None
+    units: Decimal
+    day: date | None
+    asked: str | None
+    use: Use
+    number: str | None
+    authorisation: str | None
+
+
+def _asked(
+    service: Annotated[
+        str | None,
+        typer.Option(
+            "--service",
+            metavar="CODE",
+            show_default=False,
+            help="What was done: SYSTEM|CODE, or a code of the plan.",
+        ),
+    ] = None,
+    units: Annotated[
+        Decimal,
+        typer.Option("--units", metavar="N", parser=parsers.units, show_default="1", help="So many of it."),
+    ] = Decimal(1),
+    day: Annotated[
+        date | None,
+        typer.Option(
+            "--day", metavar="DAY", parser=parsers.day, show_default="today", help="When it was done."
+        ),
+    ] = None,
+    asked: Annotated[
+        str | None,
+        typer.Option(
+            "--sum",
+            metavar="AMOUNT",
+            show_default="the plan's price",
+            help="What you ask for all of it: '120 USD'.",
+        ),
+    ] = None,
+    ask_first: Annotated[
+        bool,
+        typer.Option(
+            "--ask", help="It is still to come: ask whether the payer agrees, which takes up to a week."
+        ),
+    ] = False,
+    urgent: Annotated[bool, typer.Option("--urgent", help="As --ask, within 72 hours.")] = False,
+    number: Annotated[
+        str | None,
+        typer.Option(
+            "--number",
+            metavar="TEXT",
+            show_default="one that follows from the rest",
+            help="Your number for the claim.",
+        ),
+    ] = None,
+    authorisation: Annotated[
+        str | None,
+        typer.Option(
+            "--authorisation",
+            metavar="NUMBER",
+            show_default=False,
+            help="Under which the payer has agreed to it.",
+        ),
+    ] = None,
+) -> Asked:
+    use: Use = "urgent" if urgent else "standard" if ask_first else "claim"
+    return Asked(service, units, day, asked, use, number, authorisation)
+
+
+@app.command(
+    "submit",
+    epilog=example(
+        "consilium claims submit claims.json --node demo/node-0",
+        "consilium claims submit --card KBR4-… --service VISIT --sum '120 USD' --node demo/node-0",
+        "consilium claims submit 4711 --card 9QWE-… --node demo/node-0   # the rest, to the next payer",
+    ),
+)
+@signed(by=anybody)
+async def submit(
+    session: Session,
+    chosen: Node,
+    options: Annotated[Asked, Made(_asked)],
+    what: Annotated[
+        Path | str | None,
+        typer.Argument(
+            metavar="[FILE|CLAIM]",
+            parser=context.file_or_name,
+            show_default="what the options say",
+            help="Claims as your system writes them: FHIR Claim. Or an answered one, for the patient's next payer.",
+        ),
+    ] = None,
+    card: CardOption = None,
+    slip: SlipOption = None,
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """Send claims, or ask for an authorisation. Each counts or is refused by itself; sent again it counts once."""
+    handed = None if slip is None else confirmations.read(read_given(slip, SLIP_BYTES_MAX))
+    look = context.shown_card(card) if card is not None else None if handed is None else handed.look
+    async with opened(session, chosen, book) as office:
+        if isinstance(what, Path):
+            parts = Parts(read_given(what, TRANSFER_BYTES_MAX), bill_of, "Claim")
+            if (look is not None or handed is not None) and len(parts.all) > 1:
+                raise Refused(
+                    "cli.bad_value", f"{what} has {len(parts.all)} claims: --card and --slip are for one"
+                )
+
+            async def act(bill: Bill) -> Outcome:
+                if look is not None:
+                    await _take(office, look, called_in(bill))
+                return await _send(office, bill, handed)
+
+            return batches.answer(await batches.each_part(parts, act, lambda one: one.patient), "claims")
+        if look is None:
+            look = context.shown_card(context.asked_card(None))
+        known = await _take(office, look)
+        if what is not None:
+            bill = parsers.onwards(await office.claim(what), known, office.today, options.number)
+        else:
+            bill = await _typed(office, known, options)
+        return batches.answer([await _send(office, bill, handed)], "claims")
+
+
+async def _typed(office: Office, known: KnownCover, options: Asked) -> Bill:
+    """A claim of one service. Raises Refused `cli.bad_value`, `money.*`, `claims.nothing_asked`."""
+    if options.service is None:
+        raise Refused("cli.bad_value", "give a file, or at least --service")
+    day = options.day or office.today
+    return parsers.claim(
+        office.session.identity,
+        known,
+        await office.billing.plans.on(known.text.plan, day),
+        parsers.Service(options.service, options.units, day, options.asked),
+        today=office.today,
+        use=options.use,
+        number=options.number,
+        authorisation=options.authorisation,
+    )
+
+
+async def _send(office: Office, bill: Bill, handed: Handed | None) -> Outcome:
+    """One claim. What is marked as cancelled takes back the claim that was sent."""
+    if bill.cancelled:
+        about = await office.book.about(bill, office.session.identity)
+        if not about.before:
+            raise UNKNOWN_CARD("it is cancelled, and was never sent")
+        known = about.before[0]
+        await _take_back(office, known)
+    else:
+        known = await office.billing.submit(bill, handed=None if handed is None else handed.act)
+    (state,) = await office.session.states(CLAIMS, [known.id])
+    seen, time_ms = tables.Seen(known, state), await office.session.tip_ms()
+    said = f"{tables.called(known)}: {tables.summary(seen, time_ms)}"
+    return Outcome(tables.called(known), said, tables.value(seen, time_ms))
+
+
+async def _take_back(office: Office, known: KnownClaim) -> None:
+    """Void a claim. Typed twice it is done once."""
+    (state,) = await office.session.states(CLAIMS, [known.id])
+    if state is None or state.state != "voided":
+        await office.billing.void(known)
+
+
+@app.command("confirm", epilog=example("consilium claims confirm visit.slip --node demo/node-0"))
+@signed(by=anybody)
+async def confirm(
+    session: Session,
+    slip: Annotated[
+        Path,
+        typer.Argument(metavar="SLIP", show_default=False, help="The file with the patient's word."),
+    ],
+) -> Answer:
+    """Hand in a patient's slip by itself, before its thirty days are over. The claim can follow: `submit --slip`."""
+    handed = confirmations.read(read_given(slip, SLIP_BYTES_MAX))
+    evidence = client.evidence_of(handed.act, session.identity)
+    if await client.is_confirmed(session, evidence):
+        return Answer(
+            {"evidence": evidence.subject.hex()}, "It was handed in before, and a claim can rest on it."
+        )
+    done = await client.confirm(session, handed.act)
+    return Answer({"evidence": evidence.subject.hex(), **committed(done)}, "One claim can rest on it now.")
+
+
+@app.command("void", epilog=example("consilium claims void 4711 --node demo/node-0"))
+@signed(by=anybody)
+async def void(session: Session, chosen: Node, claim: ClaimArgument, *, book: BookOption = None) -> Answer:
+    """Take back a claim that should not have been sent. What was paid for it goes back."""
+    async with opened(session, chosen, book) as office:
+        known = await office.claim(claim)
+        await _take_back(office, known)
+    return Answer({"claim": known.id.hex()}, f"{tables.called(known)} is taken back")
+
+
+@app.command(
+    "appeal",
+    epilog=example("consilium claims appeal 4711 --reason 'The fracture was old.' --node demo/node-0"),
+)
+@signed(by=anybody)
+async def appeal(
+    session: Session,
+    chosen: Node,
+    claim: ClaimArgument,
+    reason: Annotated[
+        str, typer.Option("--reason", metavar="TEXT", show_default=False, help="Why: the payer reads it.")
+    ],
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """Disagree with an answer. The payer looks at it again, and has as long as for a new claim."""
+    async with opened(session, chosen, book) as office:
+        known = await office.claim(claim)
+        await office.billing.appeal(known, reason)
+    return Answer({"claim": known.id.hex()}, f"{tables.called(known)}: the payer looks at it again")

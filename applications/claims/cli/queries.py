@@ -1,0 +1,189 @@
+"""`consilium claims list`, `show`, `remittance`, `clear`: what both sides look at."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.nodes import Node
+from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.signing import anybody, signed
+from consilium.applications.claims import client
+from consilium.applications.claims.cli import tables
+from consilium.applications.claims.cli.context import BookOption, ClaimArgument, Office, opened
+from consilium.applications.claims.cli.tables import Seen
+from consilium.applications.claims.contract import CLEARED_MAX
+from consilium.applications.claims.errors import UNKNOWN_PAYMENT
+from consilium.applications.claims.formats.fhir_export import write_remittance, write_reply
+from consilium.applications.claims.store import KnownClaim, KnownPayment
+from consilium.client.session import Session
+from consilium.client.user_files import SECRET_MODE, free_path, private_folder, write_new
+
+app = group()
+
+FhirOption = Annotated[
+    Path | None,
+    typer.Option(
+        "--fhir",
+        metavar="FILE",
+        parser=free_path,
+        show_default=False,
+        help="Write what the other side sent for your own system, as FHIR R4.",
+    ),
+]
+
+
+@app.command(
+    "list",
+    epilog=example(
+        "consilium claims list --node demo/node-1",
+        "consilium claims list --overdue --node demo/node-0",
+        "consilium claims list --fhir inbox --node demo/node-1",
+    ),
+)
+@signed(by=anybody)
+async def list_(
+    session: Session,
+    chosen: Node,
+    everything: Annotated[
+        bool, typer.Option("--all", help="Also those with which nobody has anything left to do.")
+    ] = False,
+    overdue: Annotated[bool, typer.Option("--overdue", help="Those whose payer is late.")] = False,
+    folder: Annotated[
+        Path | None,
+        typer.Option(
+            "--fhir",
+            metavar="DIR",
+            show_default=False,
+            help="Write what the other side sent for your own system, as FHIR R4: a file each, none of them twice.",
+        ),
+    ] = None,
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """List claims: what came in, what waits for an answer or a payment, what was denied."""
+    async with opened(session, chosen, book) as office:
+        found = await office.claims(everything=everything)
+        if folder is not None:
+            payments = [one for one in await office.book.payments() if one.provider == session.identity]
+            _write(folder, await office.claims(everything=True), payments, session.identity)
+        time_ms = await session.tip_ms()
+        if overdue:
+            found = [one for one in found if one.is_overdue(time_ms)]
+        return tables.listed(found, session.identity, time_ms, await office.book.unread())
+
+
+def _write(folder: Path, found: Sequence[Seen], payments: Sequence[KnownPayment], who: bytes) -> None:
+    """What the other side sent, each in a file of its own; a newer answer in another."""
+    private_folder(folder)
+    documents = {f"payment-{one.id.hex()}": write_remittance(one.text.remittance) for one in payments}
+    for claim, state in found:
+        document = _theirs(claim, who)
+        if claim.provider != who:
+            documents[f"claim-{claim.id.hex()}"] = document
+        elif document and state is not None and state.reply is not None:
+            documents[f"answer-{claim.id.hex()}-{state.reply.hex()[:8]}"] = document
+    for name, document in documents.items():
+        path = folder / f"{name}.{'xml' if document.lstrip()[:1] == b'<' else 'json'}"
+        if not path.exists():
+            write_new(path, document, SECRET_MODE)
+
+
+def _theirs(claim: KnownClaim, who: bytes) -> bytes:
+    """What the other side sent: to the payer the claim, to the provider the answer, or nothing yet."""
+    if claim.provider != who:
+        return claim.text.bill.document
+    return b"" if claim.reply is None else write_reply(claim.text.bill, claim.reply.reply)
+
+
+@app.command(
+    "show",
+    epilog=example(
+        "consilium claims show 4711 --node demo/node-0",
+        "consilium claims show 4711 --fhir answer.json --node demo/node-0",
+    ),
+)
+@signed(by=anybody)
+async def show(
+    session: Session, chosen: Node, claim: ClaimArgument, fhir: FhirOption = None, *, book: BookOption = None
+) -> Answer:
+    """Show a claim line by line: what was billed, what the payer says and why, what is left to the patient."""
+    async with opened(session, chosen, book) as office:
+        known = await office.claim(claim)
+        (seen,) = await office.seen([known.id])
+        appeal = await office.appeal(seen)
+        by_plan = await office.by_plan(seen)
+    if fhir is not None:
+        write_new(fhir, _theirs(known, session.identity) or known.text.bill.document, SECRET_MODE)
+    return tables.shown(seen, await session.tip_ms(), appeal, by_plan)
+
+
+@app.command(
+    "remittance",
+    epilog=example(
+        "consilium claims remittance --node demo/node-0",
+        "consilium claims remittance 3f2a… --fhir payment.json --node demo/node-0",
+    ),
+)
+@signed(by=anybody)
+async def remittance(
+    session: Session,
+    chosen: Node,
+    payment: Annotated[
+        str | None,
+        typer.Argument(
+            metavar="[PAYMENT]",
+            show_default="list all",
+            help="What its id on the ledger begins with, or its number.",
+        ),
+    ] = None,
+    fhir: FhirOption = None,
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """Show for which claims a payment was, as its payer or provider."""
+    if payment is None and fhir is not None:
+        raise typer.BadParameter("--fhir is of one payment: name it")
+    async with opened(session, chosen, book) as office:
+        if payment is None:
+            return tables.payments(await office.book.payments())
+        known = await _payment(office, payment)
+        claims = {one.claim.id: one.claim for one in await office.seen(known.claims)}
+    if fhir is not None:
+        write_new(fhir, write_remittance(known.text.remittance), SECRET_MODE)
+    return tables.payment(known, claims)
+
+
+async def _payment(office: Office, typed: str) -> KnownPayment:
+    """The payment that somebody means. Raises Refused `claims.unknown_payment`."""
+    digits = typed.strip().rstrip("\N{HORIZONTAL ELLIPSIS}").lower()
+    found = [
+        one
+        for one in await office.book.payments()
+        if one.id.hex().startswith(digits)
+        or typed in [name.rpartition("|")[2] for name in one.text.remittance.names]
+    ]
+    if len(found) != 1:
+        raise UNKNOWN_PAYMENT(f"{typed!r}: {len(found) or 'none'}")
+    return found[0]
+
+
+@app.command("clear", epilog=example("consilium claims clear --node demo/node-0"))
+@signed(by=anybody)
+async def clear(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
+    """Remove from the ledger what is over for 400 days, of claims and payments in the institution's book.
+
+    The book still has them. Keep first what you need a proof of (`keep`).
+    """
+    async with opened(session, chosen, book) as office:
+        time_ms = await session.tip_ms()
+        ids = await office.over(time_ms)
+        for start in range(0, len(ids), CLEARED_MAX):
+            await client.clear(office.session, ids[start : start + CLEARED_MAX])
+    return Answer(
+        {"cleared": [one.hex() for one in ids]}, f"Removed from the ledger: {len(ids)} claims and payments"
+    )

@@ -1,0 +1,376 @@
+"""Claims, coverages and payments as clerks read them, and as programs do. What patients read stands in `words`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import UTC, datetime
+from typing import Any, NamedTuple
+
+from rich.console import Console, ConsoleOptions, Group, RenderableType, RenderResult
+from rich.text import Text
+
+from consilium.appkit.cli import naming, output
+from consilium.appkit.cli.help_pages import folded
+from consilium.appkit.cli.output import Answer
+from consilium.applications.claims.contract import Claim, units_left
+from consilium.applications.claims.formats.fhir_patients import patient_of
+from consilium.applications.claims.model import explanations
+from consilium.applications.claims.model.adjudication import day_of, patient_pays
+from consilium.applications.claims.model.documents import Bill, Decided, Line, Reply
+from consilium.applications.claims.model.totals import in_words, require_reply
+from consilium.applications.claims.store import KnownClaim, KnownPayment
+from consilium.applications.claims.workflows.billing import called as called
+from consilium.applications.claims.workflows.eligibility import Eligibility, Offer, sentence
+from consilium.formats import money
+from consilium.ledger.errors import Refused
+
+Json = dict[str, Any]
+
+
+class Seen(NamedTuple):
+    """A claim, and how far it is on the ledger: None where only a receipt is left."""
+
+    claim: KnownClaim
+    state: Claim | None
+
+    @property
+    def waits(self) -> bool:
+        """Whether its payer has something to answer: the claim, or an appeal."""
+        state = self.state
+        return state is not None and (state.appealed is not None or state.state in ("open", "pended"))
+
+    @property
+    def is_used_up(self) -> bool:
+        """Whether it is an authorisation of which nothing is left."""
+        state = self.state
+        return (
+            state is not None
+            and state.use != "claim"
+            and state.state == "granted"
+            and not any(units_left(state))
+        )
+
+    def is_overdue(self, time_ms: int) -> bool:
+        """Whether the payer's time is over, and it has not answered."""
+        return (
+            self.waits and self.state is not None and time_ms >= (self.state.appealed or self.state.answer_by)
+        )
+
+
+def value(seen: Seen, time_ms: int) -> Json:
+    """A claim for programs. Sums have all digits of their currency."""
+    claim, state = seen
+    bill, reply = claim.text.bill, None if claim.reply is None else claim.reply.reply
+    sums = {
+        "billed": bill.total,
+        "accepted": None if reply is None else reply.allowed,
+        "granted": None if reply is None else reply.paid,
+        "patient_pays": _patient_pays(claim),
+    }
+    return {
+        "claim": claim.id.hex(),
+        "number": called(claim),
+        "patient": patient_of(bill),
+        "provider": claim.provider.hex(),
+        "payer": claim.payer.hex(),
+        "use": bill.use,
+        "state": "over" if state is None else state.state,
+        "appealed": state is not None and state.appealed is not None,
+        "owed": state is not None and state.owed,
+        "is_overdue": seen.is_overdue(time_ms),
+        "answer_by_ms": None if state is None else state.appealed or state.answer_by,
+        "currency": bill.currency,
+        **{name: _written(units, bill.currency) for name, units in sums.items()},
+        "authorisation": "" if reply is None else reply.number,
+        "units_left": [] if state is None else units_left(state),
+    }
+
+
+def listed(found: Sequence[Seen], who: bytes, time_ms: int, unread: Mapping[bytes, Refused]) -> Answer:
+    """Claims of an institution, those first whose time is over; and what could not be read."""
+    ordered = sorted(found, key=lambda one: not one.is_overdue(time_ms))
+    rows = [
+        (
+            called(one.claim),
+            patient_of(one.claim.text.bill),
+            (one.claim.payer if one.claim.provider == who else one.claim.provider).hex(),
+            summary(one, time_ms),
+            one.claim.id.hex(),
+        )
+        for one in ordered
+    ]
+    late = sum(one.is_overdue(time_ms) for one in found)
+    title = counted(len(rows), "claim") + (f", {late} overdue" if late else "")
+    shown: list[RenderableType] = [_table(title, rows) if rows else Told("No claims.")]
+    if unread:
+        why = [(one.hex(), f"{refusal.code}: {refusal.words}") for one, refusal in unread.items()]
+        shown.append(table("Not readable until now, and tried again each time", ("what", "why"), why))
+    others = [
+        {"id": one.hex(), "code": refusal.code, "detail": refusal.detail} for one, refusal in unread.items()
+    ]
+    return Answer({"claims": [value(one, time_ms) for one in ordered], "unread": others}, Group(*shown))
+
+
+def _table(title: str, rows: Sequence[tuple[str, ...]]) -> RenderableType:
+    return table(title, ("claim", "patient", "with", "how far it is", "id"), rows)
+
+
+def summary(seen: Seen, time_ms: int) -> str:
+    """What it is about, and how far it is, in one line."""
+    claim, state = seen
+    if state is None:
+        return "over"
+    said = explanations.summary(
+        claim.text.bill, state, None if claim.reply is None else claim.reply.reply, time_ms
+    )
+    if state.use != "claim" and state.state == "granted":
+        return f"{said}, {' and '.join(map(str, units_left(state))) or 'nothing'} left"
+    return f"{said}; what was paid for it goes back" if state.owed else said
+
+
+# --- one claim ------------------------------------------------------------------------------------------------------
+
+
+def shown(seen: Seen, time_ms: int, appeal: str | None, by_plan: Reply | None) -> Answer:
+    """All of a claim; to its payer, while it waits, also what the plan says to it."""
+    claim = seen.claim
+    bill, reply = claim.text.bill, None if claim.reply is None else claim.reply.reply
+    answers = {one.number: one for one in reply.lines} if reply else {}
+    lines = [_line(bill, line, answers.get(line.number)) for line in bill.lines]
+    found = value(seen, time_ms) | {
+        "lines": lines,
+        "reasons": [explanations.explained(one) for one in (reply.reasons if reply else ())],
+        "appeal": appeal,
+        "by_plan": None if by_plan is None else _by_plan(by_plan),
+        "fault": _fault(claim),
+    }
+    provider, payer = claim.provider.hex(), claim.payer.hex()
+    title = (
+        f"{provider} bills {payer}" if bill.use == "claim" else f"{provider} asks {payer} to agree beforehand"
+    )
+    rows = [
+        (
+            one["service"],
+            one["day"] or "",
+            one["billed"],
+            one["accepted"] or "",
+            one["granted"] or "",
+            one["patient_pays"] or "",
+            " ".join(one["reasons"]),
+        )
+        for one in lines
+    ]
+    columns = ("service", "day", "billed", "accepted", "payer pays", "patient pays", "why")
+    said = [f"Claim {called(claim)}: {summary(seen, time_ms)}.", *_notes(found, seen)]
+    return Answer(found, Group(table(title, columns, rows), *map(Told, said)))
+
+
+def _notes(found: Json, seen: Seen) -> Iterator[str]:
+    yield from found["reasons"]
+    if found["authorisation"]:
+        yield f"The authorisation has the number {found['authorisation']}."
+    if found["appeal"]:
+        yield f"The provider disagrees: {plain(found['appeal'])}"
+    if found["by_plan"]:
+        yield f"By the plan it is {found['by_plan']}: `consilium claims answer {called(seen.claim)} --by-plan`."
+    if found["fault"]:
+        yield f"The answer contradicts itself or the claim. {found['fault']}"
+    if found["owed"]:
+        yield "The payer gets back what it paid for it."
+    yield f"Its id on the ledger is {found['claim']}."
+
+
+def _by_plan(reply: Reply) -> str:
+    """What the plan says, in a few words."""
+    why = " ".join(dict.fromkeys(explanations.explained(one) for line in reply.lines for one in line.reasons))
+    pays = (
+        ""
+        if reply.paid is None or reply.outcome != "granted"
+        else f", {in_words(reply.paid, reply.currency)}"
+    )
+    return f"{reply.outcome}{pays}{f' ({why})' if why else ''}"
+
+
+def _line(bill: Bill, line: Line, answer: Decided | None) -> Json:
+    day = day_of(bill, line)
+    sums = {
+        "billed": line.net,
+        "accepted": None if answer is None else answer.allowed,
+        "granted": None if answer is None else answer.paid,
+        "patient_pays": None if answer is None else patient_pays(bill, answer),
+    }
+    return {
+        "service": explanations.called(line),
+        "codes": list(line.service),
+        "day": None if day is None else day.isoformat(),
+        "units": f"{line.units.normalize():f}",
+        **{name: _written(units, bill.currency) for name, units in sums.items()},
+        "denied": answer is not None and answer.denied,
+        "reasons": [] if answer is None else [explanations.explained(one) for one in answer.reasons],
+    }
+
+
+def _fault(claim: KnownClaim) -> str:
+    """What is wrong with an answer that somebody else wrote; nothing where it agrees."""
+    if claim.reply is None or claim.reply.reply.outcome in ("failed", "pended"):
+        return ""
+    try:
+        require_reply(claim.text.bill, claim.reply.reply, [one.reply for one in claim.text.earlier])
+    except Refused as refusal:
+        return refusal.words
+    return ""
+
+
+# --- before a treatment -----------------------------------------------------------------------------------------------
+
+
+def eligible(found: Eligibility) -> Answer:
+    """Whether a patient is covered, and what services would cost."""
+    values = {
+        "in_force": found.in_force,
+        "day": None if found.day is None else found.day.isoformat(),
+        "currency": found.currency,
+        "services": [_offer(one, found.currency) for one in found.services],
+        "errors": [one.rpartition("|")[2] for one in found.errors],
+    }
+    if not found.services:
+        return Answer(values, sentence(found))
+    columns = ("service", f"payer pays, {found.currency}", "patient pays", "note")
+    return Answer(values, table(sentence(found), columns, [_offered(one, found) for one in found.services]))
+
+
+def _offer(one: Offer, currency: str) -> Json:
+    return {
+        "service": one.called or (one.service or ("",))[0].rpartition("|")[2],
+        "covered": one.covered,
+        "authorisation": one.authorisation,
+        "pays": _written(one.paid, currency),
+        "patient_pays": _written(one.patient_pays, currency),
+        "reasons": [explanations.explained(reason) for reason in one.reasons],
+    }
+
+
+def _offered(one: Offer, found: Eligibility) -> tuple[str, ...]:
+    said = _offer(one, found.currency)
+    note = ["The payer has to agree beforehand."] if one.authorisation else []
+    pays = said["pays"] or "depends on the price"
+    return said["service"], pays, said["patient_pays"] or "", " ".join([*note, *said["reasons"]])
+
+
+# --- payments -------------------------------------------------------------------------------------------------------
+
+
+def payment_value(paid: KnownPayment, claims: Mapping[bytes, KnownClaim]) -> Json:
+    """A payment for programs."""
+    remittance = paid.text.remittance
+    parts = [
+        {
+            "claim": None if one is None else one.hex(),
+            "number": called(claims[one]) if one is not None and one in claims else "",
+            "amount": _written(part.amount, remittance.currency),
+        }
+        for part, one in zip(remittance.parts, _padded(paid), strict=True)
+    ]
+    return {
+        "payment": paid.id.hex(),
+        "payer": paid.payer.hex(),
+        "provider": paid.provider.hex(),
+        "day": None if remittance.day is None else remittance.day.isoformat(),
+        "currency": remittance.currency,
+        "total": _written(remittance.total, remittance.currency),
+        "parts": parts,
+    }
+
+
+def payment(paid: KnownPayment, claims: Mapping[bytes, KnownClaim]) -> Answer:
+    """A payment, and for what it is."""
+    found = payment_value(paid, claims)
+    rows = [(one["number"] or one["claim"] or "", one["amount"]) for one in found["parts"]]
+    title = f"{found['payer']} paid {found['provider']} {_sum(paid)} for"
+    return Answer(
+        found, Group(table(title, ("claim", "amount"), rows), Told(f"Its id is {found['payment']}."))
+    )
+
+
+def paid(payment: KnownPayment) -> str:
+    """A payment in one line."""
+    remittance, provider = payment.text.remittance, payment.provider.hex()
+    what = f"for {counted(len(remittance.parts), 'claim')}: payment {payment.id.hex()}"
+    if remittance.total < 0:
+        return f"{provider} owes you {in_words(-remittance.total, remittance.currency)} {what}. Ask for it"
+    return f"{_sum(payment)} to {provider} {what}"
+
+
+def payments(found: Sequence[KnownPayment]) -> Answer:
+    """All that were made, the newest last."""
+    rows = [
+        (
+            str(one.text.remittance.day or ""),
+            one.payer.hex(),
+            one.provider.hex(),
+            _sum(one),
+            len(one.text.remittance.parts),
+            one.id.hex(),
+        )
+        for one in found
+    ]
+    columns = ("day", "from", "to", "amount", "claims", "payment")
+    values = [payment_value(one, {}) for one in found]
+    return Answer(values, table(counted(len(rows), "payment"), columns, rows) if rows else "No payments.")
+
+
+def _sum(paid: KnownPayment) -> str:
+    return in_words(paid.text.remittance.total, paid.text.remittance.currency)
+
+
+def _padded(paid: KnownPayment) -> list[bytes | None]:
+    """The claim of each part, as far as it is known here."""
+    missing = len(paid.text.remittance.parts) - len(paid.claims)
+    return [*paid.claims, *[None] * missing] if missing >= 0 else [*paid.claims[:missing]]
+
+
+def table(title: str, columns: Sequence[str], rows: Sequence[Sequence[object]]) -> RenderableType:
+    """Others wrote much of what is in the cells."""
+    called = naming.current().readable(plain(title))
+    return output.table(called, columns, [[plain(str(cell)) for cell in row] for row in rows])
+
+
+class Told:
+    """A sentence beside a table: plain text, with names for the ids in it, and no word broken at a line's end."""
+
+    def __init__(self, text: str) -> None:
+        self._text = naming.current().readable(plain(text))
+
+    def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
+        """Lay it out in this width."""
+        yield Text(folded(self._text, options.max_width))
+
+
+# --- words ----------------------------------------------------------------------------------------------------------
+
+
+def day_of_ms(time_ms: int) -> str:
+    """A day in UTC."""
+    return datetime.fromtimestamp(time_ms / 1000, UTC).date().isoformat()
+
+
+def _patient_pays(claim: KnownClaim) -> int | None:
+    if claim.reply is None or claim.reply.reply.outcome not in ("denied", "granted"):
+        return None
+    parts = [patient_pays(claim.text.bill, one) for one in claim.reply.reply.lines]
+    known = [one for one in parts if one is not None]
+    return sum(known) if len(known) == len(parts) else None
+
+
+def _written(units: int | None, currency: str) -> str | None:
+    return None if units is None else money.written(units, money.digits_of(currency))
+
+
+def counted(count: int, thing: str) -> str:
+    """`1 claim`, `2 claims`."""
+    return f"{count} {thing}{'' if count == 1 else 's'}"
+
+
+def plain(text: str) -> str:
+    """Text that somebody else may have written, on one line, without what changes how a terminal shows it."""
+    return " ".join("".join(one if one.isprintable() else " " for one in text).split())

@@ -1,0 +1,193 @@
+"""What a claim came to, for the patient's own programs: ExplanationOfBenefit.
+
+The provider's Claim says who treated the patient, where, and for what; the answer adds who pays. CARIN Blue Button asks
+for more than every claim has. Nothing is made up to fill that: a statement names the profile of its type, and is as
+complete as its claim.
+
+Sources: FHIR R4 explanationofbenefit.html; CARIN Blue Button 2.2.0.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from consilium.applications.claims.errors import BAD_MEMBER
+from consilium.applications.claims.formats import fhir_builders as write
+from consilium.applications.claims.formats.fhir_builders import CARIN, Json, coded, lean
+from consilium.applications.claims.formats.fhir_resource import Source, words
+from consilium.applications.claims.model.adjudication import day_of
+from consilium.applications.claims.model.documents import Bill, Decided, Line, Reply, same
+from consilium.formats.fhir.definitions import types
+from consilium.formats.fhir.document import encoded, items
+from consilium.formats.fhir.elements import Member
+from consilium.ledger.errors import Refused
+
+PROFILES: Final = {
+    "institutional": "Outpatient-Institutional",
+    "oral": "Oral",
+    "pharmacy": "Pharmacy",
+    "professional": "Professional-NonClinician",
+    "vision": "Professional-NonClinician",
+}
+"""By the type of a claim."""
+VERSION: Final = "2.2.0"
+OF_THE_CLAIM: Final = frozenset({"extension", "implicitRules", "modifierExtension", "text"})
+"""What speaks of the claim itself, and not of the treatment."""
+STATUS: Final = f"{CARIN}CodeSystem/C4BBPayerAdjudicationStatus"
+NETWORK: Final = {
+    "category": coded(f"{CARIN}CodeSystem/C4BBAdjudicationDiscriminator", "benefitpaymentstatus"),
+    "reason": coded(STATUS, "other"),
+}
+"""That no network of providers has a part in what is paid. CARIN wants it said for each line."""
+
+
+def write_explanation(bill: Bill, reply: Reply) -> bytes:
+    """What a payer's answer to a claim comes to, for the patient. Without a number of the payer's own, the claim's
+    stands in its place."""
+    if came_as("ExplanationOfBenefit", reply.document):
+        return reply.document
+    claim = original(bill)
+    known = _taken_over(claim, "Claim", "ExplanationOfBenefit")
+    said = {_number(one, place): one for place, one in enumerate(items(known.get("item")), 1)}
+    answers, payer = {one.number: one for one in reply.lines}, reply.payer or bill.payer
+    named = write.identity("ExplanationOfBenefit", reply.names)
+    numbers = named["identifier"] or write.identity("Claim", bill.numbers)["identifier"]
+    unique = coded(f"{CARIN}CodeSystem/C4BBIdentifierType", "uc")
+    statement = {
+        **known,
+        "resourceType": "ExplanationOfBenefit",
+        "id": named["id"],
+        "meta": _meta(claim, reply),
+        "identifier": [{"type": unique, **one} if at == 0 else one for at, one in enumerate(numbers)],
+        "status": "cancelled" if reply.cancelled else "active",
+        "type": known.get("type") or {"text": "not stated"},
+        "use": "claim" if reply.use == "claim" else "preauthorization",
+        "patient": known.get("patient") or write.reference(bill.patient),
+        "billablePeriod": known.get("billablePeriod") or _period(bill),
+        **write.moment("created", reply.written),
+        "insurer": (known.get("insurer") if same(payer, bill.payer) else None) or write.reference(payer),
+        "provider": known.get("provider") or write.reference(bill.provider),
+        "claim": write.reference(reply.claim or bill.names),
+        "claimResponse": write.reference(reply.names) if reply.names else None,
+        "outcome": write.OUTCOMES.get(reply.outcome, "complete"),
+        "preAuthRef": [reply.number],
+        "preAuthRefPeriod": [write.period(reply.first_day, reply.last_day)],
+        "insurance": known.get("insurance") or _insurance(bill),
+        "item": [
+            _answered(said.get(line.number) or _line(line), answers.get(line.number), reply.currency)
+            for line in bill.lines
+        ],
+        "addItem": write.added(reply),
+        "adjudication": list(write.overall(reply)),
+        "total": write.totals(reply),
+        "payment": _payment(reply),
+    }
+    return encoded(lean(statement))
+
+
+def original(bill: Bill) -> Json:
+    """The Claim as its provider wrote it, or nothing."""
+    try:
+        found = Source(bill.document).resources("Claim")
+    except Refused:
+        return {}
+    return next((one.found.value for one in found if same(one.names(), bill.names)), {})
+
+
+def came_as(kind: str, document: bytes) -> bool:
+    """Whether something came as a resource of this type."""
+    try:
+        return bool(document) and bool(Source(document).resources(kind))
+    except Refused:
+        return False
+
+
+# --- inside ---------------------------------------------------------------------------------------------------------
+
+
+def _taken_over(value: Mapping[str, Any], theirs: str, ours: str) -> Json:
+    """The members of one type that another one has too, in the same sense."""
+    known, wanted = types()[theirs].members, types()[ours].members
+    taken: Json = {}
+    for name, one in value.items():
+        if name in OF_THE_CLAIM or name not in known or name not in wanted:
+            continue
+        if known[name].many != wanted[name].many:
+            continue
+        kind, other = known[name].type, wanted[name].type
+        if kind == other:
+            taken[name] = one
+        elif "." in kind and "." in other:
+            inner = [_taken_over(item, kind, other) for item in items(one)]
+            taken[name] = inner if known[name].many else inner[0]
+    return taken
+
+
+def _number(item: Json, place: int) -> int:
+    return item["sequence"] if isinstance(item.get("sequence"), int) else place
+
+
+def _meta(claim: Json, reply: Reply) -> Json:
+    """Its profile, by what kind of claim it is about."""
+    said = Member(claim, "Claim", BAD_MEMBER)
+    kind = next((PROFILES[word] for word in words(said["type"]) if word in PROFILES), None)
+    if kind == PROFILES["institutional"] and "inpatient" in words(said["subType"]):
+        kind = "Inpatient-Institutional"
+    profile = f"{CARIN}StructureDefinition/C4BB-ExplanationOfBenefit-{kind}|{VERSION}"
+    return {
+        "lastUpdated": None if reply.written is None else f"{reply.written}T00:00:00Z",
+        "profile": [profile] if kind else [],
+    }
+
+
+def _period(bill: Bill) -> Json:
+    """From the first to the last day on which something was done."""
+    first = [day for line in bill.lines if (day := day_of(bill, line))]
+    last = [day for line in bill.lines if (day := line.last_day or day_of(bill, line))]
+    return write.period(min(first, default=None), max(last, default=None))
+
+
+def _insurance(bill: Bill) -> list[Json]:
+    return [
+        {
+            "focal": one.is_this,
+            "coverage": write.reference(one.coverage),
+            "preAuthRef": list(one.authorisations),
+        }
+        for one in bill.insurance
+    ] or [{"focal": True, "coverage": write.reference(())}]
+
+
+def _line(line: Line) -> Json:
+    """A line of a claim whose document does not say more."""
+    return {
+        "sequence": line.number,
+        "productOrService": write.service(line.service, line.called),
+        "modifier": [write.concept(one) for one in line.modifiers],
+        "servicedPeriod": write.period(line.first_day, line.last_day),
+        "quantity": {"value": line.units},
+    }
+
+
+def _answered(item: Json, answer: Decided | None, currency: str, inner: str = "detail") -> Json:
+    """A line with what the payer says of it, and so on within."""
+    answers = {} if answer is None else {one.number: one for one in answer.details}
+    details = [
+        _answered(one, answers.get(_number(one, place)), currency, "subDetail")
+        for place, one in enumerate(items(item.get(inner)), 1)
+    ]
+    return {
+        **item,
+        inner: details,
+        "adjudication": [] if answer is None else [*write.adjudications(answer, currency), NETWORK],
+    }
+
+
+def _payment(reply: Reply) -> Json:
+    """Whether it was paid, and how much."""
+    if reply.outcome not in ("denied", "granted") or reply.use != "claim":
+        return {}
+    denied = any(one.denied for one in reply.lines)
+    code = "denied" if reply.outcome == "denied" else "partiallypaid" if denied else "paid"
+    return {**write.payment(reply), "type": coded(STATUS, code)}

@@ -1,0 +1,170 @@
+"""Claims of this network as other systems read them, in FHIR R4.
+
+    write_reply(bill, reply)          # ClaimResponse; for an authorisation in the form of Da Vinci PAS
+    write_explanation(bill, reply)    # ExplanationOfBenefit, as CARIN Blue Button has it
+    write_remittance(remittance)      # PaymentReconciliation
+    write_cover(cover)                # Coverage
+
+What came as such a document is handed on as it came, to the byte. The rest is written so that `fhir` reads the same
+again. Of a thing with many names FHIR has room for two: what it is referred to by, and a number.
+
+Sources: FHIR R4 claimresponse.html, paymentreconciliation.html, coverage.html; Da Vinci PAS 2.2.1.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from consilium.applications.claims.formats import fhir_builders as write
+from consilium.applications.claims.formats.fhir_builders import HL7, Json, coded, lean
+from consilium.applications.claims.formats.fhir_explanation import came_as, original, write_explanation
+from consilium.applications.claims.model import reasons
+from consilium.applications.claims.model.documents import Bill, Cover, Decided, Paid, Remittance, Reply
+from consilium.formats.fhir.document import encoded
+
+__all__ = ["write_cover", "write_explanation", "write_remittance", "write_reply"]
+
+PAS: Final = "http://hl7.org/fhir/us/davinci-pas/StructureDefinition/extension-"
+ACTIONS: Final = "https://codesystem.x12.org/005010/306"
+"""What a payer did with what was asked for: A1 granted it, A3 denied it, A4 waits, A6 granted less, NA: it needs no
+authorisation."""
+
+
+def write_reply(bill: Bill, reply: Reply) -> bytes:
+    """A payer's answer to a claim, or to a request for an authorisation."""
+    if came_as("ClaimResponse", reply.document):
+        return reply.document
+    is_request = reply.use != "claim"
+    billed = [one for one in reply.lines if one.number]
+    has_failed = reply.outcome == "failed"
+    response = {
+        "resourceType": "ClaimResponse",
+        **write.identity("ClaimResponse", reply.names),
+        "status": "cancelled" if reply.cancelled else "active",
+        "type": original(bill).get("type") or {"text": "not stated"},
+        "use": "preauthorization" if is_request else "claim",
+        "patient": write.reference(reply.patient or bill.patient),
+        **write.moment("created", reply.written),
+        "insurer": write.reference(reply.payer or bill.payer),
+        "requestor": write.reference(bill.provider),
+        "request": write.reference(reply.claim or bill.names),
+        "outcome": write.OUTCOMES.get(reply.outcome, "complete"),
+        "preAuthRef": reply.number,
+        "preAuthPeriod": write.period(reply.first_day, reply.last_day),
+        "item": [_reviewed(reply, one) if is_request else _item(reply, one) for one in billed],
+        "addItem": write.added(reply),
+        "adjudication": [] if has_failed else list(write.overall(reply)),
+        "total": write.totals(reply),
+        "payment": write.payment(reply),
+        "error": [{"code": write.reason(one)} for one in reply.reasons] if has_failed else [],
+    }
+    return encoded(lean(response))
+
+
+def write_remittance(remittance: Remittance) -> bytes:
+    """A payment, and for what it is."""
+    if remittance.document:
+        return remittance.document
+    payment = {
+        "resourceType": "PaymentReconciliation",
+        **write.identity("PaymentReconciliation", remittance.names),
+        "status": "cancelled" if remittance.cancelled else "active",
+        **write.moment("created", remittance.day),
+        "paymentIssuer": write.reference(remittance.payer),
+        **write.moment("paymentDate", remittance.day),
+        "paymentAmount": write.amount(remittance.total, remittance.currency),
+        "detail": [_part(one, remittance.currency) for one in remittance.parts],
+    }
+    return encoded(lean(payment))
+
+
+def write_cover(cover: Cover) -> bytes:
+    """A coverage."""
+    if cover.document:
+        return cover.document
+    plan = coded(f"{HL7}coverage-class", "plan")
+    coverage = {
+        "resourceType": "Coverage",
+        **write.identity("Coverage", cover.names),
+        "status": "cancelled" if cover.cancelled else "active",
+        "beneficiary": write.reference(cover.patient),
+        "payor": [write.reference(cover.payer)],
+        "period": write.period(cover.first_day, cover.last_day),
+        "order": cover.order or None,
+        "class": [{"type": plan, "value": one} for one in cover.plan],
+    }
+    return encoded(lean(coverage))
+
+
+# --- inside ---------------------------------------------------------------------------------------------------------
+
+
+def _part(part: Paid, currency: str) -> Json:
+    """What is paid for one claim, or taken back."""
+    kind = "payment" if part.claim and part.amount >= 0 else "adjustment"
+    return {
+        "type": coded(f"{HL7}payment-type", kind),
+        "request": write.reference(part.claim) if part.claim else None,
+        "response": write.reference(part.answer) if part.answer else None,
+        "payee": write.reference(part.payee) if part.payee else None,
+        "amount": write.amount(part.amount, currency),
+    }
+
+
+def _item(reply: Reply, answer: Decided) -> Json:
+    return {
+        "itemSequence": answer.number,
+        "adjudication": write.adjudications(answer, reply.currency),
+        "detail": [
+            {
+                "detailSequence": one.number,
+                "adjudication": write.adjudications(one, reply.currency),
+                "subDetail": [
+                    {
+                        "subDetailSequence": inner.number,
+                        "adjudication": write.adjudications(inner, reply.currency),
+                    }
+                    for inner in one.details
+                ],
+            }
+            for one in answer.details
+        ],
+    }
+
+
+def _reviewed(reply: Reply, answer: Decided) -> Json:
+    """A service for which an authorisation was asked, as Da Vinci PAS has it."""
+    adjudications = write.adjudications(answer, reply.currency)
+    adjudications[0] = {"extension": [_action(reply, answer)], **adjudications[0]}
+    first, last = answer.first_day or reply.first_day, answer.last_day or reply.last_day
+    days = {} if answer.denied else write.period(first, last)
+    quantity = [_extension("quantity", "valueQuantity", {"value": answer.units})]
+    extensions = [
+        _extension(f"{PAS}itemPreAuthPeriod", "valuePeriod", days),
+        _extension(f"{PAS}itemAuthorizedDetail", "extension", quantity),
+    ]
+    return {**_item(reply, answer), "extension": extensions, "adjudication": adjudications}
+
+
+def _action(reply: Reply, answer: Decided) -> Json:
+    """What the payer did with it, and under which number."""
+    if answer.denied:
+        code = "A3"
+    elif reply.outcome == "pended" and answer.paid is None:
+        code = "A4"
+    elif reasons.NOT_NEEDED.name in answer.reasons:
+        code = "NA"
+    else:
+        code = "A1" if answer.units is None else "A6"
+    number = "" if answer.denied else answer.authorisation or reply.number
+    said = [
+        _extension("number", "valueString", number),
+        _extension("code", "valueCodeableConcept", coded(ACTIONS, code)),
+    ]
+    return _extension(f"{PAS}reviewAction", "extension", said)
+
+
+def _extension(url: str, member: str, value: Any) -> Json:
+    """An extension, or nothing where it would say nothing."""
+    said = lean({member: value})
+    return {"url": url, **said} if said else {}

@@ -1,0 +1,134 @@
+"""The lines of a claim in FHIR R4: what was given when, and what is asked for it.
+
+A sum that a line does not say follows from its price, from its details, or from the claim's total, if these leave no
+choice. Sources: FHIR R4 claim.html; Da Vinci PAS 2.2.1.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import date
+from decimal import Decimal
+from typing import Final
+
+from msgspec.structs import replace
+
+from consilium.applications.claims.contract import LINES_MAX
+from consilium.applications.claims.errors import TOO_MANY_LINES
+from consilium.applications.claims.formats.fhir_resource import Resource, bounded, codes, day_in
+from consilium.applications.claims.model.documents import Line, Names
+from consilium.formats.fhir.elements import Member
+from consilium.formats.money import digits_of
+from consilium.ledger.codec import UINT_MAX
+from consilium.ledger.errors import Refused
+
+SEQUENCE_MAX: Final = 2**31 - 1
+ABSENT: Final = "http://terminology.hl7.org/CodeSystem/data-absent-reason|"
+"""How the code of a service begins that has none: then its revenue code says what it was."""
+
+Days = tuple[date | None, date | None]
+NO_DAYS: Final[Days] = (None, None)
+
+_ONE: Final = Decimal(1)
+
+
+def lines_of(resource: Resource, *, is_for_money: bool) -> tuple[tuple[Line, ...], int]:
+    """The lines, and the total. Raises Refused `claims.bad_member` where money is asked for a line, and nothing says
+    how much."""
+    said = resource.said
+    items = [one for one in said["item"] if not _is_taken_out(one)]
+    require_few(said["item"], items)
+    period = _days(said, "billable")
+    lines = [_line(resource, one, place, period) for place, one in enumerate(items, 1)]
+    known, total = sum(line.net for line in lines), resource.sum(said["total"])
+    silent = [
+        place for place, one in enumerate(items) if not (one["net"] or one["unitPrice"] or one["detail"])
+    ]
+    if silent and is_for_money and (total is None or total > known):
+        if total is None or len(silent) > 1:
+            raise items[silent[0]]["net"].refuse("missing: nothing says what is asked for it")
+        lines[silent[0]] = replace(lines[silent[0]], net=total - known)
+    return tuple(lines), _require_bounded(said["item"], known if total is None else total)
+
+
+def require_few(member: Member, items: Sequence[Member], most: int = LINES_MAX) -> None:
+    """Raises Refused `claims.too_many_lines`."""
+    if len(items) > most:
+        raise TOO_MANY_LINES(f"{member.path} has {len(items)}; the limit is {most}")
+
+
+def _is_taken_out(item: Member) -> bool:
+    """Whether an update says that a line is not asked for any more."""
+    changes = list(item["modifierExtension"])
+    for one in changes:
+        if not one["url"].text().endswith(("infoCancelled", "infoCancelledFlag")):
+            raise one.refuse("it changes what the line means, and is not known here")
+    return any(one["valueBoolean"].truth() for one in changes)
+
+
+def _line(resource: Resource, item: Member, place: int, period: Days | None) -> Line:
+    """A line, given within a `period`, or a detail of one, without. `place` is its number where the document says
+    none."""
+    parts = [*item["detail"], *item["subDetail"]]
+    require_few(item, parts)
+    details = tuple(_line(resource, one, number, None) for number, one in enumerate(parts, 1))
+    said, factor = item["quantity"]["value"].number(), item["factor"].number()
+    units = _ONE if said is None else said
+    price = resource.price(item["unitPrice"])
+    price = price if price is None or factor is None else price * factor
+    # A discount is a detail, and less than nothing; a line is not.
+    net = resource.sum(item["net"], may_be_negative=period is None)
+    days = _days(item, "serviced")
+    days = (period or NO_DAYS) if days == NO_DAYS else days
+    service = codes(item["productOrService"])
+    if not service or all(name.startswith(ABSENT) for name in service):
+        service = codes(item["revenue"]) or service
+    return Line(
+        number=item["sequence"].whole(SEQUENCE_MAX) or place,
+        service=service,
+        called=_called(item["productOrService"]),
+        modifiers=_all(item["modifier"]),
+        first_day=days[0],
+        last_day=days[1],
+        units=units,
+        net=_net(resource, item, price, units, details) if net is None else net,
+        price=price,
+        details=details,
+    )
+
+
+def _net(
+    resource: Resource, item: Member, price: Decimal | None, units: Decimal, details: Sequence[Line]
+) -> int:
+    """What is asked for a line that does not say it: what follows from its price or its details."""
+    if price is None:
+        return _require_bounded(item, sum(line.net for line in details))
+    product = price * units
+    if product != product.to_integral_value():
+        written = product.scaleb(-digits_of(resource.currency)).normalize()
+        raise Refused("money.too_precise", f"{item.path}: {units:f} times its price is {written:f}")
+    return _require_bounded(item, int(product))
+
+
+def _require_bounded(member: Member, units: int) -> int:
+    if abs(units) > UINT_MAX:
+        raise Refused("money.too_large", f"{member.path}: {units} in all")
+    return units
+
+
+def _days(said: Member, name: str) -> Days:
+    """The first and the last day of `servicedDate`, `servicedPeriod` or `billablePeriod`."""
+    day, period = said[f"{name}Date"], said[f"{name}Period"]
+    if day:
+        return day_in(day), day_in(day, last=True)
+    return day_in(period["start"]), day_in(period["end"], last=True)
+
+
+def _called(concept: Member) -> str:
+    return concept["text"].text() or next(
+        (text for one in concept["coding"] if (text := one["display"].text())), ""
+    )
+
+
+def _all(concepts: Member) -> Names:
+    return bounded(name for one in concepts for name in codes(one))

@@ -1,0 +1,84 @@
+"""Payments in FHIR R4: PaymentReconciliation, and PaymentNotice, which tells of one to whoever was paid.
+
+Sources: FHIR R4 paymentreconciliation.html, paymentnotice.html.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from consilium.applications.claims.errors import TOO_MANY_LINES
+from consilium.applications.claims.formats.fhir_resource import ABOUT_CLAIMS, Resource, bounded, day_in
+from consilium.applications.claims.model.documents import (
+    PARTS_MAX,
+    TRANSFER_BYTES_MAX,
+    Names,
+    Paid,
+    Remittance,
+)
+from consilium.formats.fhir.elements import Member
+
+
+def remittance_of(resource: Resource, notices: Sequence[Resource] = ()) -> Remittance:
+    """A PaymentReconciliation, with what notices of it add."""
+    said = resource.said
+    details = list(said["detail"])
+    if len(details) > PARTS_MAX:
+        raise TOO_MANY_LINES(f"{said.path} has {len(details)} details; the limit is {PARTS_MAX}")
+    payee: Names = ()
+    noticed: int | None = None
+    names = [*resource.names(), *said["paymentIdentifier"].names()]
+    for notice in notices:
+        payee = payee or notice.referred(notice.said["payee"])
+        noticed = resource.sum(notice.said["amount"], may_be_negative=True)
+        names += notice.names()
+    return Remittance(
+        document=resource.taken(ABOUT_CLAIMS, TRANSFER_BYTES_MAX),
+        names=bounded(names),
+        payer=resource.referred(said["paymentIssuer"]),
+        day=day_in(said["paymentDate"]) or day_in(said["created"]),
+        total=_sum(resource, said["paymentAmount"]),
+        parts=tuple(_part(resource, one, payee) for one in details),
+        currency=resource.currency,
+        noticed=noticed,
+        cancelled=resource.is_cancelled(),
+    )
+
+
+def noticed(notice: Resource) -> Remittance:
+    """A PaymentNotice that comes without its payment: a payment for one claim."""
+    said = notice.said
+    amount = _sum(notice, said["amount"])
+    part = Paid(
+        claim=notice.referred(said["request"]),
+        payee=notice.referred(said["payee"] or said["provider"]),
+        amount=amount,
+        answer=notice.referred(said["response"]),
+    )
+    return Remittance(
+        document=notice.taken(ABOUT_CLAIMS, TRANSFER_BYTES_MAX),
+        names=bounded([*notice.referred(said["payment"]), *notice.names()]),
+        payer=(),
+        day=day_in(said["paymentDate"]) or day_in(said["created"]),
+        currency=notice.currency,
+        total=amount,
+        parts=(part,),
+        cancelled=notice.is_cancelled(),
+    )
+
+
+def _part(resource: Resource, detail: Member, payee: Names) -> Paid:
+    return Paid(
+        claim=resource.referred(detail["request"]),
+        payee=resource.referred(detail["payee"]) or payee,
+        amount=_sum(resource, detail["amount"]),
+        answer=resource.referred(detail["response"]),
+    )
+
+
+def _sum(resource: Resource, money: Member) -> int:
+    """A sum that may not be missing; less than nothing is taken back."""
+    units = resource.sum(money, may_be_negative=True)
+    if units is None:
+        raise money.refuse("missing")
+    return units

@@ -1,0 +1,285 @@
+"""Answers to claims in FHIR R4: ClaimResponse, and ExplanationOfBenefit, by which payers tell patients the same.
+
+Sources: FHIR R4 claimresponse.html, explanationofbenefit.html; Da Vinci PAS 2.2.1, whose decisions stand in extensions;
+CARIN Blue Button 2.2.0, which has words of its own for what was paid.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from decimal import Decimal
+from typing import Final, Literal
+
+from consilium.applications.claims.contract import LINES_MAX
+from consilium.applications.claims.errors import TOO_MANY_LINES
+from consilium.applications.claims.formats.fhir_claims import use_of
+from consilium.applications.claims.formats.fhir_lines import SEQUENCE_MAX
+from consilium.applications.claims.formats.fhir_resource import (
+    Resource,
+    bounded,
+    codes,
+    day_in,
+    extensions,
+    words,
+)
+from consilium.applications.claims.model.documents import Decided, Names, Reply
+from consilium.formats.fhir.elements import Member
+from consilium.ledger.codec import UINT_MAX
+from consilium.ledger.errors import Refused
+
+ANSWERED_MAX: Final = 4 * LINES_MAX
+OUTCOMES: Final = frozenset({"", "complete", "error", "partial", "queued"})
+
+Decision = Literal["", "denied", "granted", "pended"]
+ACTIONS: Final[dict[str, Decision]] = {
+    **dict.fromkeys(("a1", "a2", "a6", "na"), "granted"),
+    **dict.fromkeys(("a3", "c"), "denied"),
+    **dict.fromkeys(("a4", "ct"), "pended"),
+}
+"""What a reviewer did with a request (X12 306): granted it in whole, in part or otherwise, or none was needed; denied
+or cancelled it; waits, or wants to be called."""
+PERIODS: Final = ("extension-itemPreAuthPeriod", "extension-itemAuthorizedDate")
+SEQUENCES: Final = ("itemSequence", "detailSequence", "subDetailSequence", "sequence")
+STATUS: Final = "/C4BBPayerAdjudicationStatus|"
+"""These stand where reasons do, and are none: whether it was paid or denied, and by whose contract."""
+
+_SUMS: Final = {
+    "allowed": "allowed",
+    "benefit": "paid",
+    "eligible": "allowed",
+    "memberliability": "patient_pays",
+    "paidtopatient": "handed",
+    "paidtoprovider": "handed",
+    "submitted": "submitted",
+}
+"""What the sums of an adjudication say, by their category."""
+_UNITS: Final = frozenset({"allowedunits", "authorised", "authorized"})
+
+
+@dataclass(slots=True)
+class _Said:
+    """What the adjudications of one level say together."""
+
+    sums: dict[str, int] = field(default_factory=dict)
+    reasons: list[str] = field(default_factory=list)
+    decision: Decision = ""
+    number: str = ""
+    units: Decimal | None = None
+    is_moved: bool = False
+    """Another line stands in its place."""
+
+    def is_telling(self) -> bool:
+        """Whether it says anything of whether something is granted."""
+        return not self.is_moved and bool(self.sums or self.decision or self.units is not None)
+
+    def is_denied(self) -> bool:
+        """Whether nothing is granted: as it says, or because payer and patient pay nothing for what was billed."""
+        if self.decision:
+            return self.decision == "denied"
+        allowed, patient = self.sums.get("allowed"), self.sums.get("patient_pays")
+        is_left = bool(allowed) or (allowed is None and bool(patient)) or self.sums.get("submitted") == 0
+        return self.units == 0 or (self.sums.get("paid") == 0 and not is_left)
+
+
+def reply_of(resource: Resource) -> Reply:
+    """A ClaimResponse or an ExplanationOfBenefit."""
+    said = resource.said
+    whole = _said(resource, said["adjudication"])
+    whole.sums |= _said(resource, said["total"]).sums
+    answers = _answers(resource)
+    lines = tuple(line for _, line in answers)
+    paid, payment = _in_all(whole, lines, "paid"), resource.sum(said["payment"]["amount"])
+    period = said["preAuthPeriod"] or said["preAuthRefPeriod"]
+    numbers = [one.text() for one in said["preAuthRef"]] + [line.authorisation for line in lines]
+    return Reply(
+        document=resource.taken(("PaymentReconciliation",)),
+        names=resource.names(),
+        claim=_claim(resource),
+        patient=resource.referred(said["patient"]),
+        payer=resource.referred(said["insurer"]),
+        written=day_in(said["created"]),
+        outcome=_outcome(said, whole, answers),
+        use=use_of(said),
+        currency=resource.currency,
+        lines=lines,
+        submitted=_in_all(whole, lines, "submitted"),
+        allowed=_in_all(whole, lines, "allowed"),
+        paid=paid,
+        payment=payment,
+        adjustment=_adjustment(resource, paid, payment),
+        reasons=bounded([*whole.reasons, *_errors(said)]),
+        number=next(filter(None, numbers), ""),
+        first_day=day_in(period["start"])
+        or min((one.first_day for one in lines if one.first_day), default=None),
+        last_day=day_in(period["end"], last=True)
+        or max((one.last_day for one in lines if one.last_day), default=None),
+        cancelled=resource.is_cancelled(),
+    )
+
+
+def _claim(resource: Resource) -> Names:
+    """The claim that is answered. Statements for patients name it by its number with the payer, which is their own."""
+    said = resource.said
+    found = resource.referred(said["request"], said["claim"])
+    return found or (said["identifier"].names() if resource.found.kind == "ExplanationOfBenefit" else ())
+
+
+def _outcome(
+    said: Member, whole: _Said, answers: Sequence[tuple[_Said, Decided]]
+) -> Literal["denied", "failed", "granted", "pended"]:
+    match said["outcome"].word(OUTCOMES):
+        case "error":
+            return "failed"
+        case "queued":
+            return "pended"
+    decisions = [whole.decision, *(one.decision for one, _ in answers)]
+    if "pended" in decisions:
+        return "pended"
+    if "denied" in words(said["payment"]["type"]):
+        return "denied"
+    decided = [line.denied for one, line in answers if one.is_telling()]
+    return "denied" if (all(decided) if decided else whole.is_denied()) else "granted"
+
+
+def _in_all(whole: _Said, lines: Iterable[Decided], name: str) -> int | None:
+    """A total, or what the lines add up to."""
+    total = _sum(whole, name)
+    if total is not None:
+        return total
+    known = [0 if one.denied and name != "submitted" else getattr(one, name) for one in lines]
+    if not known or None in known:
+        return None
+    if sum(known) > UINT_MAX:
+        raise Refused("money.too_large", f"{name}: {sum(known)} in all")
+    return sum(known)
+
+
+def _sum(said: _Said, name: str) -> int | None:
+    """One of the sums. Some say no benefit, but what was handed to provider and patient."""
+    return said.sums.get(name, said.sums.get("handed") if name == "paid" else None)
+
+
+def _adjustment(resource: Resource, paid: int | None, payment: int | None) -> int:
+    """By how much the payment is less than the benefit. Some write that with a minus."""
+    adjustment = resource.sum(resource.said["payment"]["adjustment"], may_be_negative=True) or 0
+    is_taken_off = adjustment < 0 and paid is not None and payment == paid + adjustment
+    return -adjustment if is_taken_off else adjustment
+
+
+def _errors(said: Member) -> list[str]:
+    """Why a claim could not be processed."""
+    found = [name for one in said["error"] for name in codes(one["code"])]
+    is_unsaid = not found and said["outcome"].text() == "error" and said["disposition"]
+    return [said["disposition"].text()] if is_unsaid else found
+
+
+# --- lines ----------------------------------------------------------------------------------------------------------
+
+
+def _answers(resource: Resource) -> list[tuple[_Said, Decided]]:
+    """What is said of each line, and of those that the payer adds."""
+    items, added = list(resource.said["item"]), list(resource.said["addItem"])
+    if len(items) + len(added) > ANSWERED_MAX:
+        raise TOO_MANY_LINES(
+            f"{resource.said.path} answers {len(items) + len(added)}; the limit is {ANSWERED_MAX}"
+        )
+    notes = {one["number"].text(): one["text"].text() for one in resource.said["processNote"]}
+    # Lines in whose place the payer puts others say nothing by themselves.
+    moved = {number.text() for one in added for number in one["itemSequence"]}
+    answers = [_answer(resource, one, place, notes, moved) for place, one in enumerate(items, 1)]
+    return answers + [_answer(resource, one, 0, notes, ()) for one in added]
+
+
+def _answer(
+    resource: Resource, item: Member, place: int, notes: Mapping[str, str], moved: Collection[str] | None
+) -> tuple[_Said, Decided]:
+    """What is said of a line. `place` is its number where the document says none; 0 for what was not billed. `moved`
+    lines were replaced by others; None for the detail of a line."""
+    said = _said(resource, item["adjudication"])
+    _review(said, item)
+    parts = [*item["detail"], *item["subDetail"]]
+    if len(parts) > LINES_MAX:
+        raise TOO_MANY_LINES(f"{item.path} has {len(parts)} details; the limit is {LINES_MAX}")
+    details = tuple(
+        _answer(resource, one, number if place else 0, notes, None)[1] for number, one in enumerate(parts, 1)
+    )
+    if place and resource.found.kind == "ExplanationOfBenefit" and item["net"]:
+        said.sums.setdefault("submitted", resource.sum(item["net"]) or 0)
+    number = _number(item, place)
+    said.is_moved = moved is not None and str(number) in moved
+    denied = said.decision == "denied" if moved is None else said.is_denied() and not said.is_moved
+    noted = [notes.get(one.text(), "") for one in item["noteNumber"]] if denied and not said.reasons else []
+    period = next((one for name in PERIODS for one in extensions(item, name)), item)["valuePeriod"]
+    return said, Decided(
+        number=number,
+        submitted=_in_all(said, details, "submitted"),
+        allowed=_in_all(said, details, "allowed"),
+        paid=_in_all(said, details, "paid"),
+        patient_pays=said.sums.get("patient_pays"),
+        denied=denied,
+        reasons=bounded(said.reasons or filter(None, noted)),
+        units=_units(item) if said.units is None else said.units,
+        first_day=day_in(period["start"]),
+        last_day=day_in(period["end"], last=True),
+        authorisation=said.number or next(_numbers(item), ""),
+        details=details,
+    )
+
+
+def _number(item: Member, place: int) -> int:
+    """The line's sequence in the claim."""
+    if not place:
+        return 0
+    return next((one.whole(SEQUENCE_MAX) for name in SEQUENCES if (one := item[name])), 0) or place
+
+
+def _said(resource: Resource, adjudications: Member) -> _Said:
+    """What adjudications or totals say."""
+    found = _Said()
+    for one in adjudications:
+        category, amount = words(one["category"]), resource.sum(one["amount"])
+        for name in {_SUMS[word] for word in category if word in _SUMS} if amount is not None else ():
+            found.sums[name] = (amount or 0) + (found.sums.get(name, 0) if name == "handed" else 0)
+        if "denied" in category:
+            found.decision = "denied"
+        if _UNITS & category:
+            found.units = one["value"].number()
+        for reason in codes(one["reason"]):
+            if STATUS not in reason:
+                found.reasons.append(reason)
+            elif reason.endswith("|denied"):
+                found.decision = "denied"
+        _review(found, one)
+    return found
+
+
+def _review(found: _Said, member: Member) -> None:
+    """What a reviewer decided, in the extension of Da Vinci PAS."""
+    for review in extensions(member, "extension-reviewAction"):
+        for one in review["extension"]:
+            match one["url"].text().rpartition("/")[2]:
+                case "code" | "extension-reviewActionCode":
+                    action = next(iter(words(one["valueCodeableConcept"])), "")
+                    if action not in ACTIONS:
+                        raise one.refuse(f"{action[:40]!r} is none of {', '.join(sorted(ACTIONS)).upper()}")
+                    found.decision = ACTIONS[action]
+                case "number":
+                    found.number = one["valueString"].text()
+                case "reasonCode":
+                    found.reasons += codes(one["valueCodeableConcept"])
+
+
+def _units(item: Member) -> Decimal | None:
+    """How much is authorised where that is not what was asked for."""
+    for detail in extensions(item, "extension-itemAuthorizedDetail"):
+        for one in extensions(detail, "quantity"):
+            return one["valueQuantity"]["value"].number()
+    return None
+
+
+def _numbers(item: Member) -> Iterator[str]:
+    """The numbers of an authorisation, or of a request that waits."""
+    for name in ("extension-authorizationNumber", "extension-administrationReferenceNumber"):
+        for one in extensions(item, name):
+            yield one["valueString"].text()

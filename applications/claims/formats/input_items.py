@@ -1,0 +1,61 @@
+"""A file that somebody hands in, thing by thing: what each says, or why not, and on which line it stands.
+
+One that cannot be used holds up no other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import cached_property
+from typing import Generic, NamedTuple, TypeVar
+
+from consilium.applications.claims.formats.fhir_resource import Resource, Source
+from consilium.applications.claims.model.json_positions import lines_of
+from consilium.ledger.errors import Refused
+from consilium.runtime.encodings import as_utf8
+
+_T = TypeVar("_T")
+
+
+class Part(NamedTuple, Generic[_T]):
+    """A resource: what it is called in the file, where it stands there, and what it says, or why it cannot be used."""
+
+    called: str
+    place: str
+    said: _T | Refused
+
+
+class Parts(Generic[_T]):
+    """The resources of some types in a file. Raises Refused `claims.bad_document` where there is none, `bundle.*`."""
+
+    def __init__(self, raw: bytes, read: Callable[[Resource], _T], *kinds: str) -> None:
+        source = Source(raw)
+        source.document.require(*kinds)
+        self.all = [_part(one, read) for one in source.resources(*kinds)]
+        self._raw = raw
+
+    def line(self, part: Part[_T]) -> int | None:
+        """The line of a part, from 1; None where the file has no lines to count, as XML."""
+        return self._lines.get(part.place)
+
+    @cached_property
+    def _lines(self) -> dict[str, int]:
+        return lines_of(as_utf8(self._raw).decode("utf-8-sig", "replace"))
+
+
+def _part(resource: Resource, read: Callable[[Resource], _T]) -> Part[_T]:
+    said: _T | Refused
+    try:
+        said = read(resource)
+    except Refused as refusal:
+        said = refusal
+    numbers = [one.rpartition("|")[2] for one in _numbers(resource)]
+    found = resource.found
+    return Part((numbers or [found.id or found.kind])[0], found.place, said)
+
+
+def _numbers(resource: Resource) -> Sequence[str]:
+    try:
+        return resource.said["identifier"].names()
+    except Refused:
+        return ()

@@ -1,0 +1,1 @@
+"""The application's off-chain values and rules."""

@@ -1,0 +1,110 @@
+"""A claim that somebody keeps for years: as the ledger had it at last, with its sealed texts and what opens them.
+
+    copy = await keep(session, view, claim)                  # as its provider, payer or patient, once it is over
+    receipt = await proof(session, claim)                    # after the ledger let go of the claim, or before
+    known = checked(copy, receipt, genesis)                  # offline, whenever somebody doubts it
+
+Nodes have the texts for 400 days after a claim's last change. What stays on the ledger is a short receipt, which proves
+that a copy is what stood there, to the byte.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, NamedTuple, TypeVar
+
+import msgspec
+
+from consilium.applications.claims import contract
+from consilium.applications.claims.contract import CLAIMS, SETTLED, UNKNOWN, Claim
+from consilium.applications.claims.errors import OTHER_COPY
+from consilium.applications.claims.model import private_data
+from consilium.applications.claims.model.cards import View
+from consilium.applications.claims.model.private_data import AppealText, BillText, SignedReply
+from consilium.client import private_data as letters
+from consilium.client.private_data import LETTER_BYTES_MAX, letter_digest
+from consilium.client.session import Session
+from consilium.contracts.kernel.letters import LetterKind
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.ledger.genesis import Genesis
+from consilium.ledger.receipt import verify_receipt
+
+COPY_BYTES_MAX: Final = 4 * LETTER_BYTES_MAX
+
+_W = TypeVar("_W", bound=codec.Wire)
+
+
+class Copy(codec.Wire, frozen=True):
+    """The file. `key` opens the texts, which are as nodes had them."""
+
+    claim: codec.Bytes16
+    state: Claim
+    key: codec.Bytes32
+    text: Annotated[bytes, msgspec.Meta(max_length=LETTER_BYTES_MAX)]
+    reply: Annotated[bytes, msgspec.Meta(max_length=LETTER_BYTES_MAX)] | None
+    appeal: Annotated[bytes, msgspec.Meta(max_length=LETTER_BYTES_MAX)] | None
+
+
+class Known(NamedTuple):
+    """What a copy says, and how the claim ended."""
+
+    state: Claim
+    bill: BillText
+    reply: SignedReply | None
+    appeal: AppealText | None
+
+
+async def keep(session: Session, view: View, claim: bytes) -> bytes:
+    """A copy of a claim as it is now. Raises Refused `claims.unknown`, `letters.*`."""
+    state = await session.state(CLAIMS, claim)
+    if state is None:
+        raise UNKNOWN(claim.hex())
+
+    async def text(kind: LetterKind, digest: bytes | None) -> bytes | None:
+        key = view.claim_reading_key(claim)
+        return None if digest is None else await letters.fetch(session, (), kind, claim, key, digest=digest)
+
+    said = await text(contract.CLAIM_LETTER, state.text)
+    reply, appeal = (
+        await text(contract.REPLY_LETTER, state.reply),
+        await text(contract.APPEAL_LETTER, state.appeal),
+    )
+    return codec.encode(Copy(claim, state, view.claim_text_key(claim), said or b"", reply, appeal))
+
+
+async def proof(session: Session, claim: bytes) -> bytes:
+    """A receipt of what the ledger says of a claim: all of it, or what stays."""
+    stands = await session.state(CLAIMS, claim) is not None
+    return await session.rpc.state_receipt((CLAIMS if stands else SETTLED).key(claim))
+
+
+def checked(copy: bytes, receipt: bytes, genesis: Genesis) -> Known:
+    """What a copy says, if the ledger had exactly that: with the genesis document alone. Raises Refused
+    `claims.other_copy`, `codec.*`, `receipt.*`."""
+    kept, proved = codec.decode(copy, Copy, COPY_BYTES_MAX), verify_receipt(receipt, genesis)
+    wanted = {
+        CLAIMS.key(kept.claim): codec.encode(kept.state),
+        SETTLED.key(kept.claim): codec.encode(
+            contract.Settled(kept.state.payer, kept.state.state, contract.settled_digest(kept.state))
+        ),
+    }
+    if proved.key not in wanted:
+        raise OTHER_COPY("the receipt is of something else")
+    if proved.value != wanted[proved.key]:
+        raise OTHER_COPY("the claim changed after the copy was made, or the copy was changed")
+    texts = ((kept.text, kept.state.text), (kept.reply, kept.state.reply), (kept.appeal, kept.state.appeal))
+    if any((None if text is None else letter_digest(text)) != digest for text, digest in texts):
+        raise OTHER_COPY("a text is not the one that the claim names")
+    return Known(
+        kept.state,
+        _opened(kept.key, kept.text[private_data.HINT_BYTES :], BillText),
+        None if kept.reply is None else _opened(kept.key, kept.reply, SignedReply),
+        None if kept.appeal is None else _opened(kept.key, kept.appeal, AppealText),
+    )
+
+
+def _opened(key: bytes, text: bytes, kind: type[_W]) -> _W:
+    try:
+        return private_data.unseal(key, text, kind)
+    except Refused as refusal:
+        raise OTHER_COPY(f"its key does not open it: {refusal.words}") from None

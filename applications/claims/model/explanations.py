@@ -1,0 +1,271 @@
+"""A claim in words for the patient whom it is about, who may never have seen one.
+
+    for paragraph in told(bill, state, reply, time_ms, provider="Hill Clinic", payer="North Health Plan"):
+        print(paragraph)
+
+`state` is what the ledger says of the claim, `reply` its newest answer. What nobody has said is not guessed: the answer
+of another system may leave open what the patient pays.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import UTC, date, datetime, tzinfo
+from typing import Final
+
+from consilium.applications.claims.contract import Claim
+from consilium.applications.claims.model.adjudication import day_of, patient_pays
+from consilium.applications.claims.model.documents import Bill, Decided, Line, Names, Reply
+from consilium.applications.claims.model.reasons import REASONS
+from consilium.formats import money
+
+SERVICES_MAX: Final = 3
+"""That a line of a list names."""
+_MONTHS: Final = (
+    "January",
+    "February",
+    "March",
+    "April",
+    "May",
+    "June",
+    "July",
+    "August",
+    "September",
+    "October",
+    "November",
+    "December",
+)
+_PARTY: Final = re.compile(r"\b[Tt]he (payer|provider)\b")
+
+
+def told(
+    bill: Bill,
+    state: Claim,
+    reply: Reply | None,
+    time_ms: int,
+    *,
+    provider: str,
+    payer: str,
+    zone: tzinfo = UTC,
+) -> tuple[str, ...]:
+    """All of a claim, in paragraphs: what was billed, what the payer pays and why not more, what the patient pays, and
+    what comes next. `provider` and `payer` are their names for people, and the patient's clocks are `zone`'s."""
+    return tuple(_Story(bill, state, reply, time_ms, provider, payer, zone).paragraphs())
+
+
+def summary(bill: Bill, state: Claim, reply: Reply | None, time_ms: int, *, zone: tzinfo = UTC) -> str:
+    """A claim in one line, for whoever reads the list."""
+    services = list(dict.fromkeys(called(line) for line in bill.lines))
+    more = f" and {len(services) - SERVICES_MAX} more" if len(services) > SERVICES_MAX else ""
+    story = _Story(bill, state, reply, time_ms, "", "", zone)
+    return f"{', '.join(services[:SERVICES_MAX]) or 'no service'}{more}, {story.sum(bill.total)}: {story.became()}"
+
+
+def called(line: Line) -> str:
+    """What a service is called: in words, or else by its code."""
+    return line.called or next((name.rpartition("|")[2] for name in line.service), "a service")
+
+
+def explained(reason: str) -> str:
+    """A reason in a sentence; what another system says stands as it is."""
+    known = REASONS.get(reason)
+    return f"The reason given is: {reason.rpartition('|')[2].rstrip('.')}." if known is None else known.says
+
+
+def day_in_words(day: date) -> str:
+    """`2 March 2026`."""
+    return f"{day.day} {_MONTHS[day.month - 1]} {day.year}"
+
+
+@dataclass(frozen=True, slots=True)
+class _Story:
+    """A claim, and who reads of it when."""
+
+    bill: Bill
+    state: Claim
+    reply: Reply | None
+    time_ms: int
+    provider: str
+    payer: str
+    zone: tzinfo
+
+    def sum(self, units: int) -> str:
+        """`96.00 USD`."""
+        return f"{money.written(units, money.digits_of(self.bill.currency))} {self.bill.currency}"
+
+    @property
+    def is_request(self) -> bool:
+        """Whether it asks for an authorisation."""
+        return self.state.use != "claim"
+
+    def patient_pays(self) -> int | None:
+        """In all; None where the answer leaves it open."""
+        parts = [patient_pays(self.bill, one) for one in self.reply.lines] if self.reply else []
+        known = [one for one in parts if one is not None]
+        return sum(known) if parts and len(known) == len(parts) else None
+
+    # --- in one line --------------------------------------------------------------------------------------------------
+
+    def became(self) -> str:
+        """What became of it, in a few words."""
+        match self.state.state:
+            case "replaced" | "resent":
+                return "another claim took its place"
+            case "voided":
+                return "taken back"
+            case _ if self.state.appealed is not None:
+                return f"appealed, {self._due(self.state.appealed)}"
+            case "open" | "pended":
+                return self._due(self.state.answer_by)
+            case "denied":
+                return "denied"
+            case "failed":
+                return "could not be processed"
+            case "granted" if self.is_request:
+                return "authorised"
+            case reached:
+                paid = None if self.reply is None else self.reply.paid
+                patient = self.patient_pays()
+                rest = "" if patient is None else f", {self.sum(patient)} left to the patient"
+                return f"{reached}{'' if paid is None else f' {self.sum(paid)}'}{rest}"
+
+    def _due(self, by_ms: int) -> str:
+        return f"answer {'overdue since' if self.time_ms >= by_ms else 'due by'} {self._moment(by_ms)}"
+
+    def _moment(self, time_ms: int) -> str:
+        """A day; with the time where hours count."""
+        moment = datetime.fromtimestamp(time_ms / 1000, self.zone)
+        return day_in_words(moment.date()) + (f", {moment:%H:%M %Z}" if self.state.use == "urgent" else "")
+
+    # --- in full ------------------------------------------------------------------------------------------------------
+
+    def paragraphs(self) -> Iterator[str]:
+        """See `told`."""
+        yield self._asked()
+        is_over = self.state.state in ("replaced", "resent", "voided")
+        answers = {one.number: one for one in self.reply.lines} if self.reply and not is_over else {}
+        for line in self.bill.lines:
+            yield self._line(line, answers.get(line.number))
+        yield from self._outcome()
+        if self.state.appealed is not None:
+            yield f"{self.provider} disagrees with this answer, and has appealed. {self._deadline(self.state.appealed)}"
+        if self.state.owed:
+            yield f"{self.payer} gets back what it paid for this claim."
+
+    def _asked(self) -> str:
+        total = self.sum(self.bill.total)
+        if self.is_request:
+            return (
+                f"{self.provider} asked {self.payer} to agree to a treatment before you have it. It would cost "
+                f"{total}. That is called asking for an authorisation."
+            )
+        return (
+            f"{self.provider} asked {self.payer} to pay {total} for your treatment. That is called a claim."
+        )
+
+    def _line(self, line: Line, answer: Decided | None) -> str:
+        """A service, and what the answer says of it."""
+        day = day_of(self.bill, line)
+        on = "" if day is None else f" on {day_in_words(day)}"
+        said = [f"{called(line)}{on}: {self.sum(line.net)}."]
+        if answer is not None:
+            patient = patient_pays(self.bill, answer)
+            said += [*self._payer_part(line, answer), *self._why(answer.reasons)]
+            if patient is not None and not (answer.denied and self.is_request):
+                said.append(f"You pay {self.sum(patient) if patient else 'nothing'}.")
+            said += self._remedies(answer.reasons)
+        return " ".join(said)
+
+    def _payer_part(self, line: Line, answer: Decided) -> Iterator[str]:
+        if answer.denied:
+            yield f"{self.payer} does not {'agree to' if self.is_request else 'pay for'} this."
+            return
+        if self.is_request and answer.units is not None and answer.units < line.units:
+            yield f"{self.payer} agrees to {answer.units.normalize():f} of {line.units.normalize():f}."
+        if answer.paid is not None:
+            yield f"{self.payer} pays {self.sum(answer.paid) if answer.paid else 'nothing'}."
+
+    def _why(self, names: Names) -> list[str]:
+        return [self._named(explained(one)) for one in names]
+
+    def _remedies(self, names: Names) -> list[str]:
+        """What can be done against reasons."""
+        return [self._named(REASONS[one].remedy) for one in names if one in REASONS and REASONS[one].remedy]
+
+    def _named(self, text: str) -> str:
+        """A sentence with the names of who is meant."""
+        names = {"payer": self.payer, "provider": self.provider}
+        return _PARTY.sub(lambda found: names[found[1]], text)
+
+    def _outcome(self) -> Iterator[str]:
+        payer, provider = self.payer, self.provider
+        match self.state.state:
+            case "replaced" | "resent":
+                yield f"{provider} has sent another claim in place of this one, which no longer counts."
+            case "voided":
+                yield f"{provider} has taken this claim back: nobody has to pay it."
+            case "open":
+                yield self._deadline(self.state.answer_by)
+            case "pended":
+                yield " ".join(
+                    [
+                        f"{payer} has not decided yet.",
+                        *self._in_general(),
+                        self._deadline(self.state.answer_by),
+                    ]
+                )
+            case "failed":
+                yield " ".join([f"{payer} could not process this.", *self._in_general()])
+                yield f"{provider} can correct it and send it again."
+            case _ if self.reply is not None:
+                yield self._decided(self.reply)
+                if self.state.appealed is None and (
+                    self.state.state == "denied" or any(one.denied for one in self.reply.lines)
+                ):
+                    until = self._moment(self.state.until_ms)
+                    yield (
+                        f"If you think that {payer} is wrong, ask {provider} to appeal. It can do so until {until}."
+                    )
+
+    def _deadline(self, by_ms: int) -> str:
+        if self.time_ms < by_ms:
+            return f"{self.payer} has to answer by {self._moment(by_ms)}."
+        return f"{self.payer} had to answer by {self._moment(by_ms)}, and has not. You can ask it why."
+
+    def _in_general(self) -> list[str]:
+        """Reasons that are about no single service."""
+        names = () if self.reply is None else self.reply.reasons
+        return [*self._why(names), *self._remedies(names)]
+
+    def _decided(self, reply: Reply) -> str:
+        """What was granted or denied, in all."""
+        if not self.is_request:
+            return " ".join([*self._in_general(), *self._totals(reply)])
+        if self.state.state == "denied":
+            return " ".join([f"{self.payer} does not agree.", *self._in_general()])
+        return " ".join([f"{self.payer} agrees.", *self._in_general(), *self._validity(reply)])
+
+    def _totals(self, reply: Reply) -> Iterator[str]:
+        if reply.paid:
+            pays = "has paid" if self.state.state == "paid" else "will pay"
+            yield f"{self.payer} {pays} {self.provider} {self.sum(reply.paid)}."
+        patient = self.patient_pays()
+        if patient is None:
+            yield f"The answer does not say what is left for you to pay: ask {self.provider}."
+        elif patient:
+            yield (
+                f"You pay {self.provider} {self.sum(patient)} in all, less what you or another insurer have paid "
+                "already."
+            )
+        else:
+            yield "You pay nothing."
+
+    def _validity(self, reply: Reply) -> Iterator[str]:
+        if reply.number:
+            yield f"The number of the authorisation is {reply.number}."
+        if reply.first_day is not None:
+            yield f"You can have the treatment from {day_in_words(reply.first_day)} on."
+        if reply.last_day is not None:
+            yield f"The last day for it is {day_in_words(reply.last_day)}."

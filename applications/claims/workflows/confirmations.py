@@ -1,0 +1,52 @@
+"""A patient's word that a provider gave a service, as a file that a phone sends; and with it what the provider is shown
+of the card, so that no code has to be typed."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, NamedTuple
+
+import msgspec
+
+from consilium.applications.claims import contract
+from consilium.applications.claims.client import Slip
+from consilium.applications.claims.errors import BAD_SLIP
+from consilium.applications.claims.model import cards
+from consilium.client.format_version import refuse_newer
+from consilium.client.operations.identity import carried
+from consilium.client.rpc.values import decode_json, encode_json
+from consilium.formats.secret_codes import CODE_TEXT_CHARS_MAX
+
+FORMAT: Final = "consilium-claims-slip/1"
+SLIP_BYTES_MAX: Final = 2 * carried.FILE_BYTES_MAX
+
+
+class Handed(NamedTuple):
+    """See the module. `look` is what the card shows (16 bytes)."""
+
+    look: bytes
+    act: Slip
+
+
+class _File(msgspec.Struct, frozen=True):
+    format: str
+    card: Annotated[str, msgspec.Meta(max_length=CODE_TEXT_CHARS_MAX)]
+    act: Annotated[bytes, msgspec.Meta(max_length=carried.FILE_BYTES_MAX)]
+
+
+def write(card: cards.Card, act: Slip) -> bytes:
+    """The file: JSON on one line."""
+    return encode_json(_File(FORMAT, card.shown.code, carried.write(act)))
+
+
+def read(raw: bytes) -> Handed:
+    """A slip from its file. Raises Refused `claims.bad_slip`, `claims.bad_code`, `carried.*`, `codec.newer_version`."""
+    if len(raw) > SLIP_BYTES_MAX:
+        raise BAD_SLIP(f"it has {len(raw)} bytes; the limit is {SLIP_BYTES_MAX}")
+    refuse_newer(raw, "the slip", FORMAT)
+    try:
+        file = decode_json(raw, _File)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise BAD_SLIP(str(error)) from None
+    if file.format != FORMAT:
+        raise BAD_SLIP(f"its format is {file.format[:80]!r}")
+    return Handed(cards.read(file.card), carried.read(file.act, "claims.confirm", contract.Confirm))

@@ -1,0 +1,319 @@
+"""What a coverage is worth on a day, before anybody is treated: in force or not, and what a service would cost.
+
+    (question,) = read_questions(raw)                        # CoverageEligibilityRequest
+    answer = judge(question, cover, plan, before, time_ms=now, zone=zone)
+    raw = write_answer(question, answer)                      # CoverageEligibilityResponse
+
+Nobody has to ask the payer: whoever has the coverage and the plan finds what the payer would. Days are those of the
+calendar where the service is given. A coverage whose last day is over there has ended, whatever day it is at the payer.
+
+Each service is judged by itself, as if it were the next one. What several cost together says `plan.decide`.
+
+Source: FHIR R4 coverageeligibilityrequest.html, coverageeligibilityresponse.html.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import date, datetime, tzinfo
+from typing import Annotated, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from consilium.applications.claims.contract import LINES_MAX
+from consilium.applications.claims.formats import fhir_builders as write
+from consilium.applications.claims.formats.fhir_builders import HL7, Json, coded, lean
+from consilium.applications.claims.formats.fhir_claims import bill_of
+from consilium.applications.claims.formats.fhir_resource import Resource, Source, codes, day_in, words
+from consilium.applications.claims.model.adjudication import Plan, Spent, Used, covers, decide, listed_price
+from consilium.applications.claims.model.documents import Bill, Cover, Currency, Line, Names, Sum, Word, same
+from consilium.applications.claims.model.explanations import day_in_words, explained
+from consilium.applications.claims.model.reasons import NOT_NEEDED, SYSTEM
+from consilium.formats.fhir.document import encoded
+from consilium.formats.fhir.elements import Member
+from consilium.ledger import codec
+
+NO_COVERAGE: Final = f"{HL7}adjudication-error|a001"
+"""It does not say which coverage it is about: in FHIR's words, an identifier is missing."""
+NO_DAY: Final = f"{HL7}adjudication-error|a002"
+"""It does not say when it was written."""
+
+_PATIENT_PAYS: Final = (SYSTEM, "patient-pays")
+_MOST: Final = (SYSTEM, "most-in-a-year")
+_DEDUCTIBLE: Final = (f"{HL7}benefit-type", "deductible")
+_BENEFIT: Final = (f"{HL7}benefit-type", "benefit")
+
+
+class Question(codec.Wire, frozen=True, kw_only=True):
+    """Is this patient covered, and what would these services cost? `asked` is the claim that might follow, whose lines
+    may have no price. Without days it is about today."""
+
+    asked: Bill
+    first_day: date | None = None
+    last_day: date | None = None
+
+
+class Offer(codec.Wire, frozen=True, kw_only=True):
+    """What a payer does for a service. Sums are None where nobody knows its price."""
+
+    service: Names
+    called: Word = ""
+    covered: bool
+    authorisation: bool = False
+    """Whether the payer has to agree before."""
+    paid: Sum | None = None
+    patient_pays: Sum | None = None
+    reasons: Names = ()
+    """Why it is not covered, or not paid in full."""
+
+
+class Limit(codec.Wire, frozen=True):
+    """A sum that a patient pays in a year, and how much of it is paid."""
+
+    whole: Sum
+    used: Sum
+
+
+class Eligibility(codec.Wire, frozen=True, kw_only=True):
+    """An answer. `in_force` is None where it could not be said, and `errors` why."""
+
+    written: date | None
+    day: date | None
+    in_force: bool | None
+    currency: Currency = ""
+    services: Annotated[tuple[Offer, ...], msgspec.Meta(max_length=LINES_MAX)] = ()
+    deductible: Limit | None = None
+    most: Limit | None = None
+    errors: Names = ()
+
+
+def read_questions(raw: bytes) -> list[Question]:
+    """Each CoverageEligibilityRequest. Raises Refused as `fhir.read_bills` does."""
+    return [_question(one) for one in Source(raw).resources("CoverageEligibilityRequest")]
+
+
+def judge(
+    question: Question,
+    cover: Cover | None,
+    plan: Plan | None = None,
+    before: Iterable[Used] = (),
+    *,
+    time_ms: int,
+    zone: tzinfo,
+) -> Eligibility:
+    """The answer, by the coverage that the question names, and the version of its plan that holds on that day. `before`
+    is what `plan.used` says of the year's claims; the clocks where the service is given are `zone`'s."""
+    bill = question.asked
+    today = datetime.fromtimestamp(time_ms / 1000, zone).date()
+    errors = [NO_COVERAGE] * (cover is None) + [NO_DAY] * (bill.written is None)
+    if cover is None or errors:
+        return Eligibility(written=today, day=question.first_day, in_force=None, errors=tuple(errors))
+    day = question.first_day or today
+    is_theirs = not bill.patient or not cover.patient or same(bill.patient, cover.patient)
+    found = Eligibility(
+        written=today,
+        day=day,
+        in_force=is_theirs and covers(cover, day) and covers(cover, question.last_day or day),
+    )
+    if plan is None:
+        return found
+    used = tuple(before)
+    spent, year = Spent(plan, used), plan.year_of(day)
+    most = plan.patient_pays_at_most
+    return replace(
+        found,
+        currency=plan.currency,
+        services=tuple(_offer(question, line, day, cover, plan, used) for line in bill.lines),
+        deductible=_limit(plan.deductible, spent.deductible[year]) if plan.deductible else None,
+        most=None if most is None else _limit(most, spent.paid[year]),
+    )
+
+
+def write_answer(question: Question, answer: Eligibility) -> bytes:
+    """A CoverageEligibilityResponse."""
+    bill = question.asked
+    named = next((one.coverage for one in bill.insurance if one.is_this), ())
+    items = [_item(one, answer.currency) for one in answer.services]
+    response = {
+        "resourceType": "CoverageEligibilityResponse",
+        "status": "active",
+        "purpose": ["validation", *(["benefits", "auth-requirements"] if items else [])],
+        "patient": write.reference(bill.patient),
+        "servicedDate": answer.day and answer.day.isoformat(),
+        **write.moment("created", answer.written),
+        "requestor": write.reference(bill.provider) if bill.provider else None,
+        "request": write.reference(bill.names),
+        "outcome": "error" if answer.errors else "complete",
+        "disposition": sentence(answer),
+        "insurer": write.reference(bill.payer),
+        "insurance": []
+        if answer.in_force is None
+        else [
+            {
+                "coverage": write.reference(named),
+                "inforce": answer.in_force,
+                "item": [*items, *_in_a_year(answer)],
+            }
+        ],
+        "error": [{"code": write.concept(one)} for one in answer.errors],
+    }
+    return encoded(lean(response))
+
+
+def read_answers(raw: bytes) -> list[Eligibility]:
+    """Each CoverageEligibilityResponse, whoever wrote it. Raises Refused as `fhir.read_bills` does."""
+    return [_answer(one) for one in Source(raw).resources("CoverageEligibilityResponse")]
+
+
+def read_answer(raw: bytes) -> str:
+    """What a file with an answer says, in a few words: `in force`, `not in force`, `error a001`."""
+    return ", ".join(map(told, read_answers(raw)))
+
+
+def told(answer: Eligibility) -> str:
+    """An answer in a few words."""
+    if answer.errors:
+        return f"error {' '.join(one.rpartition('|')[2] for one in answer.errors)}"
+    return "no answer" if answer.in_force is None else "in force" if answer.in_force else "not in force"
+
+
+# --- inside ---------------------------------------------------------------------------------------------------------
+
+
+def sentence(answer: Eligibility) -> str:
+    """Whether it is in force, and on which day."""
+    if answer.in_force is None:
+        return "The request does not say which coverage it is about, or when it was written."
+    on = "" if answer.day is None else f" on {day_in_words(answer.day)}"
+    return f"The coverage is {told(answer)}{on}."
+
+
+def _question(resource: Resource) -> Question:
+    said, bill = resource.said, bill_of(resource)
+    day, period = said["servicedDate"], said["servicedPeriod"]
+    # Some ask for kinds of services: dental care, say.
+    lines = [
+        replace(line, service=line.service or codes(item["category"]))
+        for line, item in zip(bill.lines, said["item"], strict=True)
+    ]
+    return Question(
+        asked=replace(bill, lines=tuple(lines)),
+        first_day=day_in(day or period["start"]),
+        last_day=day_in(day or period["end"], last=True),
+    )
+
+
+def _offer(
+    question: Question, line: Line, day: date, cover: Cover, plan: Plan, before: Sequence[Used]
+) -> Offer:
+    """What the payer would answer if this were asked for alone, and it agreed."""
+    place = plan.entry_for(line.service)
+    entry = None if place is None else plan.services[place]
+    price = line.net or listed_price(entry, line.units)
+    asked = replace(
+        question.asked,
+        use="standard",
+        cancelled=False,
+        currency=question.asked.currency or plan.currency,
+        lines=(replace(line, first_day=day, last_day=question.last_day, net=price or 0),),
+        total=price or 0,
+    )
+    reply = decide(plan, cover, asked, before, reviewed=True)
+    called = line.called or ("" if entry is None else entry.title)
+    if not reply.lines:
+        return Offer(service=line.service, called=called, covered=False, reasons=reply.reasons)
+    (answer,) = reply.lines
+    return Offer(
+        service=line.service,
+        called=called,
+        covered=not answer.denied,
+        authorisation=entry is not None and entry.authorisation,
+        paid=None if price is None else answer.paid,
+        patient_pays=None if price is None else answer.patient_pays,
+        reasons=tuple(one for one in answer.reasons if one != NOT_NEEDED.name),
+    )
+
+
+def _item(offer: Offer, currency: str) -> Json:
+    """A service in the words of FHIR."""
+    sums = ((_BENEFIT, offer.paid), (_PATIENT_PAYS, offer.patient_pays))
+    return {
+        "productOrService": write.service(offer.service, offer.called),
+        "excluded": not offer.covered,
+        "description": " ".join(explained(one) for one in offer.reasons),
+        "benefit": [
+            {"type": coded(*kind), "allowedMoney": write.amount(units, currency)}
+            for kind, units in sums
+            if units is not None
+        ],
+        "authorizationRequired": offer.authorisation,
+    }
+
+
+def _in_a_year(answer: Eligibility) -> list[Json]:
+    """What the patient pays in a year, as an item of its own."""
+    limits = [(kind, one) for kind, one in ((_DEDUCTIBLE, answer.deductible), (_MOST, answer.most)) if one]
+    benefits = [
+        {
+            "type": coded(*kind),
+            "allowedMoney": write.amount(one.whole, answer.currency),
+            "usedMoney": write.amount(one.used, answer.currency),
+        }
+        for kind, one in limits
+    ]
+    annual = coded(f"{HL7}benefit-term", "annual")
+    return (
+        [{"name": "What the patient pays in a year", "term": annual, "benefit": benefits}] if benefits else []
+    )
+
+
+def _answer(resource: Resource) -> Eligibility:
+    said = resource.said
+    insurance = said["insurance"]
+    items = [(one, _benefits(resource, one)) for one in insurance["item"]]
+    limits = {name: both for one, found in items if not _service(one) for name, both in found.items()}
+    return Eligibility(
+        written=day_in(said["created"]),
+        day=day_in(said["servicedDate"] or said["servicedPeriod"]["start"]),
+        in_force=insurance["inforce"].truth(),
+        services=tuple(_offered(one, found) for one, found in items if _service(one)),
+        deductible=_both(limits.get(_DEDUCTIBLE[1])),
+        most=_both(limits.get(_MOST[1])),
+        errors=tuple(name for one in said["error"] for name in codes(one["code"])),
+        currency=resource.currency,
+    )
+
+
+def _offered(item: Member, benefits: Mapping[str, tuple[int | None, int | None]]) -> Offer:
+    nothing = (None, None)
+    return Offer(
+        service=_service(item),
+        called=item["productOrService"]["text"].text() or item["name"].text(),
+        covered=not item["excluded"].truth(),
+        authorisation=bool(item["authorizationRequired"].truth()),
+        paid=benefits.get(_BENEFIT[1], nothing)[0],
+        patient_pays=benefits.get(_PATIENT_PAYS[1], nothing)[0],
+        reasons=tuple(f"|{one}" for one in [item["description"].text()] if one),
+    )
+
+
+def _service(item: Member) -> Names:
+    return codes(item["productOrService"]) or codes(item["category"])
+
+
+def _benefits(resource: Resource, item: Member) -> dict[str, tuple[int | None, int | None]]:
+    """What is allowed and what is used, by the codes of benefits."""
+    return {
+        word: (resource.sum(one["allowedMoney"]), resource.sum(one["usedMoney"]))
+        for one in item["benefit"]
+        for word in words(one["type"])
+    }
+
+
+def _both(sums: tuple[int | None, int | None] | None) -> Limit | None:
+    return None if sums is None or sums[0] is None else Limit(sums[0], sums[1] or 0)
+
+
+def _limit(whole: int, used: int) -> Limit:
+    return Limit(whole, min(used, whole))

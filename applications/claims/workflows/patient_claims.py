@@ -1,0 +1,70 @@
+"""All claims about one patient, by the card of their coverage: with each provider, whoever sent them.
+
+Nobody lists them for the patient. Where each provider's claims stand follows from the card, so the patient's program
+looks there, and asks with the claims' own keys; the node learns neither who asks nor which claims belong together, but
+for those that are asked for on one connection.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Sequence
+from dataclasses import dataclass
+from typing import Final, TypeVar
+
+from consilium.applications.claims import client
+from consilium.applications.claims.contract import Claim
+from consilium.applications.claims.model.cards import Card, View
+from consilium.applications.claims.model.private_data import BillText, SignedReply
+from consilium.client.operations.network.history import in_parts
+from consilium.client.session import Session
+from consilium.client.wallet.pseudonyms import institutions_of
+from consilium.contracts.people.identity import IDENTITIES
+from consilium.ledger.errors import Refused
+
+AHEAD: Final = 4
+"""Of each provider, so many claims are asked for at a time."""
+
+_T = TypeVar("_T")
+
+
+@dataclass(frozen=True, slots=True)
+class Mine:
+    """A claim about the patient. `bill` and `reply` are None where no node has the sealed text any more."""
+
+    id: bytes
+    state: Claim
+    bill: BillText | None
+    reply: SignedReply | None
+
+
+async def mine(session: Session, card: Card, providers: Sequence[bytes] | None = None) -> list[Mine]:
+    """Every claim on this coverage that the ledger still has, oldest first: of all institutions of the network, or of
+    some. The session's wallet need not be enrolled."""
+    asked = await institutions_of(session.rpc) if providers is None else providers
+    known = await session.states(IDENTITIES, asked)
+    waiting = [(card.at(one.author_point), 0) for one in known if one and one.author_point]
+    found: list[tuple[View, bytes, Claim]] = []
+    while waiting:
+        places = [(view, view.claim(start + ahead)) for view, start in waiting for ahead in range(AHEAD)]
+        states = await client.look(session, [claim for _, claim in places])
+        standing = [(*place, state) for place, state in zip(places, states, strict=True) if state is not None]
+        found += standing
+        going_on = {view.own for view, _, _ in standing}
+        waiting = [(view, start + AHEAD) for view, start in waiting if view.own in going_on]
+    found.sort(key=lambda one: one[2].submitted_ms)
+    return await in_parts(found, lambda one: _read(session, *one))
+
+
+async def _read(session: Session, view: View, claim: bytes, state: Claim) -> Mine:
+    bill = await _or_none(client.bill_of(session, view, claim))
+    reply = None if state.reply is None else await _or_none(client.reply_of(session, view, claim))
+    return Mine(claim, state, bill, reply)
+
+
+async def _or_none(reading: Awaitable[_T]) -> _T | None:
+    try:
+        return await reading
+    except Refused as refusal:
+        if refusal.code not in ("letters.not_here", "letters.not_named"):
+            raise
+        return None

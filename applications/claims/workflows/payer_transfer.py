@@ -1,0 +1,278 @@
+"""A patient changes payers: what the old one knows goes to the new one, if the patient asks for it with the card.
+
+    asked = await ask(patient, card, to=new_payer, until_ms=end)       # a small file, for either payer
+    history = await hand_over(old_session, old_book, asked)            # sealed to the new payer
+    await take(new_session, new_book, history, cover)                  # the patient's coverage there
+    running(await new_book.moved(cover.view.look), today)              # what the old one authorised
+
+Nothing of it is on the ledger. The request says neither who asks nor for which coverage: only the old payer reads that.
+The history is signed by the old payer. It goes five years back, and has no sums but those that providers billed, and
+no authorisation that was denied or is used up.
+
+Source: 42 CFR 422.121(b), as 89 FR 8974 has it.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Iterable, Sequence
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from typing import Annotated, Final, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+from nacl.utils import random
+
+from consilium.applications.claims import client
+from consilium.applications.claims.contract import NOT_AN_INSTITUTION, SETTLED, units_left
+from consilium.applications.claims.errors import (
+    BAD_MOVE,
+    MOVE_ELSEWHERE,
+    MOVE_NOT_ASKED,
+    MOVE_NOT_SIGNED,
+    MOVE_OF_ANOTHER,
+    TOO_LONG,
+    UNKNOWN_CARD,
+)
+from consilium.applications.claims.formats.fhir_payer_transfer import Answered, read_bundle, write_bundle
+from consilium.applications.claims.model.adjudication import day_of
+from consilium.applications.claims.model.authorisations import Service, granted, services
+from consilium.applications.claims.model.cards import Card
+from consilium.applications.claims.model.documents import Bill, Names, Reply
+from consilium.applications.claims.model.private_data import HINT_BYTES, hint, hinted
+from consilium.applications.claims.store import Book, KnownClaim, KnownCover, Moved
+from consilium.client.certified_state import CertifiedState
+from consilium.client.crypto import boxes
+from consilium.client.format_version import refuse_newer
+from consilium.client.rpc.values import Hex16, Hex32, Hex64, decode_json, encode_json
+from consilium.client.session import Session
+from consilium.contracts.people import identity
+from consilium.ledger import codec
+from consilium.ledger.crypto import Digest, Tag, verify
+from consilium.ledger.errors import Refused
+
+FORMAT: Final = "consilium-claims-move/1"
+ASKED_BYTES_MAX: Final = 2_048
+YEARS: Final = 5
+"""So far back."""
+BUNDLE_BYTES_MAX: Final = 16 * 1024 * 1024
+"""That FHIR documents are read with."""
+HISTORY_BYTES_MAX: Final = BUNDLE_BYTES_MAX + 64 * 1024
+
+_ASKED: Final = Tag("consilium/claims/move-asked/1")
+_HISTORY: Final = Tag("consilium/claims/move-history/1")
+_SEALED: Final = Tag("consilium/claims/move-sealed/1")
+_MAGIC: Final = b"consilium-claims-history/1\n"
+_TAKEN_BACK: Final = ("replaced", "resent", "voided")
+
+
+class _Asked(msgspec.Struct, frozen=True):
+    """The request's file. `coverage` is sealed to the old payer."""
+
+    format: str
+    chain_id: Hex32
+    payer: Hex16
+    to: Hex16
+    until_ms: Annotated[int, msgspec.Meta(ge=0, le=codec.UINT_MAX)]
+    coverage: Annotated[bytes, msgspec.Meta(min_length=HINT_BYTES, max_length=HINT_BYTES)]
+    signature: Hex64
+
+
+class History(codec.Wire, frozen=True):
+    """What is sealed to the new payer. `person` is the patient's id, the same for every payer."""
+
+    chain_id: codec.Bytes32
+    payer: codec.Bytes16
+    to: codec.Bytes16
+    person: codec.Bytes16
+    made_ms: codec.Uint
+    bundle: Annotated[bytes, msgspec.Meta(max_length=BUNDLE_BYTES_MAX)]
+    key: codec.Bytes32
+    signature: codec.Bytes64
+
+
+class Running(NamedTuple):
+    """A service that an earlier payer authorised, for which provider and under which number, with the units left."""
+
+    payer: bytes
+    provider: Names
+    number: str
+    service: Service
+
+
+# --- the patient ------------------------------------------------------------------------------------------------------
+
+
+async def ask(session: Session, card: Card, to: bytes, until_ms: int) -> bytes:
+    """Ask the card's payer, as the patient, to tell another one what it knows: a file, for either of them. Nothing is
+    sent. The wallet need not be enrolled."""
+    payer = await client.identity_of(session, card.payer)
+    await _require_payer(session, to)
+    coverage = hint(payer.encryption_key, card.look)
+    asked = _Asked(
+        FORMAT, Hex32(session.chain_id), Hex16(card.payer), Hex16(to), until_ms, coverage, Hex64(bytes(64))
+    )
+    return encode_json(replace(asked, signature=Hex64(card.moving_key(to).sign(_asked_digest(asked)))))
+
+
+# --- the old payer ----------------------------------------------------------------------------------------------------
+
+
+async def hand_over(session: Session, book: Book, raw: bytes) -> bytes:
+    """What this payer knows of a patient who asked for it, sealed to the payer whom the request names. Raises Refused
+    `claims.bad_move`, `claims.move_elsewhere`, `claims.move_not_asked`, `claims.unknown_card`, `claims.too_long`."""
+    asked = _read_asked(raw)
+    if asked.chain_id != session.chain_id or asked.payer != session.identity:
+        raise MOVE_ELSEWHERE(f"the patient asks {asked.payer.hex()}")
+    look, _ = hinted(session.wallet, asked.coverage)
+    cover = await book.cover(look)
+    if cover is None or cover.card is None:
+        raise UNKNOWN_CARD("that for which the patient asks")
+    if not verify(cover.card.moving_key(asked.to).public, _asked_digest(asked), asked.signature):
+        raise MOVE_NOT_ASKED("it is not signed with the card of this coverage")
+    now_ms = await session.tip_ms()
+    if now_ms >= asked.until_ms:
+        raise MOVE_NOT_ASKED("its time is over")
+    reader = await _require_payer(session, asked.to)
+    known = await _answered(session, book, look, datetime.fromtimestamp(now_ms / 1000, UTC).date())
+    bundle = write_bundle(cover.text.cover, known)
+    if len(bundle) > BUNDLE_BYTES_MAX:
+        raise TOO_LONG(f"{len(bundle)} bytes; the limit is {BUNDLE_BYTES_MAX}")
+    history = History(
+        session.chain_id,
+        session.identity,
+        bytes(asked.to),
+        cover.text.person,
+        now_ms,
+        bundle,
+        session.wallet.signing.public,
+        bytes(64),
+    )
+    signed = replace(history, signature=session.wallet.signing.sign(_history_digest(history)))
+    return _seal(reader.encryption_key, signed)
+
+
+async def _answered(session: Session, book: Book, look: bytes, today: date) -> list[Answered]:
+    """Claims that were answered and stand, and authorisations of which something is left."""
+    found = [one for one in await book.on_cover(look) if one.reply is not None]
+    states = await client.look(session, [one.id for one in found])
+    settled = await session.states(SETTLED, [one.id for one in found]) if found else []
+    answered = []
+    for claim, state, receipt in zip(found, states, settled, strict=True):
+        ended = state or receipt
+        if claim.reply is None or ended is None or ended.state in _TAKEN_BACK or not _is_recent(claim, today):
+            continue
+        bill, reply = claim.text.bill, claim.reply.reply
+        if bill.use == "claim":
+            answered.append(Answered(bill, reply))
+        elif state is not None and state.state == "granted" and any(units_left(state)):
+            answered.append(Answered(bill, _left(bill, reply, units_left(state))))
+    return answered
+
+
+def _is_recent(claim: KnownClaim, today: date) -> bool:
+    """Whether some of it was given within these years, or is still to come."""
+    bill = claim.text.bill
+    days = [line.last_day or day_of(bill, line) for line in bill.lines]
+    first = date(today.year - YEARS, today.month, min(today.day, 28))
+    return any(day is None or day >= first for day in days)
+
+
+def _left(bill: Bill, reply: Reply, units: Sequence[int]) -> Reply:
+    """An authorisation with the units that are left of it, line by line."""
+    left = [
+        replace(one, units=Decimal(some))
+        for one, some in zip(granted(bill, reply), units, strict=False)
+        if some
+    ]
+    return replace(reply, lines=(*(one for one in reply.lines if one.denied), *left))
+
+
+# --- the new payer ----------------------------------------------------------------------------------------------------
+
+
+async def take(session: Session, book: Book, raw: bytes, cover: KnownCover) -> Moved:
+    """Keep what an earlier payer knows of a patient whom this one covers now. Said twice it is kept once, and an older
+    history does not take a newer one's place. Raises Refused `claims.bad_move`, `claims.move_elsewhere`,
+    `claims.move_not_signed`, `claims.move_of_another`."""
+    history = _unseal(session, raw)
+    if history.chain_id != session.chain_id or history.to != session.identity:
+        raise MOVE_ELSEWHERE(f"it is for {history.to.hex()}")
+    by = await CertifiedState(session.rpc).judge(lambda state: identity.KEYS.get(state, history.key))
+    is_theirs = by is not None and by.identity == history.payer and by.revoked_ms is None
+    if not is_theirs or not verify(history.key, _history_digest(history), history.signature):
+        raise MOVE_NOT_SIGNED(history.payer.hex())
+    if history.person != cover.text.person:
+        raise MOVE_OF_ANOTHER(", ".join(cover.text.cover.names))
+    read_bundle(history.bundle)  # what nobody could read later is refused now
+    moved = Moved(cover.view.look, history.payer, history.made_ms, history.bundle)
+    await book.keep_moved(moved)
+    return moved
+
+
+def running(histories: Iterable[Moved], day: date) -> list[Running]:
+    """The services that earlier payers authorised, and that may still be given on a day."""
+    return [
+        Running(one.payer, bill.provider, reply.number, service)
+        for one in histories
+        for bill, reply in read_bundle(one.bundle)
+        if bill.use != "claim"
+        for service in services(bill, reply)
+        if service.units and (service.last_day is None or day <= service.last_day)
+    ]
+
+
+# --- files ------------------------------------------------------------------------------------------------------------
+
+
+def _read_asked(raw: bytes) -> _Asked:
+    if len(raw) > ASKED_BYTES_MAX:
+        raise BAD_MOVE(f"{len(raw)} bytes; a request has {ASKED_BYTES_MAX} at most")
+    refuse_newer(raw, "the request", FORMAT)
+    try:
+        asked = decode_json(raw, _Asked)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise BAD_MOVE(str(error)) from None
+    if asked.format != FORMAT:
+        raise BAD_MOVE(f"its format is {asked.format[:80]!r}")
+    return asked
+
+
+def _seal(reader: bytes, history: History) -> bytes:
+    key = random(boxes.CIPHER_KEY_BYTES)
+    packed = zlib.compress(codec.encode(history))
+    return _MAGIC + boxes.seal_to(reader, key) + boxes.encrypt(key, boxes.SINGLE_USE, packed, _SEALED.prefix)
+
+
+def _unseal(session: Session, raw: bytes) -> History:
+    start = len(_MAGIC) + boxes.CIPHER_KEY_BYTES + boxes.BOX_OVERHEAD_BYTES
+    if not raw.startswith(_MAGIC) or len(raw) > HISTORY_BYTES_MAX:
+        raise BAD_MOVE("it is no history")
+    try:
+        key = boxes.open_sealed(session.wallet.encryption, raw[len(_MAGIC) : start])
+    except Refused:
+        raise MOVE_ELSEWHERE("it is sealed to somebody else") from None
+    try:
+        packed = boxes.decrypt(key, boxes.SINGLE_USE, raw[start:], _SEALED.prefix)
+        opened = zlib.decompressobj().decompress(packed, HISTORY_BYTES_MAX)
+        return codec.decode(opened, History, HISTORY_BYTES_MAX)
+    except (Refused, zlib.error) as error:
+        raise BAD_MOVE(str(error)) from None
+
+
+def _asked_digest(asked: _Asked) -> Digest:
+    said = (bytes(asked.chain_id), bytes(asked.payer), bytes(asked.to), asked.until_ms, asked.coverage)
+    return _ASKED.digest(codec.encode(said))
+
+
+def _history_digest(history: History) -> Digest:
+    return _HISTORY.digest(codec.encode(replace(history, signature=bytes(64))))
+
+
+async def _require_payer(session: Session, who: bytes) -> identity.Identity:
+    """That the new payer is an institution that is a member, and active."""
+    known = await client.identity_of(session, who)
+    if known.kind != identity.INSTITUTION or known.status != "active":
+        raise NOT_AN_INSTITUTION(who.hex())
+    return known

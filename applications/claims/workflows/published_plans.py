@@ -1,0 +1,48 @@
+"""The plan behind a coverage, as its payer published it: the same file for provider, payer and patient.
+
+A coverage names one version. Later ones under the same name hold too, each from its first day on, so a payer changes
+its terms for everybody at once.
+"""
+
+from __future__ import annotations
+
+from datetime import date
+from typing import Final
+
+from consilium.applications.claims.model import adjudication
+from consilium.applications.claims.model.adjudication import Plan
+from consilium.client.operations.network import documents
+from consilium.client.session import Session
+from consilium.contracts.network.documents import Document
+
+VERSIONS_MAX: Final = 32
+"""Of a plan that are looked through."""
+
+
+class Plans:
+    """What payers published, each document read once."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._known: dict[bytes, tuple[Document, Plan]] = {}
+
+    async def on(self, digest: bytes | None, day: date) -> Plan | None:
+        """The version that holds for services of a day; None where the coverage names none. Raises Refused
+        `claims.bad_plan`, `documents.*`."""
+        if digest is None:
+            return None
+        about, first = await self._read(digest)
+        newest = await documents.find(self._session.rpc, about.publisher, about.name)
+        found = [first]
+        waiting = newest[0].digest if newest else None
+        while waiting not in (None, digest) and len(found) < VERSIONS_MAX:
+            about, version = await self._read(waiting)
+            found.append(version)
+            waiting = about.replaces
+        return adjudication.version_for(found, day)
+
+    async def _read(self, digest: bytes) -> tuple[Document, Plan]:
+        if digest not in self._known:
+            about, raw = await documents.fetch(self._session.rpc, digest)
+            self._known[digest] = about, adjudication.read(raw)
+        return self._known[digest]

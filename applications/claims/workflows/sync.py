@@ -1,0 +1,104 @@
+"""What happened to an institution's claims since its book was opened last: new ones, answers, appeals, payments.
+
+    news = await catch_up(session, book)
+    for claim in news.came: …
+
+The ledger's events say of which claims, and the sealed texts say what. What cannot be read now is tried again each
+time: it may lie at no node yet, or be about a patient whom this payer does not cover, and the book says why.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from consilium.applications.claims import client
+from consilium.applications.claims.contract import CHANGED, PAYMENTS, Changed, Claim
+from consilium.applications.claims.store import Book, KnownClaim, KnownPayment
+from consilium.applications.claims.workflows.billing import Billing
+from consilium.applications.claims.workflows.payer import Paying
+from consilium.client.operations.network.history import certified_events_of, in_parts
+from consilium.client.rpc import BEFORE_ALL, Cursor
+from consilium.client.session import Session
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.ledger.execution import EVENT_BYTES_MAX
+
+
+@dataclass(slots=True)
+class News:
+    """Claims that came, or were answered; payments; and what could not be read."""
+
+    came: list[KnownClaim] = field(default_factory=list)
+    answered: list[KnownClaim] = field(default_factory=list)
+    paid: list[KnownPayment] = field(default_factory=list)
+    unread: dict[bytes, Refused] = field(default_factory=dict)
+
+
+async def catch_up(session: Session, book: Book) -> News:
+    """Bring an institution's book up to date. Raises Refused `rpc.*`."""
+    seen = await book.cursor()
+    cursor = BEFORE_ALL if seen is None else Cursor.parse(seen)
+    claims: dict[bytes, None] = {}
+    payments: defaultdict[bytes, list[bytes]] = defaultdict(list)
+    async for item in certified_events_of(session.rpc, (CHANGED.name,), session.identity, cursor):
+        told = codec.decode(item.event.data, Changed, EVENT_BYTES_MAX)
+        claims[told.claim] = None
+        if told.payment is not None:
+            payments[told.payment].append(told.claim)
+        cursor = item.cursor
+    news, before = News(), await book.unread()
+    for one in before:
+        of_payment = await book.claims_of(one)
+        if of_payment:
+            payments[one] = list(of_payment)
+        else:
+            claims[one] = None
+    if not claims and not payments:
+        return news
+    states = dict(zip(claims, await client.look(session, list(claims)), strict=True))
+    desks = Paying(session, book), Billing(session, book)
+
+    async def read(thing: bytes) -> None:
+        try:
+            if thing in payments:
+                await _read_payment(session, book, thing, payments[thing], news)
+            else:
+                await _read(*desks, thing, states[thing], news)
+        except Refused as refusal:
+            if refusal.code.startswith("rpc."):
+                raise
+            news.unread[thing] = refusal
+
+    await in_parts([*states, *payments], read)
+    await book.keep_seen(states, payments, str(cursor), news.unread, before.keys() - news.unread.keys())
+    return news
+
+
+async def _read(paying: Paying, billing: Billing, claim: bytes, state: Claim | None, news: News) -> None:
+    """A claim that changed: as its payer what is asked, as its provider what was answered."""
+    if state is None:
+        return
+    book = paying.book
+    known = await book.claim(claim)
+    if known is None and state.payer == paying.session.identity:
+        known = await paying.read(claim)
+        news.came.append(known)
+    if known is None or state.reply is None or await book.reply_seen(claim) == state.reply:
+        return
+    answered = await billing.read_reply(known)
+    if answered.provider == billing.session.identity:
+        news.answered.append(answered)
+
+
+async def _read_payment(
+    session: Session, book: Book, payment: bytes, claims: Sequence[bytes], news: News
+) -> None:
+    known = await session.state(PAYMENTS, payment)
+    if known is None or await book.payment(payment) is not None:
+        return
+    text = await client.payment_of(session, payment)
+    paid = KnownPayment(payment, known.payer, known.provider, text, tuple(claims))
+    await book.keep_payment(paid)
+    news.paid.append(paid)

@@ -1,0 +1,168 @@
+"""What commands of data on terms say, to people and to programs."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from rich.console import Group
+
+from consilium.appkit.active_items import Standing
+from consilium.appkit.cli.inputs import when
+from consilium.appkit.cli.listing import plain
+from consilium.appkit.cli.output import Answer, table
+from consilium.applications.datasets.contract import Ordered, duo
+from consilium.applications.datasets.contract.duo import Terms
+from consilium.applications.datasets.model import duo_codes, visa_requirements
+from consilium.applications.datasets.model.visas import Read
+from consilium.applications.datasets.operations.queries import Known
+from consilium.contracts.kernel.calendar import DAY_MS
+
+NEXT: Final[Mapping[str, str]] = {
+    "asked": "the offer's institution decides",
+    "denied": "its money is back",
+    "open": "to be delivered",
+    "delivered": "to be accepted",
+    "disputed": "to be delivered once more",
+    "accepted": "to be paid, or delivered again",
+    "earned": "paid",
+}
+"""What follows from each state."""
+
+
+def terms(said: Terms) -> list[str]:
+    """A sentence for each code."""
+    beside = {
+        "DS": ", ".join(said.diseases),
+        "GS": ", ".join(said.regions),
+        "RS": said.type or "",
+        "TS": f"{said.months} months",
+    }
+    return [
+        f"{code}: {duo_codes.PUBLISHED[code][1]}" + (f": {beside[code]}" if code in beside else "")
+        for code in said.codes
+    ]
+
+
+def offers(found: Sequence[Known], prices: Sequence[str]) -> Answer:
+    """Each in a line."""
+    value = [_value(one, price) for one, price in zip(found, prices, strict=True)]
+    rows = [
+        (
+            one.id.hex(),
+            one.leaflet.title,
+            " ".join(one.offered.offer.terms.codes),
+            price,
+            one.offered.owner.hex(),
+        )
+        for one, price in zip(found, prices, strict=True)
+    ]
+    if not found:
+        return Answer(value, "Nobody offers data.")
+    return Answer(value, table("Offers", ("offer", "data", "terms", "price", "by"), rows))
+
+
+def offer(one: Known, price: str) -> Answer:
+    """All of it."""
+    said = one.offered.offer
+    rating = (
+        f"{one.offered.stars / one.offered.ratings:.1f} of 5 by {one.offered.ratings}"
+        if one.offered.ratings
+        else ""
+    )
+    rows = [
+        ("offer", one.id.hex()),
+        ("data", one.leaflet.title),
+        ("", one.leaflet.about),
+        ("fields", ", ".join(one.leaflet.fields)),
+        *(("terms" if not place else "", text) for place, text in enumerate(terms(said.terms))),
+        ("visas", ", ".join(one.leaflet.visas)),
+        ("price", price),
+        (
+            "persons",
+            f"{said.people_min} at least, {'who did not object' if said.by_objection else 'who consented'}",
+        ),
+        ("delivered", f"within {said.deliver_ms // DAY_MS} days"),
+        ("offered by", one.offered.owner.hex()),
+        ("until", when(said.until_ms)),
+        ("looks at visas", ", ".join(who.hex() for who in said.checkers)),
+        ("rated", rating),
+    ]
+    return Answer(_value(one, price), table("", ("", ""), [row for row in rows if row[1]]))
+
+
+def orders(found: Sequence[Standing[Ordered]]) -> Answer:
+    """Each with what comes next."""
+    value = [{"order": one.id.hex(), **plain(one.thing)} for one in found]
+    rows = [
+        (
+            one.id.hex(),
+            one.thing.offer.offer.hex(),
+            one.thing.buyer.hex(),
+            _purpose(one.thing.asked),
+            f"{one.thing.state}: {NEXT[one.thing.state]}",
+            when(one.until_ms),
+        )
+        for one in found
+    ]
+    if not found:
+        return Answer(value, "No order stands.")
+    return Answer(value, table("Orders", ("order", "offer", "by", "for", "state", "ends"), rows))
+
+
+def visas(read: Sequence[Read], now_s: float, views: Sequence[str] | None) -> Answer:
+    """Which count, and what they open."""
+    judged = list(zip(read, visa_requirements.verdicts(read, now_s), strict=True))
+    value: dict[str, Any] = {
+        "visas": [
+            {
+                "type": one.visa.type,
+                "value": one.visa.value,
+                "source": one.visa.source,
+                "verdict": verdict,
+            }
+            for one, verdict in judged
+        ]
+    }
+    rows = [(one.visa.type, one.visa.value, one.visa.source, verdict) for one, verdict in judged]
+    shown = table("Visas", ("visa", "says", "source", "verdict"), rows)
+    if views is None:
+        return Answer(value, shown)
+    return Answer(
+        {**value, "views": list(views)}, Group(shown, f"They open {', '.join(views) or 'nothing'}.")
+    )
+
+
+def verdict(answer: duo.Answer, said: Terms) -> str:
+    """What the terms say to a request, and where that is no, what they would accept."""
+    if answer.verdict == "no":
+        why = answer.why or duo_codes.PUBLISHED[answer.code][1]
+        return (
+            f"No: {answer.code} ({why}). The terms are for research on {', '.join(duo.accepted(said))}:\n"
+            + "\n".join(terms(said))
+        )
+    if answer.verdict == "person":
+        return f"A person decides: {answer.why}"
+    duties = "; ".join(f"{one} ({duo_codes.PUBLISHED[one][1]})" for one in answer.duties)
+    return "Yes" + (f", and the researcher keeps to {duties}" if duties else "")
+
+
+def _purpose(asked: duo.Asked) -> str:
+    """What a person needs to decide about an order."""
+    use = ["commercial"] if asked.commercial else []
+    return ", ".join((*asked.aims, *asked.diseases, *asked.topics, *use, *filter(None, [asked.region])))
+
+
+def _value(one: Known, price: str) -> dict[str, Any]:
+    return {
+        "offer": one.id.hex(),
+        "title": one.leaflet.title,
+        "about": one.leaflet.about,
+        "fields": list(one.leaflet.fields),
+        "visas": list(one.leaflet.visas),
+        "price_written": price,
+        "owner": one.offered.owner.hex(),
+        "ratings": one.offered.ratings,
+        "stars": one.offered.stars,
+        **{name: found for name, found in plain(one.offered.offer).items() if name != "offer"},
+    }

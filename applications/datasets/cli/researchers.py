@@ -1,0 +1,155 @@
+"""`consilium datasets`, researchers: which of their visas count, and a word for who orders."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from consilium.appkit.cli import completion
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import identifier, identity_id, when
+from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.signing import institution, signed, unsigned
+from consilium.applications.datasets import client
+from consilium.applications.datasets.cli import output
+from consilium.applications.datasets.cli.parsers import (
+    Diseases,
+    IssuersOption,
+    OfferArgument,
+    Out,
+    RequestArgument,
+)
+from consilium.applications.datasets.contract import FORBIDDEN, duo
+from consilium.applications.datasets.formats import documents
+from consilium.applications.datasets.model import visa_requirements, visas
+from consilium.applications.datasets.operations import queries, researcher_checks
+from consilium.client.rpc.values import encode_json
+from consilium.client.session import Session
+from consilium.client.user_files import read_given, write_new
+
+app = group()
+
+
+@app.command(
+    "visas",
+    epilog=example("consilium datasets visas passport.json --issuers issuers.json --node demo/node-0"),
+)
+@unsigned
+async def visas_(
+    session: Session,
+    passport: Annotated[
+        Path, typer.Argument(metavar="PASSPORT", show_default=False, help="A researcher's GA4GH passport.")
+    ],
+    issuers: IssuersOption,
+    policies: Annotated[
+        Path | None,
+        typer.Option(
+            "--policies",
+            metavar="FILE",
+            show_default=False,
+            help="Policies, to see which views the visas open.",
+        ),
+    ] = None,
+) -> Answer:
+    """Show which of a researcher's visas count now, and why the others do not."""
+    trusted = visas.read_issuers(read_given(issuers, documents.FILE_BYTES_MAX))
+    read = visas.read_passport(read_given(passport, documents.FILE_BYTES_MAX), trusted)
+    now_s = session.clock_ms / 1000
+    opened = None
+    if policies is not None:
+        sound = [one.visa for one in read if not one.fault]
+        opened = visa_requirements.read_policies(read_given(policies, documents.FILE_BYTES_MAX)).views(
+            sound, now_s
+        )
+    return output.visas(read, now_s, opened)
+
+
+@app.command(
+    "check",
+    epilog=example(
+        "consilium datasets check 5b0c… passport.json request.json --for node-1 --issuers issuers.json "
+        "--terms offer.json --out word.json --node demo/node-0"
+    ),
+)
+@signed(by=institution)
+async def check(
+    session: Session,
+    offer: OfferArgument,
+    passport: Annotated[
+        Path, typer.Argument(metavar="PASSPORT", show_default=False, help="The researcher's GA4GH passport.")
+    ],
+    request: RequestArgument,
+    buyer: Annotated[
+        bytes,
+        typer.Option(
+            "--for",
+            metavar="WHO",
+            parser=identity_id,
+            autocompletion=completion.names,
+            show_default=False,
+            help="Which institution orders for the researcher.",
+        ),
+    ],
+    issuers: IssuersOption,
+    out: Out,
+    terms: Annotated[
+        Path | None,
+        typer.Option(
+            "--terms",
+            metavar="FILE",
+            show_default=False,
+            help="The offer's own file, where it names who is approved, or which visas it asks for.",
+        ),
+    ] = None,
+    order: Annotated[
+        bytes | None,
+        typer.Option(
+            "--renew",
+            metavar="ORDER",
+            parser=identifier("an order's id"),
+            show_default=False,
+            help="For an order that stands, whose permission ends.",
+        ),
+    ] = None,
+    diseases: Diseases = None,
+) -> Answer:
+    """Look at a researcher's visas, and write the word with which their institution orders. It names no person.
+
+    Compare the names in the request with the visas: what the file says of user, institution, project and ethics
+    approval, this institution vouches for.
+    """
+    trusted = visas.read_issuers(read_given(issuers, documents.FILE_BYTES_MAX))
+    read = visas.read_passport(read_given(passport, documents.FILE_BYTES_MAX), trusted)
+    wanted = documents.read_request(read_given(request, documents.FILE_BYTES_MAX), diseases)
+    own = (
+        None if terms is None else documents.read_offer(read_given(terms, documents.FILE_BYTES_MAX), diseases)
+    )
+    if order is None:
+        offered = (await queries.offer(session, offer)).offered.offer
+    else:
+        offered = (await queries.order(session, order)).offer
+    researcher_checks.require_own_file(own, offered.terms, await queries.leaflet(session, offered))
+    named, asked = (own.named, own.demands) if own else ({}, ())
+    found = researcher_checks.look(read, wanted, named, asked, trusted, session.clock_ms / 1000)
+    if order is None:
+        await _require_use(session, offer, wanted, found.met, is_named=own is not None)
+    word = await client.vouch(session, offer, buyer, found.met, int(found.until_s * 1000), order)
+    write_new(out, encode_json(researcher_checks.written(offer, word)) + b"\n")
+    value = {"word": str(out), "met": found.met, "until_ms": word.until_ms}
+    told = f"met: {', '.join(found.met)}; " if found.met else ""
+    return Answer(value, f"{out}: {told}until {when(word.until_ms)}. Give it to the institution that orders")
+
+
+async def _require_use(
+    session: Session, offer: bytes, wanted: documents.Request, met: list[duo.Condition], *, is_named: bool
+) -> None:
+    """A word that cannot order is not written. Raises Refused `datasets.forbidden`."""
+    answer = await client.judge(session, await queries.offer(session, offer), wanted.asked, met)
+    if answer.verdict == "no":
+        missing = answer.code in documents.NAMED and not is_named
+        raise FORBIDDEN(
+            str(answer).removeprefix("no: ")
+            + (". Who is approved stands in the offer's own file: give it with --terms" if missing else "")
+        )

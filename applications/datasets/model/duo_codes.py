@@ -1,0 +1,82 @@
+"""The codes of GA4GH's Data Use Ontology as people and files write them: by shorthand, id or label.
+
+Source: EBISPOT/DUO, release 2021-02-23, CC-BY-4.0.
+"""
+
+from __future__ import annotations
+
+import csv
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from io import StringIO
+from typing import Final
+
+from consilium.applications.datasets.contract.duo import CODES
+from consilium.applications.datasets.errors import BAD_OFFER, BAD_ONTOLOGY
+from consilium.runtime.encodings import as_utf8
+
+PUBLISHED: Final[Mapping[str, tuple[str, str]]] = {
+    "CC": ("DUO:0000043", "clinical care use"),
+    "COL": ("DUO:0000020", "collaboration required"),
+    "DS": ("DUO:0000007", "disease specific research"),
+    "GRU": ("DUO:0000042", "general research use"),
+    "GS": ("DUO:0000022", "geographical restriction"),
+    "GSO": ("DUO:0000016", "genetic studies only"),
+    "HMB": ("DUO:0000006", "health or medical or biomedical research"),
+    "IRB": ("DUO:0000021", "ethics approval required"),
+    "IS": ("DUO:0000028", "institution specific restriction"),
+    "MOR": ("DUO:0000024", "publication moratorium"),
+    "NCU": ("DUO:0000046", "non-commercial use only"),
+    "NMDS": ("DUO:0000015", "no general methods research"),
+    "NPOA": ("DUO:0000044", "population origins or ancestry research prohibited"),
+    "NPU": ("DUO:0000045", "not for profit organisation use only"),
+    "NPUNCU": ("DUO:0000018", "not for profit, non commercial use only"),
+    "NRES": ("DUO:0000004", "no restriction"),
+    "POA": ("DUO:0000011", "population origins or ancestry research only"),
+    "PS": ("DUO:0000027", "project specific restriction"),
+    "PUB": ("DUO:0000019", "publication required"),
+    "RS": ("DUO:0000012", "research specific restrictions"),
+    "RTN": ("DUO:0000029", "return to database or resource"),
+    "TS": ("DUO:0000025", "time limit on use"),
+    "US": ("DUO:0000026", "user specific restriction"),
+}
+"""The id and the label of each."""
+
+_BY_NAME: Final = {
+    name.casefold(): code for code, (number, label) in PUBLISHED.items() for name in (code, number, label)
+}
+_ID: Final = re.compile(r"(?:.*[/#])?DUO[_:](\d{7})", re.IGNORECASE)
+
+
+def code(text: str) -> str:
+    """A code by its shorthand, id, address or label. Raises Refused `datasets.bad_offer`."""
+    plain = " ".join(text.split())
+    number = _ID.fullmatch(plain)
+    found = _BY_NAME.get(f"duo:{number[1]}" if number else plain.casefold())
+    if found is None:
+        raise BAD_OFFER(
+            f"{plain[:64]!r} is no code of the Data Use Ontology: there are {', '.join(sorted(CODES))}"
+        )
+    return found
+
+
+@dataclass(frozen=True, slots=True)
+class Release:
+    """The ontology as its makers publish it, as a table: how many rows it has, which codes to give to data, and which
+    of them this program does not know."""
+
+    rows: int
+    codes: tuple[str, ...]
+    unknown: tuple[str, ...]
+
+
+def read_release(raw: bytes) -> Release:
+    """Rows without a shorthand are groups of codes. Raises Refused `datasets.bad_ontology`."""
+    rows = list(csv.DictReader(StringIO(as_utf8(raw).decode("utf-8", "replace"))))
+    if not rows or not {"id", "shorthand"} <= set(rows[0]):
+        raise BAD_ONTOLOGY("a release of the Data Use Ontology is a table with the columns id and shorthand")
+    found = {str(row["shorthand"] or "").strip(): str(row["id"] or "").strip() for row in rows}
+    codes = tuple(one for one in found if one)
+    unknown = tuple(one for one in codes if PUBLISHED.get(one, ("", ""))[0] != found[one])
+    return Release(len(rows), codes, unknown)

@@ -1,0 +1,120 @@
+"""Diseases and what they belong to, as ontologies are published: Mondo's OBO file, or a table.
+
+The ledger has the lines that an institution's terms need (`datasets.place`). A disease can stand below several others,
+as lung cancer is a cancer and a lung disorder.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from consilium.applications.datasets.contract import WIDER_MAX, Placed
+from consilium.applications.datasets.errors import BAD_ONTOLOGY, BAD_REQUEST
+from consilium.formats import csv_reader
+
+FILE_BYTES_MAX: Final = 256 * 1024 * 1024
+COLUMNS: Final = {"id": ("id", "code"), "parent": ("parent", "parents", "is_a"), "label": ("label", "name")}
+
+_CODE: Final = re.compile(r"(?:.*[/#])?([A-Za-z]{2,12})[:_]([0-9A-Za-z]{1,16})")
+_TERM: Final = re.compile(r"^\[(\w+)\]\s*$", re.MULTILINE)
+_TAG: Final = re.compile(r"^(id|name|is_a|is_obsolete): *(.*?)(?: *[!{].*)?$", re.MULTILINE)
+
+
+@dataclass(frozen=True, slots=True)
+class Ontology:
+    """By its code, directly below which others a disease is; and codes by their labels."""
+
+    wider: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    labels: Mapping[str, str] = field(default_factory=dict)
+
+    def code(self, text: str) -> str:
+        """A disease by its code, however that is written, or by its label. Raises Refused `datasets.bad_request`."""
+        found = code_of(text) or self.labels.get(_folded(text))
+        if found is None:
+            raise BAD_REQUEST(f"the disease {text[:64]!r}: give its code, such as MONDO:0005105 for melanoma")
+        return found
+
+    def lines(self, below: Iterable[str] = ()) -> list[Placed]:
+        """What the ledger is told: all lines, or those of some diseases and all that are narrower. Raises Refused
+        `datasets.bad_ontology`."""
+        wanted = set(below)
+        unknown = sorted(wanted.difference(self.wider))
+        if unknown:
+            raise BAD_ONTOLOGY(f"it has no {unknown[0]}")
+        narrower: dict[str, list[str]] = {}
+        for one, wider in self.wider.items():
+            for each in wider:
+                narrower.setdefault(each, []).append(one)
+        waiting = list(wanted)
+        while waiting:
+            found = [one for one in narrower.get(waiting.pop(), ()) if one not in wanted]
+            wanted.update(found)
+            waiting += found
+        return [Placed(one, list(wider)) for one, wider in self.wider.items() if not below or one in wanted]
+
+
+def code_of(text: str) -> str | None:
+    """`MONDO:0005105`, `mondo_0005105` or its address, as the first; None where it is no code."""
+    found = _CODE.fullmatch(text.strip())
+    return f"{found[1].upper()}:{found[2]}" if found else None
+
+
+def read(raw: bytes) -> Ontology:
+    """An OBO file, or a table with the columns id, parent and label, where a disease with several parents has a row for
+    each or names them all. Raises Refused `datasets.bad_ontology`."""
+    try:
+        text = csv_reader.text_of(raw).replace("\r\n", "\n")
+    except ValueError as error:
+        raise BAD_ONTOLOGY(str(error)) from None
+    wider: dict[str, dict[str, None]] = {}
+    labels: dict[str, str] = {}
+    for one, parents, label in _obo(text) if _TERM.search(text) else _table(text):
+        code = code_of(one)
+        if code is None:
+            raise BAD_ONTOLOGY(f"{one[:64]!r} is no code of a disease")
+        known = wider.setdefault(code, {})
+        known.update(dict.fromkeys(filter(None, map(code_of, parents))))
+        if len(known) > WIDER_MAX:
+            raise BAD_ONTOLOGY(f"{code} is below more than {WIDER_MAX} others")
+        if label:
+            labels.setdefault(_folded(label), code)
+    if not wider:
+        raise BAD_ONTOLOGY("it is empty")
+    return Ontology({one: tuple(known) for one, known in wider.items()}, labels)
+
+
+def _obo(text: str) -> Iterable[tuple[str, list[str], str]]:
+    """The terms that are in use."""
+    parts = _TERM.split(text)
+    for kind, body in zip(parts[1::2], parts[2::2], strict=True):
+        tags: dict[str, list[str]] = {}
+        for name, value in _TAG.findall(body):
+            tags.setdefault(name, []).append(value)
+        if kind == "Term" and tags.get("is_obsolete") != ["true"] and code_of(tags.get("id", [""])[0]):
+            yield tags["id"][0], tags.get("is_a", []), tags.get("name", [""])[0]
+
+
+def _table(text: str) -> Iterable[tuple[str, list[str], str]]:
+    try:
+        headings, rows = csv_reader.table_of(text.encode(), COLUMNS["parent"])
+    except ValueError as error:
+        raise BAD_ONTOLOGY(str(error)) from None
+    names = {name.casefold(): name for name in headings}
+    found = {
+        wanted: next((names[one] for one in spelled if one in names), None)
+        for wanted, spelled in COLUMNS.items()
+    }
+    if found["id"] is None or found["parent"] is None:
+        raise BAD_ONTOLOGY("it is neither an OBO file nor a table with the columns id and parent")
+    for _, cells in rows:
+        row = dict(zip(headings, cells, strict=True))
+        one, parents, label = (row.get(found[name] or "", "").strip() for name in COLUMNS)
+        if one:
+            yield one, re.split(r"[|;,\s]+", parents), label
+
+
+def _folded(text: str) -> str:
+    return " ".join(text.split()).casefold()

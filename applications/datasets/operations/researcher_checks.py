@@ -1,0 +1,114 @@
+"""Looking at a researcher: which visas count, what the terms ask of them, and the word that the buyer hands in.
+
+A word goes from the institution that looked to the one that orders, as a small file. It names no person.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import Annotated, Final, NamedTuple
+
+import msgspec
+
+from consilium.applications.datasets.contract import Word, duo
+from consilium.applications.datasets.errors import BAD_OFFER, NOT_MET
+from consilium.applications.datasets.formats.documents import Described, Request
+from consilium.applications.datasets.model import visa_requirements
+from consilium.applications.datasets.model.visa_requirements import Demand
+from consilium.applications.datasets.model.visas import Read
+from consilium.applications.datasets.operations.queries import Leaflet
+from consilium.client.rpc.values import Hex16, Hex32, Hex64
+
+FORMAT: Final = "consilium-datasets-word/1"
+ISSUERS_TOLD_MAX: Final = 8
+
+
+class Looked(NamedTuple):
+    """What was found: the conditions that are met, and until when (seconds since 1970)."""
+
+    met: list[duo.Condition]
+    until_s: float
+
+
+def look(
+    read: Sequence[Read],
+    request: Request,
+    named: Mapping[str, frozenset[str]],
+    wanted: Sequence[Demand],
+    issuers: Collection[str],
+    now_s: float,
+) -> Looked:
+    """Whether somebody with these visas may ask, and for how long. Without demands one visa that counts is enough.
+
+    An approved user is one whose visa was made out to that name. Raises Refused `datasets.not_met`, which says of each
+    visa why it does not count.
+    """
+    sound = [one.visa for one in read if not one.fault]
+    counting = [one for one in sound if visa_requirements.counts(one, sound, now_s)]
+    if not counting:
+        judged = zip(read, visa_requirements.verdicts(read, now_s), strict=True)
+        why = "; ".join(f"{one.visa.type}: {verdict.removeprefix('no: ')}" for one, verdict in judged)
+        raise NOT_MET(f"{why}. Accepted are visas of {', '.join(sorted(issuers)[:ISSUERS_TOLD_MAX])}")
+    if len({(one.issuer, one.subject) for one in counting if one.subject}) > len(
+        {one.issuer for one in counting}
+    ):
+        raise NOT_MET("they are visas of several people: give those of the researcher alone")
+    missing = next((one for one in wanted if not one.is_met(sound, now_s)), None)
+    if missing is not None:
+        raise NOT_MET(
+            f"asked for is {missing.type}" + (f" {', '.join(missing.value)}" if missing.value else "")
+        )
+    lasting = [(visa, visa_requirements.ends_s(visa, sound, now_s)) for visa in counting]
+    ends = [max(end for visa, end in lasting if one.fits(visa)) for one in wanted]
+    met = request.met(named)
+    if "US" in met and request.user not in {one.subject for one in counting}:
+        met.remove("US")
+    return Looked(met, min(ends) if ends else max(end for _, end in lasting))
+
+
+def require_own_file(own: Described | None, terms: duo.Terms, leaflet: Leaflet) -> None:
+    """Without the offer's very file, nobody would look for the visas that it asks for. Raises Refused
+    `datasets.bad_offer`."""
+    if own is not None and own.terms != terms:
+        raise BAD_OFFER(f"--terms is the file of another offer: this one has {' '.join(terms.codes)}")
+    if missing := set(leaflet.visas).difference(one.type for one in (own.demands if own else ())):
+        raise BAD_OFFER(f"the offer asks for the visa {min(missing)}: give its own file with --terms")
+
+
+class Written(msgspec.Struct, frozen=True):
+    """A word as a file, with the offer that it is for."""
+
+    format: Annotated[str, msgspec.Meta(max_length=64)]
+    offer: Hex16
+    order: Hex16
+    checker: Hex16
+    key: Hex32
+    met: list[duo.Condition]
+    until_ms: int
+    signature: Hex64
+
+    @property
+    def word(self) -> Word:
+        """What the ledger is given."""
+        return Word(
+            bytes(self.order),
+            bytes(self.checker),
+            bytes(self.key),
+            self.met,
+            self.until_ms,
+            bytes(self.signature),
+        )
+
+
+def written(offer: bytes, word: Word) -> Written:
+    """To be handed to the buyer."""
+    return Written(
+        FORMAT,
+        Hex16(offer),
+        Hex16(word.order),
+        Hex16(word.checker),
+        Hex32(word.key),
+        word.met,
+        word.until_ms,
+        Hex64(word.signature),
+    )

@@ -1,0 +1,1 @@
+"""The `consilium devices` commands."""

@@ -1,0 +1,227 @@
+"""`consilium devices plan`, `watch`, `looks`, `answer`, `close`: when somebody has to look, and who does."""
+
+from __future__ import annotations
+
+from functools import partial
+from secrets import token_bytes
+from typing import Annotated
+
+import typer
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import duration, identity_id
+from consilium.appkit.cli.nodes import Node
+from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.signing import anybody, signed
+from consilium.applications.devices import client, contract
+from consilium.applications.devices.cli import context, output
+from consilium.applications.devices.cli.context import AllOption, BookOption, LooksArgument, WhoOption, opened
+from consilium.applications.devices.model.alert_rules import read_rules
+from consilium.applications.devices.model.entries import SALT_BYTES
+from consilium.applications.devices.store import alerts, assignments
+from consilium.applications.devices.store.alerts import Plan
+from consilium.applications.devices.workflows.hub import asked_by_others, follow
+from consilium.client.session import Session, new_id
+from consilium.ledger.errors import Refused
+
+app = group()
+
+PlanArgument = Annotated[str, typer.Argument(metavar="PLAN", show_default=False, help="The plan's name.")]
+
+
+@app.command(
+    "plan",
+    epilog=example(
+        "consilium devices plan lungs 'oxygen saturation below 90 % in three readings in a row' --ask lee --ask kim "
+        "--node demo/node-0",
+        "consilium devices plan lungs --end --node demo/node-0",
+    ),
+)
+@signed(by=anybody)
+async def plan(
+    session: Session,
+    chosen: Node,
+    name: PlanArgument,
+    rules: Annotated[
+        list[str] | None,
+        typer.Argument(
+            metavar="[RULE]...", show_default=False, help="When somebody has to look, as a sentence."
+        ),
+    ] = None,
+    ask: WhoOption = (),  # type: ignore[assignment]
+    within: Annotated[
+        int,
+        typer.Option(
+            "--within", metavar="TIME", parser=duration, help="How long each has before the next is asked."
+        ),
+    ] = 15 * contract.MINUTE_MS,
+    end: Annotated[bool, typer.Option("--end", help="The plan ends.")] = False,
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """Say when somebody has to look at a patient's readings, who is asked, and who is asked next.
+
+    A rule is a sentence: *systolic blood pressure above 180 mmHg*, *no reading for 24 hours*. `watch` says for whom the
+    plan is. It stands on the ledger before anybody is asked by it, and nobody reads the rules there.
+    """
+    async with opened(session, chosen, book) as known:
+        before = next((one for one in await known.book.ask(alerts.plans) if one.name == name), None)
+        if end:
+            ended = await known.book.ask(partial(alerts.plan_of, name=name))
+            try:
+                await client.plan(session, ended.id, bytes(32), (), 1)
+            except Refused as refusal:
+                if refusal.code != contract.UNKNOWN_PLAN.code:  # it ended, and the program was killed
+                    raise
+            await known.book.change(partial(alerts.drop_plan, name=name), of_devices=True)
+            return Answer({"name": name}, f"plan {name} has ended, and watches nobody")
+        if not rules or not ask:
+            raise Refused("cli.bad_value", "give a rule at least, and whom to --ask")
+        read = read_rules(rules)
+        text = "\n".join(one.text for one in read)
+        salt = token_bytes(SALT_BYTES)
+        made = Plan(
+            name, new_id() if before is None else before.id, salt, text, ask, within // contract.MINUTE_MS
+        )
+        await client.plan(session, made.id, contract.rules_digest(salt, text), ask, made.minutes)
+        await known.book.change(partial(alerts.keep_plan, plan=made), of_devices=True)
+        return output.plans([made], await known.book.ask(alerts.watched))
+
+
+@app.command("plans", epilog=example("consilium devices plans --node demo/node-0"))
+@signed(by=anybody)
+async def plans(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
+    """List the plans: when somebody has to look, who is asked in which order, and for how many patients."""
+    async with opened(session, chosen, book) as known:
+        return output.plans(await known.book.ask(alerts.plans), await known.book.ask(alerts.watched))
+
+
+@app.command(
+    "watch",
+    epilog=example(
+        "consilium devices watch lungs --patient ada --node demo/node-0",
+        "consilium devices watch lungs --all --node demo/node-0",
+    ),
+)
+@signed(by=anybody)
+async def watch(
+    session: Session,
+    chosen: Node,
+    name: PlanArgument,
+    patient: Annotated[
+        list[bytes] | None,
+        typer.Option(
+            "--patient", metavar="ID", parser=identity_id, show_default=False, help="Who; may be given again."
+        ),
+    ] = None,
+    everybody: Annotated[bool, typer.Option("--all", help="All patients who have a device now.")] = False,
+    ends: Annotated[bool, typer.Option("--stop", help="Not any more.")] = False,
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """Hold patients' readings against a plan from now on."""
+    async with opened(session, chosen, book) as known:
+        now_ms = session.clock_ms
+        if everybody:
+            held = await known.book.ask(partial(assignments.held, time_ms=now_ms))
+            patient = list(dict.fromkeys(one.person for one in held if one.person is not None))
+        if not patient:
+            raise Refused("cli.bad_value", "name patients with --patient, or give --all")
+        for who in patient:
+            await known.book.change(
+                partial(alerts.watch, who=who, plan=name, now_ms=now_ms, is_on=not ends), of_devices=True
+            )
+    who_ = patient[0].hex() if len(patient) == 1 else f"{len(patient)} patients"
+    told = f"Plan {name} {'ends' if ends else 'is followed from now on'} for {who_}. {output.NOT_WOKEN}"
+    return Answer({"patients": [who.hex() for who in patient], "plan": name, "is_watched": not ends}, told)
+
+
+@app.command("looks", epilog=example("consilium devices looks --node demo/node-0"))
+@signed(by=anybody)
+async def looks_(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
+    """List what somebody has to look at: whom it is about, why, since when, and whose turn it is."""
+    async with opened(session, chosen, book) as known:
+        waiting = await follow(session, known.book)
+        found = await client.looks(session, [one.id for one in waiting])
+        others = await asked_by_others(session, known.book, known.owner)
+        return output.looks(waiting, found, others, await session.tip_ms(), known.zone)
+
+
+@app.command("flag", epilog=example("consilium devices flag lungs --patient ada --node demo/node-0"))
+@signed(by=anybody)
+async def flag(
+    session: Session, chosen: Node, name: PlanArgument, patient: options.Patient, *, book: BookOption = None
+) -> Answer:
+    """Have somebody look at a patient by a plan, without a reading that says so."""
+    async with opened(session, chosen, book) as known:
+        meant = await known.book.ask(partial(alerts.plan_of, name=name))
+        now_ms = session.clock_ms
+        async with known.book.alone():  # the gateway flags what it finds, too
+            look = await known.book.change(partial(alerts.ask_for, who=patient, plan=name, now_ms=now_ms))
+            await client.flag(session, look, meant.id)
+            await known.book.change(partial(alerts.flagged, look=look, flagged_ms=now_ms))
+    return Answer(
+        {"look": look.hex(), "patient": patient.hex()}, f"{look.hex()}: somebody is asked. {output.NOT_WOKEN}"
+    )
+
+
+@app.command("answer", epilog=example("consilium devices answer 5b0c --node demo/node-0 --wallet lee.wallet"))
+@signed(by=anybody)
+async def answer(
+    session: Session,
+    chosen: Node,
+    look: LooksArgument = None,
+    everything: AllOption = False,
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """Say that you look at it now, as whoever's turn it is. That is on the record."""
+    async with opened(session, chosen, book) as known:
+        await follow(session, known.book)
+        others = await asked_by_others(session, known.book, known.owner)
+        meant = await context.looks_meant(known.book, others, look, "flagged" if everything else None)
+        for one, of in meant.items():
+            await client.answer(session, one)
+            if of is not None:
+                await known.book.change(
+                    partial(alerts.answered, look=one, who=session.identity, time_ms=session.clock_ms)
+                )
+    return output.answered(meant, others)
+
+
+@app.command(
+    "close",
+    epilog=example(
+        "consilium devices close 5b0c --note 'sensor was loose' --node demo/node-0 --wallet lee.wallet"
+    ),
+)
+@signed(by=anybody)
+async def close(
+    session: Session,
+    chosen: Node,
+    look: LooksArgument = None,
+    note: Annotated[
+        str,
+        typer.Option(
+            "--note", metavar="TEXT", show_default=False, help="What it was: it goes into the chart."
+        ),
+    ] = "",
+    everything: AllOption = False,
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """Say that nobody needs to look any more."""
+    async with opened(session, chosen, book) as known:
+        await follow(session, known.book)
+        others = await asked_by_others(session, known.book, known.owner)
+        meant = await context.looks_meant(known.book, others, look, "answered" if everything else None)
+        for one, of in meant.items():
+            await client.close(session, one)
+            if of is not None:
+                await known.book.change(partial(alerts.closed, look=one, time_ms=session.clock_ms, note=note))
+    value = {"closed": [one.hex() for one in meant], "note": note}
+    told = f"closed: {', '.join(one.hex() for one in meant) or 'nothing'}"
+    if note and None in meant.values():
+        told += ". Your note is in no chart: tell it to who asked you, for only they know whom it is about"
+    return Answer(value, told)

@@ -1,0 +1,273 @@
+"""`consilium devices gateway`, and all that is about gateways: their keys, what they anchor, and proofs of it."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from contextlib import AsyncExitStack
+from functools import partial
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import digits, duration, identity_id, passphrase
+from consilium.appkit.cli.nodes import Node
+from consilium.appkit.cli.output import Answer, Report, example, say
+from consilium.appkit.cli.signing import anybody, committed, institution, nobody, signed
+from consilium.applications.devices import client
+from consilium.applications.devices.cli import output
+from consilium.applications.devices.cli.context import BookOption, DeviceArgument, opened
+from consilium.applications.devices.store import assignments
+from consilium.applications.devices.store.pruning import KEPT_MS, KEPT_MS_MIN
+from consilium.applications.devices.workflows import listener, proofs
+from consilium.applications.devices.workflows.hub import Done, Gateway, is_away
+from consilium.client.session import Session
+from consilium.client.user_files import free_path, read_given, write_new
+from consilium.client.wallet import Wallet, save
+from consilium.ledger.errors import Refused
+
+FILE_BYTES_MAX: Final = 64 * 1024 * 1024
+LOOK_EVERY_S: Final = 1.0
+
+app = group()
+
+
+@app.command(
+    "gateway",
+    epilog=example(
+        "consilium devices gateway --listen 7070 --node demo/node-0",
+        "consilium devices gateway export.json --node demo/node-0",
+    ),
+)
+@signed(by=anybody)
+async def gateway(
+    session: Session,
+    chosen: Node,
+    report: Report,
+    files: Annotated[
+        list[Path] | None,
+        typer.Argument(
+            metavar="[FILE]...",
+            show_default="standard input",
+            help="Readings: one a line, FHIR R4, Open mHealth, or a table.",
+        ),
+    ] = None,
+    listen: Annotated[
+        int | None,
+        typer.Option(
+            "--listen",
+            metavar="PORT",
+            min=0,
+            max=65_535,
+            show_default=False,
+            help="Go on, and take lines from this port of this computer.",
+        ),
+    ] = None,
+    device: Annotated[
+        str,
+        typer.Option("--device", metavar="DEVICE", show_default=False, help="Which device a table is of."),
+    ] = "",
+    keep: Annotated[
+        int,
+        typer.Option(
+            "--keep",
+            metavar="TIME",
+            parser=duration,
+            show_default="400d",
+            help="How long the book has what came, 35d at least: longer than your devices do.",
+        ),
+    ] = KEPT_MS,
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """Take in what devices send, and anchor it each minute. Days that are over go into the charts.
+
+    Each line that comes by the port gets an answer once it is safe: a sender who hears none sends it again, and it
+    counts once. The program may be ended at any moment, and started again.
+    """
+    if keep < KEPT_MS_MIN:
+        raise Refused("cli.bad_value", "--keep: 35d at least")
+    async with opened(session, chosen, book) as known, AsyncExitStack() as stack:
+        at = Gateway(session, known.book, known.owner, _recorder(session, chosen), kept_ms=keep)
+        await at.begin()
+        tally, wrong = listener.Tally(), []
+        for path in files or ():
+            names = (device,) if device else ()
+            raw = read_given(path, FILE_BYTES_MAX)
+            try:
+                found = await listener.take_file(at, raw, known.zone, names, tally)
+            except Refused as refusal:
+                raise Refused(refusal.code, f"{path}: {refusal.detail}") from None
+            wrong += [{"file": str(path), **one} for one in found]
+            so_far = output.taken(tally, wrong, Done(0, 0, ()))
+            report.stands(so_far.value, partial(say, text=str(so_far.shown)))
+        if listen is not None:
+            port = await stack.enter_async_context(listener.serving(at, listen, known.zone, tally))
+            report.note(f"listening on {listener.HOST}:{port}; Ctrl-C ends it. {output.NOT_WOKEN}")
+            await _for_ever(at, report, tally)
+        if not files:
+            async with asyncio.TaskGroup() as tasks:
+                ticking = tasks.create_task(_for_ever(at, report, tally))
+                await listener.take_input(at, sys.stdin.buffer, known.zone, tally)
+                ticking.cancel()
+        done = await at.tick(is_last=True)
+    return output.taken(tally, wrong, done)
+
+
+async def _for_ever(at: Gateway, report: Report, tally: listener.Tally) -> None:
+    """Do each minute what is to be done then. A network that is away is waited for."""
+    minute, is_told = 0, False
+    while True:
+        if at.minute != minute or await at.has_news():
+            minute = at.minute
+            try:
+                done = await at.tick()
+            except Refused as refusal:
+                if not is_away(refusal):
+                    raise
+                if not is_told:
+                    report.note(f"{refusal}: what comes is kept, and anchored later")
+                is_told = True
+            else:
+                is_told = False
+                _say(report, done, tally)
+        await asyncio.sleep(LOOK_EVERY_S)
+
+
+def _say(report: Report, done: Done, tally: listener.Tally) -> None:
+    told = output.minute(done, tally)
+    if told:
+        report.note(told)
+
+
+def _recorder(session: Session, chosen: Node) -> Session | None:
+    """Who records days: whoever signs, unless that is a gateway; then the institution, where its wallet is at hand."""
+    if session.wallet.role != "application":
+        return session
+    try:
+        wallet = chosen.institution()
+    except Refused:
+        return None
+    return Session(session.rpc, session.genesis, wallet, clock_ms=lambda: session.clock_ms)
+
+
+@app.command("anchor", epilog=example("consilium devices anchor --node demo/node-0"))
+@signed(by=anybody)
+async def anchor(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
+    """Do now what the gateway does each minute: anchor, have people look, and record days that are over."""
+    async with opened(session, chosen, book) as known:
+        at = Gateway(session, known.book, known.owner, _recorder(session, chosen))
+        await at.begin()
+        return output.taken(listener.Tally(), [], await at.tick(is_last=True))
+
+
+@app.command("enrol", epilog=example("consilium devices enrol ward-3.wallet --node demo/node-0"))
+@signed(by=institution)
+async def enrol(
+    session: Session,
+    out: Annotated[
+        Path,
+        typer.Argument(
+            metavar="FILE", parser=free_path, show_default=False, help="Where the gateway's new wallet goes."
+        ),
+    ],
+    passphrase_file: options.PassphraseFile = None,
+) -> Answer:
+    """Make a key for a gateway that stands elsewhere, and let it anchor for this institution.
+
+    It runs as `consilium devices gateway --wallet FILE`, with a book of its own.
+    """
+    wallet = Wallet.create(out.stem, "application")
+    await asyncio.to_thread(save, wallet, out, passphrase(passphrase_file, str(out), confirm=True))
+    made = await client.enrol(session, wallet)
+    return Answer({"gateway": made.hex(), "file": str(out)}, f"gateway {made.hex()}: its wallet is {out}")
+
+
+@app.command("revoke", epilog=example("consilium devices revoke 3a41… --node demo/node-0"))
+@signed(by=institution)
+async def revoke(
+    session: Session,
+    gateway: Annotated[
+        bytes,
+        typer.Argument(
+            metavar="GATEWAY", parser=identity_id, show_default=False, help="Its id: see `gateways`."
+        ),
+    ],
+) -> Answer:
+    """End what a gateway may do: it was stolen, or is no longer needed. What it anchored stays."""
+    done = await client.revoke(session, gateway)
+    return Answer(
+        {"gateway": gateway.hex(), **committed(done)}, f"gateway {gateway.hex()} anchors nothing more"
+    )
+
+
+@app.command("gateways", epilog=example("consilium devices gateways --node demo/node-0"))
+@signed(by=anybody)
+async def gateways(session: Session, chosen: Node, *, book: BookOption = None) -> Answer:
+    """List this institution's gateways: which are silent since when, and how many minutes are missing."""
+    async with opened(session, chosen, book) as known:
+        found = await client.gateways(session, known.owner.who)
+        return output.gateways(found, session.clock_ms, known.zone)
+
+
+# --- proofs ---------------------------------------------------------------------------------------------------------
+
+
+@app.command(
+    "prove", epilog=example("consilium devices prove 4711 41 --out reading.proof --node demo/node-0")
+)
+@signed(by=anybody)
+async def prove(
+    session: Session,
+    chosen: Node,
+    device: DeviceArgument,
+    number: Annotated[
+        int, typer.Argument(metavar="NUMBER", min=0, show_default=False, help="Of the reading.")
+    ],
+    out: Annotated[
+        Path,
+        typer.Option(
+            "--out", metavar="FILE", parser=free_path, show_default=False, help="Where the proof goes."
+        ),
+    ],
+    run: Annotated[
+        int | None,
+        typer.Option(
+            "--run", metavar="RUN", min=0, show_default="the newest", help="Of the device's counter."
+        ),
+    ] = None,
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """Write a proof that a reading came when it did, and was not changed since. It shows no other reading."""
+    async with opened(session, chosen, book) as known:
+        entry = await known.book.ask(partial(assignments.entry_of, device=device, run=run, number=number))
+        raw = await proofs.prove(session, known.book, known.owner, entry)
+    write_new(out, raw)
+    return Answer(
+        {"file": str(out), "bytes": len(raw)}, f"{out}: `consilium devices verify` checks it, at any node"
+    )
+
+
+@app.command("verify", epilog=example("consilium devices verify reading.proof --node demo/node-1"))
+@signed(by=nobody)
+async def verify(
+    session: Session,
+    file: Annotated[Path, typer.Argument(metavar="FILE", show_default=False, help="What `prove` wrote.")],
+    trusted: Annotated[
+        bytes | None,
+        typer.Option(
+            "--trusted-header",
+            metavar="HASH",
+            parser=digits(32, "a header's hash"),
+            show_default="the network's genesis",
+            help="Demand that it rests on this header, whose hash you know from elsewhere.",
+        ),
+    ] = None,
+) -> Answer:
+    """Check a proof, and say what came in when. Programs do it without a node: `proving.verify`."""
+    raw = read_given(file, proofs.PROOF_BYTES_MAX)
+    return output.proved(proofs.verify(raw, session.genesis, trusted))

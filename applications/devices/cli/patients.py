@@ -1,0 +1,278 @@
+"""`consilium devices list`, `readings`, `bind`, `release`, `stop`, and the pictures: patients and their devices."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Annotated, Any, Final
+
+import typer
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import duration, identity_id
+from consilium.appkit.cli.nodes import Node
+from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.signing import anybody, signed
+from consilium.applications.devices.cli import output, plot_commands
+from consilium.applications.devices.cli.context import BookOption, DeviceArgument, opened
+from consilium.applications.devices.cli.past_times import HELP as past_times, Past, past
+from consilium.applications.devices.errors import NOT_A_PATIENT
+from consilium.applications.devices.model.acceptance import Binding
+from consilium.applications.devices.store import assignments, patients
+from consilium.applications.devices.store.days import Kept, gaps, readings
+from consilium.client.operations.records.records import general_compartment
+from consilium.client.operations.records.writing import lacks_reason
+from consilium.client.session import Session
+from consilium.contracts.kernel import classes
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.contracts.people import identity
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+
+ROWS_MAX: Final = 500
+
+app = group()
+
+PatientOption = Annotated[
+    bytes | None,
+    typer.Option("--patient", metavar="ID", parser=identity_id, show_default=False, help="The patient's id."),
+]
+SinceOption = Annotated[
+    Past | None,
+    typer.Option(
+        "--since",
+        metavar="TIME",
+        parser=past,
+        show_default="now",
+        help=f"Since when: {past_times}",
+    ),
+]
+
+
+@app.command(
+    "list",
+    epilog=example(
+        "consilium devices list --node demo/node-0", "consilium devices list --silent 24h --node demo/node-0"
+    ),
+)
+@signed(by=anybody)
+async def list_(
+    session: Session,
+    chosen: Node,
+    silent: Annotated[
+        int,
+        typer.Option(
+            "--silent",
+            metavar="TIME",
+            parser=duration,
+            show_default=False,
+            help="Only those silent for so long: 24h.",
+        ),
+    ] = 0,
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """List all patients with a device: who is silent since when, what was measured last, and what is missing today.
+
+    Those stand first at whom somebody has to look, and then those that have been silent for longest.
+    """
+    async with opened(session, chosen, book) as known:
+        now_ms = session.clock_ms
+        rows, count = await known.book.ask(
+            partial(patients.rows, now_ms=now_ms, silent_ms=silent, most=ROWS_MAX)
+        )
+        return output.listed(rows, count, now_ms, known.zone)
+
+
+@app.command(
+    "readings",
+    epilog=example(
+        "consilium devices readings --patient ada --node demo/node-0",
+        "consilium devices readings 4711 --since 2026-03-02 --node demo/node-0",
+    ),
+)
+@signed(by=anybody)
+async def readings_(
+    session: Session,
+    chosen: Node,
+    device: Annotated[
+        str | None,
+        typer.Argument(metavar="[DEVICE]", show_default="all of the patient's", help="Its serial number."),
+    ] = None,
+    patient: PatientOption = None,
+    since: SinceOption = None,
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """List the readings of a patient or a device, with what is missing, late, repeated or corrected.
+
+    Without `--since` those of the last two days.
+    """
+
+    def look(file: Any, since_ms: int) -> tuple[str, list[Kept], list[Any], list[tuple[str, str, int]]]:
+        number = None if device is None else assignments.named(file, device)
+        people = [patient] if patient is not None else []
+        if number is not None and patient is None:
+            people = list({one.person for one in assignments.bindings_of(file, number)})
+        if not people and number is None:
+            raise Refused("cli.bad_value", "name a patient with --patient, or a device")
+        found = [
+            one
+            for who in people
+            for one in readings(file, assignments.known_person(file, who), since_ms, codec.UINT_MAX)
+            if number in (None, one.device)
+        ]
+        found.sort(key=lambda one: one.moment_ms)
+        title = people[0].hex() if number is None else assignments.label_of(file, number)
+        own = assignments.devices_of(file, people[0]) if number is None else [number]
+        return title, found, gaps(file, found), assignments.refused(file, own, since_ms)
+
+    async with opened(session, chosen, book) as known:
+        now_ms = session.clock_ms
+        since_ms = now_ms - 2 * DAY_MS if since is None else since.ms(now_ms, known.zone)
+        title, kept, missing, refused = await known.book.ask(partial(look, since_ms=since_ms))
+        return output.readings(title, kept, missing, refused, known.zone)
+
+
+app.command(
+    "plot",
+    epilog=example(
+        "consilium devices plot --patient ada --out today.png --node demo/node-0",
+        "consilium devices plot --patient ada --since 2026-03-02 --days 30 --what pressure --target 90-135 --out "
+        "march.png --node demo/node-0",
+    ),
+)(plot_commands.plot)
+app.command("plot-file", epilog=example("consilium devices plot-file glucose.csv --out glucose.png"))(
+    plot_commands.plot_file
+)
+
+
+@app.command(
+    "bind",
+    epilog=example(
+        "consilium devices bind 4711 --patient ada --node demo/node-0",
+        "consilium devices bind 4711 --patient ada --since 2026-03-02T09:00:00+01:00 --cleared --node demo/node-0",
+    ),
+)
+@signed(by=anybody)
+async def bind(
+    session: Session,
+    chosen: Node,
+    device: DeviceArgument,
+    patient: options.Patient,
+    since: SinceOption = None,
+    cleared: Annotated[
+        bool,
+        typer.Option(
+            "--cleared", help="Its memory was emptied, so nothing of another patient can come from it."
+        ),
+    ] = False,
+    sensitivity: Annotated[
+        str,
+        typer.Option(
+            "--class", metavar="CLASS", help="Of which class its readings are, as records of this patient."
+        ),
+    ] = classes.NAMES[classes.GENERAL],
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """Give a device to a patient. What it measures from then on goes into the patient's chart, and nobody else's.
+
+    What had come since then already is taken up.
+    """
+    code = next((code for code, name in classes.NAMES.items() if name == sensitivity), None)
+    if code is None:
+        raise Refused(
+            "cli.bad_value", f"{sensitivity[:40]!r}: give one of {', '.join(classes.NAMES.values())}"
+        )
+    if (await session.identity_of(patient)).kind != identity.PATIENT:
+        raise NOT_A_PATIENT(patient.hex())
+    await general_compartment(session, patient)
+    now_ms = session.clock_ms
+
+    def write(file: Any, binding: Binding) -> tuple[int, str, list[str], bool]:
+        known, near = assignments.meant(file, device), []
+        if known is None:
+            near = assignments.near_to(file, device)
+            known = assignments.new_device(file, (device,))
+        others = {one.person for one in assignments.bindings_of(file, known)} - {patient}
+        assignments.bind(file, known, binding, now_ms)
+        return known, assignments.label_of(file, known), near, bool(others)
+
+    async with opened(session, chosen, book) as known:
+        since_ms = now_ms if since is None else since.ms(now_ms, known.zone)
+        binding = Binding(patient, since_ms, is_cleared=cleared, sensitivity=code)
+        number, device, near, was_others = await known.book.change(
+            partial(write, binding=binding), of_devices=True
+        )
+        taken = await known.book.take_up(number)
+        unfounded = await lacks_reason(session, known.owner.who, patient)
+        since_ = output.clock(binding.since_ms, known.zone)
+    said = f"{device} is {patient.hex()}'s since {since_}."
+    said += f" {taken} readings that had come already count." if taken else ""
+    said += f" It is new here, and not the same as {', '.join(near)}." if near else ""
+    if was_others and not cleared:
+        said += (
+            " Somebody else had it before: what it sends without a time counts for nobody until you empty its memory, "
+            "and say so: bind it again with --cleared."
+        )
+    if unfounded:
+        said += (
+            " This institution has no reason on the ledger to record for this patient: readers see the days as not "
+            f"confirmed until the patient confirms them. `consilium records order --patient {patient.hex()} --author "
+            f"{known.owner.who.hex()}`, signed by the patient, gives one."
+        )
+    value = {"device": device, "patient": patient.hex(), "since_ms": binding.since_ms}
+    return Answer({**value, "taken_up": taken, "has_reason": not unfounded}, said)
+
+
+@app.command("release", epilog=example("consilium devices release 4711 --node demo/node-0"))
+@signed(by=anybody)
+async def release(
+    session: Session,
+    chosen: Node,
+    device: DeviceArgument,
+    at: Annotated[
+        Past | None,
+        typer.Option(
+            "--at", metavar="TIME", parser=past, show_default="now", help=f"When it came back: {past_times}"
+        ),
+    ] = None,
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """Take a device back. What it measured until then stays its patient's, also where it arrives later."""
+    now_ms = session.clock_ms
+    async with opened(session, chosen, book) as known:
+        until_ms = now_ms if at is None else at.ms(now_ms, known.zone)
+
+        def write(file: Any) -> tuple[str, Binding]:
+            number = assignments.named(file, device)
+            return assignments.label_of(file, number), assignments.release(file, number, until_ms, now_ms)
+
+        device, was = await known.book.change(write, of_devices=True)
+        until = output.clock(until_ms, known.zone)
+    value = {"device": device, "patient": was.person.hex(), "until_ms": until_ms}
+    return Answer(
+        value,
+        f"{device} was {was.person.hex()}'s until {until}. Empty its memory before the next one gets it.",
+    )
+
+
+@app.command("stop", epilog=example("consilium devices stop 4711 --node demo/node-0"))
+@signed(by=anybody)
+async def stop(session: Session, chosen: Node, device: DeviceArgument, *, book: BookOption = None) -> Answer:
+    """Say that a device is stolen, lost or broken: what it sends from now on counts for nothing, until it is bound
+    anew."""
+    now_ms = session.clock_ms
+
+    def write(file: Any) -> str:
+        number = assignments.named(file, device)
+        assignments.revoke(file, number, now_ms, now_ms)
+        return assignments.label_of(file, number)
+
+    async with opened(session, chosen, book) as known:
+        device = await known.book.change(write, of_devices=True)
+    return Answer(
+        {"device": device, "stopped_ms": now_ms}, f"{device} is stopped: what it sends counts for nothing"
+    )

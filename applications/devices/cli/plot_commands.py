@@ -1,0 +1,215 @@
+"""`consilium devices plot` and `plot-file`: readings as a picture and in words, a patient's or those of a file."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime, time, timedelta
+from decimal import Decimal
+from functools import partial
+from pathlib import Path
+from typing import Annotated, Any, Final, Literal
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+import typer
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.inputs import wall_ms
+from consilium.appkit.cli.nodes import Node
+from consilium.appkit.cli.output import Answer, reporting
+from consilium.appkit.cli.signing import anybody, signed
+from consilium.applications.devices.cli import plot_selection, plots
+from consilium.applications.devices.cli.context import BookOption, opened, zone_here
+from consilium.applications.devices.cli.past_times import HELP as past_times, Past, past
+from consilium.applications.devices.cli.plot_descriptions import Plot, Target, described
+from consilium.applications.devices.formats.readers import read
+from consilium.applications.devices.model.readings import Reading
+from consilium.applications.devices.model.timestamps import HOUR_MS, at, day_of
+from consilium.applications.devices.store import assignments, days
+from consilium.applications.devices.store.days import Kept, Mark
+from consilium.client.session import Session
+from consilium.client.user_files import free_path, read_given, write_new
+from consilium.ledger.errors import Refused
+
+FILE_BYTES_MAX: Final = 32 * 1024 * 1024
+HOURS_ALONE_MS: Final = 6 * HOUR_MS
+"""Readings of less time are drawn without the rest of their day."""
+
+_TARGET: Final = re.compile(r"([0-9]{1,4}(?:\.[0-9])?) ?- ?([0-9]{1,4}(?:\.[0-9])?)")
+
+OutOption = Annotated[
+    Path,
+    typer.Option(
+        "--out",
+        metavar="FILE",
+        parser=free_path,
+        show_default=False,
+        help="Where the picture goes: .png, or .svg for a page.",
+    ),
+]
+WhatOption = Annotated[
+    str,
+    typer.Option(
+        "--what",
+        metavar="WHAT",
+        show_default="what was measured most",
+        help="Such as glucose, pressure, pulse.",
+    ),
+]
+SinceOption = Annotated[
+    Past | None,
+    typer.Option(
+        "--since",
+        metavar="TIME",
+        parser=past,
+        show_default=False,
+        help=f"From when on: {past_times}",
+    ),
+]
+DaysOption = Annotated[
+    int | None,
+    typer.Option("--days", metavar="DAYS", min=1, max=3_660, show_default=False, help="How many days."),
+]
+TargetOption = Annotated[
+    str,
+    typer.Option(
+        "--target",
+        metavar="LOW-HIGH",
+        show_default="70-180 mg/dL for glucose",
+        help="The range in which readings should lie.",
+    ),
+]
+DarkOption = Annotated[bool, typer.Option("--dark", help="For dark pages.")]
+
+
+@signed(by=anybody)
+async def plot(
+    session: Session,
+    chosen: Node,
+    patient: options.Patient,
+    out: OutOption,
+    what: WhatOption = "",
+    since: SinceOption = None,
+    days_: DaysOption = None,
+    target: TargetOption = "",
+    dark: DarkOption = False,
+    *,
+    book: BookOption = None,
+) -> Answer:
+    """Draw a patient's readings: gaps stay gaps, and what was late or corrected is marked. Without a time, today's."""
+    form, wanted = _form(out), _target(target)
+    async with opened(session, chosen, book) as known:
+        now_ms, zone = session.clock_ms, known.zone
+        first_ms, end_ms = _bounds(now_ms if since is None else since.ms(now_ms, zone), days_ or 1, zone)
+        until_ms = min(end_ms, max(now_ms, first_ms + 1))  # nobody has measured tomorrow yet
+
+        def look(file: Any) -> tuple[list[Kept], list[days.Gap]]:
+            found = days.readings(file, assignments.known_person(file, patient), first_ms, until_ms)
+            return found, days.gaps(file, found)
+
+        kept, missing = await known.book.ask(look)
+    drawn = dict(plot_selection.plots(kept, missing, first_ms, until_ms, zone, wanted))
+    return _written(drawn, what, out, partial(plots.draw, form=form, dark=dark))
+
+
+def plot_file(
+    file: Annotated[
+        Path,
+        typer.Argument(
+            metavar="FILE", show_default=False, help="Readings: FHIR R4, Open mHealth, or a table."
+        ),
+    ],
+    out: OutOption,
+    what: WhatOption = "",
+    since: SinceOption = None,
+    days_: DaysOption = None,
+    target: TargetOption = "",
+    zone: Annotated[
+        str,
+        typer.Option(
+            "--zone",
+            metavar="ZONE",
+            show_default="this computer's",
+            help="Where the patient is: Europe/Berlin.",
+        ),
+    ] = "",
+    dark: DarkOption = False,
+    as_json: options.Json = False,
+) -> None:
+    """Draw the readings of a file, without a node: gaps stay gaps. Without a time, all of them."""
+    with reporting(as_json) as report:
+        form, wanted, place = _form(out), _target(target), _zone(zone or zone_here())
+        kept = _as_kept(read(read_given(file, FILE_BYTES_MAX), place).readings)
+        if not kept:
+            raise Refused("cli.bad_value", f"{file}: no reading in it has a time")
+        since_ms = None if since is None else since.moment_ms(wall_ms(), place)
+        first_ms, until_ms = _span(kept, since_ms, days_, place)
+        kept = [one for one in kept if first_ms <= one.moment_ms < until_ms]
+        drawn = dict(plot_selection.plots(kept, (), first_ms, until_ms, place, wanted))
+        report.answer(_written(drawn, what, out, partial(plots.draw, form=form, dark=dark)))
+
+
+# --- inside ---------------------------------------------------------------------------------------------------------
+
+
+def _written(drawn: Mapping[str, Plot], what: str, out: Path, draw: Callable[[Plot], bytes]) -> Answer:
+    """Draw the one that is meant, and say the same in words."""
+    if not drawn:
+        raise Refused("cli.bad_value", "no readings in this time")
+    if what and what not in drawn:
+        raise Refused("cli.bad_value", f"--what {what[:40]}: there is {', '.join(drawn)}")
+    name = what or max(drawn, key=lambda one: max(series.readings for series in drawn[one].series))
+    write_new(out, draw(drawn[name]))
+    said = described(drawn[name])
+    others = [one for one in drawn if one != name]
+    more = f" There is also {', '.join(others)}: see --what." if others else ""
+    return Answer({"file": str(out), "what": name, "others": others, "words": said}, f"{out}: {said}{more}")
+
+
+def _form(out: Path) -> Literal["png", "svg"]:
+    found: dict[str, Literal["png", "svg"]] = {".png": "png", ".svg": "svg"}
+    if out.suffix.lower() not in found:
+        raise Refused("cli.bad_value", f"--out {out}: end it with .png or .svg")
+    return found[out.suffix.lower()]
+
+
+def _target(text: str) -> Target | None:
+    if not text:
+        return None
+    found = _TARGET.fullmatch(text)
+    if found is None or Decimal(found[1]) >= Decimal(found[2]):
+        raise Refused(
+            "cli.bad_value", f"--target {text[:40]!r}: give a low and a high number, such as 70-180"
+        )
+    return Decimal(found[1]), Decimal(found[2])
+
+
+def _zone(name: str) -> ZoneInfo:
+    try:
+        return ZoneInfo(name)
+    except (ZoneInfoNotFoundError, ValueError, OSError):
+        raise Refused("cli.bad_value", f"--zone {name[:40]!r}: give one such as Europe/Berlin") from None
+
+
+def _bounds(since_ms: int, count: int, zone: ZoneInfo) -> tuple[int, int]:
+    """When the first of some days begins, and the last one ends."""
+    first = datetime.combine(day_of(since_ms, zone), time())
+    return at(first, zone), at(first + timedelta(days=count), zone)
+
+
+def _span(kept: Sequence[Kept], since_ms: int | None, count: int | None, zone: ZoneInfo) -> tuple[int, int]:
+    """The days of a file's readings, from some time on; or the minutes of those that a sensor took in a row."""
+    first_ms = min(one.moment_ms for one in kept)
+    last_ms = max(one.moment_ms for one in kept)
+    if since_ms is count is None and 0 < last_ms - first_ms < HOURS_ALONE_MS:
+        return first_ms, last_ms + 1
+    start_ms = first_ms if since_ms is None else since_ms
+    return _bounds(start_ms, count or max(1, (day_of(last_ms, zone) - day_of(start_ms, zone)).days + 1), zone)
+
+
+def _as_kept(readings: Sequence[Reading]) -> list[Kept]:
+    """Readings of a file as a book would have them."""
+    timed = [(one.moment_ms, one) for one in readings]
+    return [
+        Kept(0, 0, number, ms, Mark(0), 0, 1, one) for number, (ms, one) in enumerate(timed) if ms is not None
+    ]

@@ -1,0 +1,60 @@
+"""Which pictures a patient's readings make: one for each thing that was measured, both blood pressures together."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import tzinfo
+from decimal import Decimal
+from typing import Final
+
+from msgspec.structs import replace
+
+from consilium.applications.devices.cli.plot_descriptions import Plot, Target
+from consilium.applications.devices.model import measurements
+from consilium.applications.devices.model.measurements import Kind, kind_of
+from consilium.applications.devices.model.series import series_of
+from consilium.applications.devices.store.days import Gap, Kept, Mark
+
+TOGETHER: Final = (measurements.SYSTOLIC, measurements.DIASTOLIC)
+TARGETS: Final[dict[Kind, Target]] = {measurements.GLUCOSE: (Decimal(70), Decimal(180))}
+"""Where readings should lie, for whoever was told nothing else. Source: the consensus on time in range of 2019."""
+
+
+def plots(
+    kept: Sequence[Kept],
+    missing: Sequence[Gap],
+    since_ms: int,
+    until_ms: int,
+    zone: tzinfo,
+    target: Target | None = None,
+) -> Iterator[tuple[str, Plot]]:
+    """Each with the name of what it shows, by the corrected times of the readings. `target` is the patient's own."""
+    counted = [one for one in kept if one.counts]
+    for group in (TOGETHER, *((one,) for one in measurements.KINDS if one not in TOGETHER)):
+        own = [one for one in counted if any(kind_of(value.kind) in group for value in one.reading.values)]
+        if not own:
+            continue
+        readings = [replace(one.reading, taken_ms=one.moment_ms, clock_known=True) for one in own]
+        series = [series_of(readings, kind) for kind in group]
+        devices = {one.device for one in own}
+        yield (
+            group[0].name if len(group) == 1 else "pressure",
+            Plot(
+                series=[one for one in series if one.readings],
+                since_ms=since_ms,
+                until_ms=until_ms,
+                zone=zone,
+                target=target or _in_unit(group[0], series[0].unit),
+                missing=[(one.since_ms, one.until_ms) for one in missing if one.device in devices],
+                late=[one.moment_ms for one in own if Mark.LATE in one.marks],
+                corrected=[one.moment_ms for one in own if one.moved_ms],
+            ),
+        )
+
+
+def _in_unit(kind: Kind, unit: str) -> Target | None:
+    """The usual range of a kind, in a unit of it."""
+    if kind not in TARGETS:
+        return None
+    low, high = (kind.scale.told(one, kind.scale.usual, unit) for one in TARGETS[kind])
+    return low, high

@@ -1,0 +1,119 @@
+"""Readings, devices and clocks of FHIR R4, and of HL7's guide for personal health devices (PHD).
+
+Each Observation with a number is a reading; one with several components is one reading with several numbers. What says
+no number is a remark. A gateway that follows the guide has corrected the times of readings before it sends them: the
+clock note beside them is the proof, and moves them no further.
+
+Sources: FHIR R4 observation.html, device.html, devicemetric.html, deviceusestatement.html, datatypes.html#SampledData;
+HL7 PHD, "Coincident Time Stamp" and "Base Observation Profile".
+"""
+
+from __future__ import annotations
+
+from datetime import tzinfo
+from typing import Final
+
+from consilium.applications.devices.errors import BAD_DOCUMENT, TOO_MANY
+from consilium.applications.devices.formats import fhir_references
+from consilium.applications.devices.formats.fhir_observation import Observation
+from consilium.applications.devices.model.measurements import IEEE
+from consilium.applications.devices.model.readings import (
+    READINGS_MAX,
+    ClockNote,
+    Contents,
+    Device,
+    DeviceUse,
+    Metric,
+    Reading,
+    Remark,
+)
+from consilium.applications.devices.model.timestamps import span
+from consilium.applications.devices.model.units import ucum
+from consilium.formats.fhir.document import Document, Found
+from consilium.formats.fhir.elements import Member
+
+KNOWN: Final = ("Observation", "Device", "DeviceMetric", "DeviceUseStatement")
+GATEWAY: Final = f"{IEEE}|531981"
+"""The type of a device that hosts applications, as the guide calls a gateway."""
+
+
+def read_fhir(raw: bytes, zone: tzinfo) -> Contents:
+    """All that a file has of devices. `zone` is the patient's, for what was taken on a day.
+
+    Raises Refused `devices.bad_document`, `devices.bad_member`, `devices.wrong_unit`, `devices.too_many`, `bundle.*`.
+    """
+    document = Document(raw, BAD_DOCUMENT)
+    document.require(*KNOWN)
+    readings: list[Reading] = []
+    clocks: list[ClockNote] = []
+    remarks: list[Remark] = []
+    for found in document.of("Observation"):
+        one = Observation(document, found, zone)
+        if one.is_clock:
+            clocks += filter(None, [one.clock()])
+            continue
+        for reading in one.readings():
+            if len(readings) == READINGS_MAX:
+                raise TOO_MANY(f"more than {READINGS_MAX} readings")
+            readings.append(reading)
+        remarks += one.remarks()
+    return Contents(
+        readings=tuple(readings),
+        clocks=tuple(clocks),
+        devices=tuple(map(_device, document.of("Device"))),
+        uses=tuple(_use(document, one, zone) for one in document.of("DeviceUseStatement")),
+        metrics=tuple(_metric(document, one, zone) for one in document.of("DeviceMetric")),
+        remarks=tuple(remarks),
+    )
+
+
+def _device(found: Found) -> Device:
+    said = fhir_references.member(found)
+    types = (
+        *said["type"].names(),
+        *(name for one in said["specialization"] for name in one["systemType"].names()),
+    )
+    return Device(
+        names=fhir_references.names(found),
+        types=fhir_references.bounded(types),
+        is_gateway=GATEWAY in types,
+        maker=said["manufacturer"].text(),
+        model=said["modelNumber"].text() or said["deviceName"]["name"].text(),
+        serial=said["serialNumber"].text(),
+    )
+
+
+def _use(document: Document, found: Found, zone: tzinfo) -> DeviceUse:
+    said = fhir_references.member(found)
+    period, moment = said["timingPeriod"], said["timingDateTime"]
+    until = _time(period["end"], zone)
+    return DeviceUse(
+        device=fhir_references.referred(document, found, said["device"]),
+        person=fhir_references.referred(document, found, said["subject"]),
+        since_ms=_time(period["start"] or moment, zone)[0],
+        until_ms=until[1] or until[0],
+        status=said["status"].text(),
+    )
+
+
+def _metric(document: Document, found: Found, zone: tzinfo) -> Metric:
+    said = fhir_references.member(found)
+    units = [ucum(one.rpartition("|")[2]) for one in said["unit"].names()]
+    calibrated = [_time(one["time"], zone)[0] for one in said["calibration"]]
+    return Metric(
+        names=fhir_references.names(found),
+        device=fhir_references.referred(document, found, said["source"] or said["device"]),  # since R5
+        kind=fhir_references.codes(said["type"]),
+        unit=next(iter(units), ""),
+        calibrated_ms=max(filter(None, calibrated), default=None),
+    )
+
+
+def _time(said: Member, zone: tzinfo) -> tuple[int | None, int | None]:
+    """From when until when; nothing where nobody says it."""
+    if not said:
+        return None, None
+    try:
+        return span(said.text(), zone)
+    except ValueError as error:
+        raise said.refuse(f"{said.text()[:40]!r}: {error}") from None

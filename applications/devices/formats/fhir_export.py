@@ -1,0 +1,164 @@
+"""Readings and devices in FHIR R4, for other systems: valid, and read again as the same.
+
+A time that nobody is certain of is left out, and what a meter could not measure has no number, but the mark for less or
+more than its scale.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, tzinfo
+from typing import Any, Final
+
+from consilium.applications.devices.formats.fhir_observation import NUMBER_SYSTEM, TRIAL
+from consilium.applications.devices.model import measurements
+from consilium.applications.devices.model.measurements import IEEE, LOINC, kind_of
+from consilium.applications.devices.model.readings import Device, Names, Reading, Value
+from consilium.applications.devices.model.timestamps import written
+from consilium.applications.devices.model.units import UNITS, shown
+from consilium.formats.fhir.definitions import resource_types
+from consilium.formats.fhir.document import encoded
+from consilium.formats.fhir.primitives import REASON
+
+HL7: Final = "http://terminology.hl7.org/CodeSystem/"
+UCUM: Final = "http://unitsofmeasure.org"
+GATEWAY: Final = "http://hl7.org/fhir/StructureDefinition/observation-gatewayDevice"
+VITAL_SIGNS: Final = (
+    measurements.SYSTOLIC,
+    measurements.DIASTOLIC,
+    measurements.PULSE,
+    measurements.OXYGEN,
+    measurements.TEMPERATURE,
+    measurements.WEIGHT,
+    measurements.HEIGHT,
+    measurements.BREATHING,
+)
+BLOOD_PRESSURE: Final = (f"{LOINC}|85354-9", f"{IEEE}|150020")
+
+Json = dict[str, Any]
+
+
+def write_observation(reading: Reading, zone: tzinfo = UTC) -> bytes:
+    """An Observation; its times are told in `zone`."""
+    values = reading.values
+    found = [kind_of(one.kind) for one in values]
+    parts = [_component(one) for one in values]
+    if len(parts) == 1:
+        what = parts[0]
+    else:
+        is_pressure = measurements.SYSTOLIC in found and measurements.DIASTOLIC in found
+        names = BLOOD_PRESSURE if is_pressure else ("|several values",)
+        what = {"code": _concept(names), "component": parts}
+    numbered = [f"{NUMBER_SYSTEM}|{reading.run}/{reading.number}"] * (reading.number is not None)
+    is_trial = reading.status == "trial"
+    vital = {"coding": [{"system": f"{HL7}observation-category", "code": "vital-signs"}]}
+    return _written(
+        {
+            "resourceType": "Observation",
+            **_identity("Observation", (*reading.names, *numbered)),
+            "meta": {"security": [{"system": f"{HL7}v3-ActReason", "code": TRIAL}] * is_trial},
+            "extension": [{"url": GATEWAY, "valueReference": _reference(reading.gateway)}]
+            * bool(reading.gateway),
+            "status": "final" if is_trial else reading.status,
+            "category": [vital] * any(one in VITAL_SIGNS for one in found),
+            "subject": _reference(reading.person),
+            **_time(reading, zone),
+            "issued": None if reading.arrived_ms is None else written(reading.arrived_ms, zone),
+            "device": _reference(reading.device),
+            **what,
+        }
+    )
+
+
+def write_device(device: Device) -> bytes:
+    """A Device. Of a reading's device its names alone are known: `Device(names=reading.device)`."""
+    return _written(
+        {
+            "resourceType": "Device",
+            **_identity("Device", device.names),
+            "manufacturer": device.maker,
+            "serialNumber": device.serial,
+            "modelNumber": device.model,
+            "type": _concept(device.types),
+        }
+    )
+
+
+# --- inside ---------------------------------------------------------------------------------------------------------
+
+
+def _written(resource: Json) -> bytes:
+    return encoded(_lean(resource))
+
+
+def _lean(value: Any) -> Any:
+    """Without members that are nothing."""
+    if isinstance(value, dict):
+        kept = {name: _lean(one) for name, one in value.items()}
+        return {name: one for name, one in kept.items() if one not in (None, "", [], {})}
+    return [_lean(one) for one in value] if isinstance(value, list) else value
+
+
+def _time(reading: Reading, zone: tzinfo) -> Json:
+    """When it was taken; nothing where the device had lost its clock."""
+    if reading.taken_ms is None or not reading.clock_known:
+        return {}
+    start = written(reading.taken_ms, zone)
+    if reading.until_ms is None:
+        return {"effectiveDateTime": start}
+    return {"effectivePeriod": {"start": start, "end": written(reading.until_ms, zone)}}
+
+
+def _component(value: Value) -> Json:
+    """What was measured, and the number or why there is none."""
+    kind = kind_of(value.kind)
+    names = value.kind
+    if kind is not None and not any(one.startswith(LOINC) for one in names):
+        names = (*kind.names(value.unit), *names)  # what others look for
+    found: Json = {"code": _concept(names)}
+    if value.number is None:
+        found["dataAbsentReason"] = {"coding": [{"system": f"{HL7}data-absent-reason", "code": "unknown"}]}
+        off_scale = {"system": f"{HL7}v3-ObservationInterpretation", "code": value.bound}
+        found["interpretation"] = [{"coding": [off_scale]}] * bool(value.bound)
+        return found
+    is_known = value.unit in UNITS
+    found["valueQuantity"] = {
+        "value": value.number,
+        "comparator": value.bound,
+        "unit": shown(value.unit) or value.unit,
+        "system": UCUM if is_known else None,
+        "code": value.unit if is_known else None,
+    }
+    return found
+
+
+def _concept(names: Names) -> Json:
+    """A CodeableConcept of names: `system|code`, or `|text`."""
+    parts = [name.rpartition("|") for name in names]
+    codings = [{"system": system, "code": code} for system, _, code in parts if system]
+    return {"coding": codings, "text": next((code for system, _, code in parts if not system), "")}
+
+
+def _reference(names: Names) -> Json:
+    """To what has these names: by its type and id, and by a number."""
+    found: Json = {}
+    for system, bar, value in (name.partition("|") for name in names):
+        if not bar:
+            found.setdefault("reference", system)
+        elif system in resource_types():
+            found.setdefault("reference", f"{system}/{value}")
+        else:
+            found.setdefault("identifier", {"system": system, "value": value})
+    return found
+
+
+def _identity(kind: str, names: Sequence[str]) -> Json:
+    """Id and identifiers of a resource that has these names."""
+    parts = [name.partition("|") for name in names if "|" in name]
+    own = [value for system, _, value in parts if system == kind and REASON["id"](value) is None]
+    return {
+        "id": own[0] if own else None,
+        "identifier": [
+            {"system": one, "value": value} for one, _, value in parts if one not in resource_types()
+        ],
+    }

@@ -1,0 +1,193 @@
+"""One Observation: whose it is, when it was taken and by which clock, and its readings."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from datetime import tzinfo
+from functools import cached_property
+from typing import Final
+
+from msgspec.structs import replace
+
+from consilium.applications.devices.formats import fhir_references, fhir_values
+from consilium.applications.devices.model.measurements import IEEE
+from consilium.applications.devices.model.readings import ClockNote, Names, Reading, Remark
+from consilium.applications.devices.model.timestamps import span
+from consilium.formats.fhir.document import Document, Found
+from consilium.formats.fhir.elements import Member
+
+NUMBER_SYSTEM: Final = "urn:consilium:reading"
+"""Under it an Observation of ours has the run and the number of its reading, as `2/41`."""
+STATES: Final = frozenset(
+    {
+        "amended",
+        "cancelled",
+        "corrected",
+        "entered-in-error",
+        "final",
+        "preliminary",
+        "registered",
+        "unknown",
+    }
+)
+TRIAL: Final = "HTEST"
+"""The label of a device that was tried, and measured nobody."""
+CLOCKS: Final = frozenset(f"{IEEE}|{code}" for code in ("67975", "67983", "68072", "68226"))
+"""What an Observation is called that holds a device's clock against its gateway's."""
+TICKS: Final = {"ms": 1, "us": 1_000}
+"""How many are a millisecond, in a clock that only counts."""
+
+_NUMBERED: Final = re.compile(rf"{NUMBER_SYSTEM}\|([0-9]{{1,18}})/([0-9]{{1,18}})")
+
+
+class Observation:
+    """See the module. Raises Refused `devices.bad_member`, `devices.wrong_unit`."""
+
+    def __init__(self, document: Document, found: Found, zone: tzinfo) -> None:
+        """`zone` is the patient's, for what was taken on a day."""
+        self.document = document
+        self.found = found
+        self.zone = zone
+        self.said = fhir_references.member(found)
+        if self.said["modifierExtension"]:
+            raise self.said["modifierExtension"].refuse(
+                "it changes what the reading means, and is not known here"
+            )
+        self.code = fhir_references.codes(self.said["code"])
+
+    @property
+    def is_clock(self) -> bool:
+        """Whether it is no reading, but a device's clock beside its gateway's."""
+        return not CLOCKS.isdisjoint(self.code)
+
+    # --- whose ------------------------------------------------------------------------------------------------------
+
+    def _referred(self, reference: Member) -> Names:
+        return fhir_references.referred(self.document, self.found, reference)
+
+    @cached_property
+    def device(self) -> Names:
+        """What measured; where the document names a part of it, the whole device first."""
+        part = self.document.follow(self.said["device"].value, self.found)
+        whole: Names = ()
+        if part is not None and part.kind == "DeviceMetric":
+            whole = fhir_references.referred(self.document, part, fhir_references.member(part)["source"])
+        return fhir_references.bounded((*whole, *self._referred(self.said["device"])))
+
+    @cached_property
+    def gateway(self) -> Names:
+        """What brought it."""
+        for one in fhir_references.extensions(self.said, "observation-gatewayDevice", "device-gateway"):
+            return self._referred(one["valueReference"] or one["valueCodeableReference"]["reference"])
+        return ()
+
+    # --- when -------------------------------------------------------------------------------------------------------
+
+    def _time(self, said: Member) -> tuple[int, int | None]:
+        try:
+            return span(said.text(), self.zone)
+        except ValueError as error:
+            raise said.refuse(f"{said.text()[:40]!r}: {error}") from None
+
+    @cached_property
+    def taken(self) -> tuple[int | None, int | None]:
+        """From when until when; nothing where the document does not say it."""
+        period = self.said["effectivePeriod"]
+        if period["start"] and period["end"]:
+            end = self._time(period["end"])
+            return self._time(period["start"])[0], end[1] or end[0]
+        moments = (
+            self.said["effectiveDateTime"],
+            self.said["effectiveInstant"],
+            *self.said["effectiveTiming"]["event"],
+        )
+        said = next((one for one in (*moments, period["start"], period["end"]) if one), None)
+        return (None, None) if said is None else self._time(said)
+
+    @cached_property
+    def _clock_notes(self) -> list[Member]:
+        """References to the clock note that its gateway made."""
+        wanted = fhir_references.extensions(self.said, "CoincidentTimeStampReference")
+        return [one["valueReference"] for one in wanted]
+
+    def _clock_known(self) -> bool:
+        """Not where the clock note says that the device has lost its clock."""
+        for reference in self._clock_notes:
+            note = self.document.follow(reference.value, self.found)
+            if note is not None and "dataAbsentReason" in note.value:
+                return False
+        return True
+
+    def clock(self) -> ClockNote | None:
+        """The device's clock beside its gateway's; None where the device's is the better one, and nothing is to be
+        corrected."""
+        device, gateway = self.device, self.gateway
+        if fhir_references.means(self.document, self.found, self.said["subject"], "Device"):
+            device, gateway = (
+                self._referred(self.said["subject"]),
+                self.device,
+            )  # since edition 2 of the guide
+        gateway_ms = self.taken[0]
+        if gateway_ms is None:
+            return None
+        device_ms = None
+        if self.said["valueDateTime"]:
+            device_ms = self._time(self.said["valueDateTime"])[0]
+        elif self.said["valueQuantity"]:
+            ticks = self.said["valueQuantity"]
+            counted, size = fhir_values.decimal(ticks["value"]), TICKS.get(ticks["code"].text())
+            if size is None or counted is None or counted < 0:
+                raise ticks.refuse("no count of microseconds: write them with the code `us`")
+            device_ms = int(counted / size)
+        return ClockNote(device=device, gateway=gateway, device_ms=device_ms, gateway_ms=gateway_ms)
+
+    # --- what -------------------------------------------------------------------------------------------------------
+
+    def readings(self) -> Iterator[Reading]:
+        """One; none where it says no number; many where a sensor sent its samples together, or those of each lead."""
+        parts = [
+            (self.said, self.code),
+            *((one, fhir_references.codes(one["code"])) for one in self.said["component"]),
+        ]
+        sampled = [(one["valueSampledData"], code) for one, code in parts if one["valueSampledData"]]
+        start, whole = self.taken[0], self._reading()
+        if sampled and start is None:
+            raise self.said["effectiveDateTime"].refuse("missing: without it samples have no times")
+        rows = (sample for one, code in sampled for sample in fhir_values.samples(one, code))
+        for place, (after_ms, values) in enumerate(rows):
+            number = None if whole.number is None else whole.number + place
+            yield replace(
+                whole, number=number, taken_ms=(start or 0) + after_ms, until_ms=None, values=values
+            )
+        values = fhir_values.numbers(self.said, self.code)
+        if values:
+            yield replace(whole, values=values)
+
+    def remarks(self) -> Iterator[Remark]:
+        """What it says without numbers."""
+        for about, says in fhir_values.words(self.said, self.code):
+            yield Remark(device=self.device, taken_ms=self.taken[0], about=about, says=says)
+
+    def _reading(self) -> Reading:
+        """All but its values."""
+        names = fhir_references.names(self.found)
+        numbered = next(filter(None, map(_NUMBERED.fullmatch, names)), None)
+        status = self.said["status"].word(STATES) or "unknown"
+        is_trial = any(one["code"].text() == TRIAL for one in self.said["meta"]["security"])
+        is_person = not fhir_references.means(self.document, self.found, self.said["subject"], "Device")
+        return Reading(
+            device=self.device,
+            run=int(numbered[1]) if numbered else 0,
+            number=int(numbered[2]) if numbered else None,
+            gateway=self.gateway,
+            person=self._referred(self.said["subject"]) if is_person else (),
+            taken_ms=self.taken[0],
+            until_ms=self.taken[1],
+            arrived_ms=self._time(self.said["issued"])[0] if self.said["issued"] else None,
+            clock_known=self._clock_known(),
+            values=(),
+            status="trial" if is_trial else status,
+            names=tuple(one for one in names if not one.startswith(NUMBER_SYSTEM)),
+            corrected=bool(self._clock_notes),
+        )

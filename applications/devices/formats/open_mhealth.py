@@ -1,0 +1,209 @@
+"""Open mHealth: data points, or bodies without their header. Each is one reading.
+
+A body keeps to its schema, or is refused with all that the schema does not allow. The highest pulse of a day, or the
+average of a month, is no reading of a pulse: such a value keeps its statistic in its name, and is in no series.
+
+Source: openmhealth/schemas, data-point, header and schema-id.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import tzinfo
+from decimal import Decimal
+from typing import Any, Final
+
+from consilium.applications.devices.errors import BAD_DOCUMENT, BAD_MEMBER, TOO_MANY
+from consilium.applications.devices.formats.open_mhealth_schemas import (
+    DURATION_MS,
+    STATISTIC,
+    TIME,
+    Schema,
+    faults,
+    is_moment,
+    missing,
+    moment_in_utc,
+    schema_of,
+)
+from consilium.applications.devices.model.measurements import OPEN_MHEALTH, measured
+from consilium.applications.devices.model.readings import (
+    READINGS_MAX,
+    Contents,
+    Names,
+    Reading,
+    Remark,
+    Value,
+)
+from consilium.applications.devices.model.timestamps import span
+from consilium.formats.fhir.elements import in_a_line
+from consilium.formats.fhir.strict_json import read_json
+from consilium.ledger.errors import Refused
+from consilium.runtime.encodings import as_utf8
+
+DOCUMENT_BYTES_MAX: Final = 16 * 1024 * 1024
+DEPTH_MAX: Final = 16
+VALUES_MAX: Final = 1_000_000
+HEADER: Final = ("id", "creation_date_time", "schema_id")
+SCHEMA_ID: Final = ("namespace", "name", "version")
+PROVENANCE: Final = "acquisition_provenance"
+MODALITY: Final = "modality"
+"""Whether a device sensed it, or somebody typed it."""
+
+
+def read_open_mhealth(raw: bytes, zone: tzinfo, schema: str = "") -> Contents:
+    """One data point or body, a list of them, or one a line. `schema` is that of bodies which do not say it, such as
+    `blood-glucose-4.0`; without it, what was measured tells. `zone` is the patient's, for parts of days.
+
+    Raises Refused `devices.bad_document`, `devices.bad_member`, `devices.too_many`, `bundle.*`.
+    """
+    if len(raw) > DOCUMENT_BYTES_MAX:
+        raise BAD_DOCUMENT(f"{len(raw)} bytes; the limit is {DOCUMENT_BYTES_MAX}")
+    readings: list[Reading] = []
+    remarks: list[Remark] = []
+    for place, point in _points(as_utf8(raw)):
+        if len(readings) == READINGS_MAX:
+            raise TOO_MANY(f"more than {READINGS_MAX} readings")
+        found = _Point(point, place, zone, schema)
+        readings += found.readings()
+        remarks += found.remarks()
+    return Contents(readings=tuple(readings), remarks=tuple(remarks))
+
+
+class _Point:
+    """A data point. Raises Refused `devices.bad_document`, `devices.bad_member`."""
+
+    def __init__(self, point: Any, place: str, zone: tzinfo, called: str) -> None:
+        if not isinstance(point, dict):
+            raise BAD_DOCUMENT(f"{place}no object")
+        self.zone = zone
+        self.place = place
+        self.header: Mapping[str, Any] = {}
+        self.body: Mapping[str, Any] = point
+        if "header" in point or "body" in point:
+            self._refuse(_header_faults(point))
+            self.header, self.body = point["header"], point["body"]
+            called = "{name}-{version}".format(**self.header["schema_id"])
+        is_empty = bool(self.header) and not self.body  # the header is all that its schema asks for
+        self.schema = None if is_empty else schema_of(self.body, called)
+        if self.schema is None and not self.header:
+            known = ", ".join(sorted(str(one)[:40] for one in self.body)[:8])
+            raise BAD_DOCUMENT(
+                f"{place}no reading of Open mHealth that is known here, but {known or 'nothing'}"
+            )
+        if self.schema is not None:
+            self._refuse(faults(self.body, self.schema))
+
+    def _refuse(self, found: list[str]) -> None:
+        if found:
+            raise BAD_MEMBER(self.place + "; ".join(found))
+
+    def readings(self) -> Iterator[Reading]:
+        """Its reading; none where its schema is not known here, or it has no number."""
+        if self.schema is None:
+            return
+        values = tuple(self._values(self.schema))
+        if not values:
+            return  # a night or a walk of which nothing was measured
+        taken, until = self._time()
+        created, user = self.header.get("creation_date_time"), self.header.get("user_id")
+        yield Reading(
+            device=(),
+            person=(f"{OPEN_MHEALTH}|{in_a_line(user)}",) if user else (),
+            taken_ms=taken,
+            until_ms=until,
+            arrived_ms=moment_in_utc(created) if created else None,
+            values=values,
+            names=(f"{OPEN_MHEALTH}|{in_a_line(self.header['id'])}",) if self.header else (),
+        )
+
+    def remarks(self) -> Iterator[Remark]:
+        """What it says of the circumstances."""
+        if self.schema is None:
+            return
+        said = {name: self.body[name] for name in self.schema.words if name in self.body}
+        modality = self.header.get(PROVENANCE, {}).get(MODALITY)
+        for name, value in {**said, **({MODALITY: modality} if modality else {})}.items():
+            about = (f"{OPEN_MHEALTH}|{name}",)
+            yield Remark(device=(), taken_ms=self._time()[0], about=about, says=(f"|{in_a_line(value)}",))
+
+    def _values(self, schema: Schema) -> Iterator[Value]:
+        statistic = self.body.get(STATISTIC)
+        for name in (*schema.numbers, *(one for one in schema.beside if one in self.body)):
+            said = self.body[name]
+            number, unit = (said["value"], said["unit"]) if isinstance(said, dict) else (said, "")
+            word = f"{OPEN_MHEALTH}|{name.replace('_', '-')}"
+            names: Names = (f"{word} {statistic}",) if statistic else (word,)
+            yield measured(names, Decimal(number), unit, where=f"{self.place}{name}")
+
+    def _time(self) -> tuple[int | None, int | None]:
+        """From when until when."""
+        frame = self.body.get(TIME, {})
+        if "date_time" in frame:
+            return moment_in_utc(frame["date_time"]), None
+        said = frame.get("time_interval")
+        if not said:
+            return None, None
+        if "part_of_day" in said:
+            return span(said["date"], self.zone)
+        start, end = (moment_in_utc(said.get(name, "")) for name in ("start_date_time", "end_date_time"))
+        length = said.get("duration")
+        if length:
+            length_ms = int(Decimal(length["value"]) * DURATION_MS[length["unit"]])
+            start = end - length_ms if start is None and end is not None else start
+            end = start + length_ms if end is None and start is not None else end
+        return start, end
+
+
+# --- inside ---------------------------------------------------------------------------------------------------------
+
+
+def _points(text: bytes) -> Iterator[tuple[str, Any]]:
+    """Each data point or body, and where it stands."""
+    try:
+        value = read_json(text, DEPTH_MAX, VALUES_MAX)
+    except Refused as refused:
+        lines = [(number, line) for number, line in enumerate(text.splitlines(), 1) if line.strip()]
+        if refused.code != "bundle.not_json" or len(lines) < 2 or not lines[0][1].rstrip().endswith(b"}"):
+            raise
+        yield from _lines(lines)
+        return
+    if isinstance(value, list):
+        yield from ((f"[{place}] ", one) for place, one in enumerate(value))
+    else:
+        yield "", value
+
+
+def _lines(lines: Sequence[tuple[int, bytes]]) -> Iterator[tuple[str, Any]]:
+    """One a line: read as a list, for that is much faster; line by line where one of them is wrong."""
+    try:
+        together = read_json(b"[" + b",".join(line for _, line in lines) + b"]", DEPTH_MAX + 1, VALUES_MAX)
+    except Refused:
+        together = ()
+    if len(together) == len(lines):
+        yield from ((f"line {number}: ", one) for (number, _), one in zip(lines, together, strict=True))
+        return
+    for number, line in lines:
+        try:
+            yield f"line {number}: ", read_json(line, DEPTH_MAX, VALUES_MAX)
+        except Refused as refused:
+            raise Refused(refused.code, f"line {number}: {refused.words}") from None
+
+
+def _header_faults(point: Mapping[str, Any]) -> list[str]:
+    """What the schemas of data points and headers do not allow."""
+    found = missing(point, ("header", "body"))
+    for name in ("header", "body"):
+        if name in point and not isinstance(point[name], dict):
+            return [f"{name}: not of type 'object'"]
+    if "header" not in point:
+        return found
+    header = point["header"]
+    if "creation_date_time" in header and not is_moment(header["creation_date_time"]):
+        found.append("header.creation_date_time: the time is not a time")
+    found += missing(header, HEADER, "header: ")
+    for name, needed in (("schema_id", SCHEMA_ID), (PROVENANCE, ("source_name",))):
+        if name in header and not isinstance(header[name], dict):
+            found.append(f"header.{name}: not of type 'object'")
+        elif name in header:
+            found += missing(header[name], needed, f"header.{name}: ")
+    return found

@@ -1,0 +1,191 @@
+"""Whether a body of Open mHealth keeps to its schema, and if not, why, in the words of validators of JSON Schema.
+
+`open_mhealth.json` has the facts, by name and version. `time` there: `any` needs none; `needed` takes a point in time,
+an interval, or a part of a day; `exact`, since IEEE 1752.1, no parts of days; `interval` no point in time, and `exact
+interval` neither.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from decimal import Decimal
+from functools import cache
+from importlib.resources import files
+from typing import Any, Final, Literal
+
+import msgspec
+
+from consilium.applications.devices.model.timestamps import moment
+
+SHOWN_CHARS_MAX: Final = 60
+DAY_CHARS: Final = 10
+"""A day alone is no time."""
+TIME: Final = "effective_time_frame"
+STATISTIC: Final = "descriptive_statistic"
+PARTS_OF_DAY: Final = ("morning", "afternoon", "evening", "night")
+DURATION_MS: Final[Mapping[str, Decimal]] = {
+    "ps": Decimal("1e-9"),
+    "ns": Decimal("1e-6"),
+    "us": Decimal("1e-3"),
+    "ms": Decimal(1),
+    "sec": Decimal(1_000),
+    "min": Decimal(60_000),
+    "h": Decimal(3_600_000),
+    "d": Decimal(86_400_000),
+    "wk": Decimal(604_800_000),
+    "Mo": Decimal(2_629_746_000),
+    "yr": Decimal(31_556_952_000),
+}
+
+_VERSION: Final = re.compile(r"(.+)-([0-9]+(?:\.[0-9x]+)?)")
+
+
+class Schema(msgspec.Struct, frozen=True):
+    """`numbers` are what is measured, `beside` tell more of it and may be left out; each has some units, or none."""
+
+    time: Literal["any", "exact", "exact interval", "interval", "needed"]
+    numbers: dict[str, str]
+    beside: dict[str, str] = {}
+    words: dict[str, str] = {}
+    needed: tuple[str, ...] = ()
+    """Words that may not be left out."""
+    closed: bool = False
+    """Whether other members are forbidden."""
+
+
+class _Facts(msgspec.Struct, frozen=True):
+    words: dict[str, tuple[str, ...]]
+    units: dict[str, tuple[str, ...]]
+    schemas: dict[str, Schema]
+
+
+@cache
+def facts() -> _Facts:
+    """What `open_mhealth.json` says."""
+    return msgspec.json.decode((files(__package__) / "open_mhealth.json").read_bytes(), type=_Facts)
+
+
+def schema_of(body: Mapping[str, Any], called: str) -> Schema | None:
+    """The schema of a body. `called` is `blood-glucose-4.0`, or a name alone, which means the newest version; without
+    it what was measured tells the name. None for what is not known here."""
+    newest = _newest()
+    if not called:
+        return next((newest[member] for member in body if member in newest), None)
+    parts = _VERSION.fullmatch(called)
+    return facts().schemas.get(called) or newest.get(parts[1] if parts else called)
+
+
+@cache
+def _newest() -> Mapping[str, Schema]:
+    """The newest version of each schema, by its name and by what it measures."""
+    found: dict[str, Schema] = {}
+    for name, schema in sorted(facts().schemas.items()):
+        found |= dict.fromkeys((name.rpartition("-")[0], *schema.numbers), schema)
+    return found
+
+
+def faults(body: Mapping[str, Any], schema: Schema) -> list[str]:
+    """What the schema does not allow: first what stands there and may not, then what is missing."""
+    found: list[str] = []
+    units = {**schema.numbers, **schema.beside}
+    words = {**schema.words, STATISTIC: "statistic"}
+    for name in sorted(body):
+        if name in units:
+            found += _number(body[name], name, facts().units[units[name]])
+        elif name in words:
+            found += _word(body[name], name, facts().words[words[name]])
+        elif name == TIME:
+            found += _frame(body[name], schema)
+        elif schema.closed:
+            found.append(f"{_shown(name)} is no property of this schema")
+    return found + missing(body, (*schema.numbers, *schema.needed, *[TIME] * (schema.time != "any")))
+
+
+def missing(value: Mapping[str, Any], needed: Sequence[str], path: str = "") -> list[str]:
+    """Which members are not there."""
+    return [f"{path}{name!r} is a required property" for name in needed if name not in value]
+
+
+def is_moment(value: Any) -> bool:
+    """Whether this is a point in time. The schemas take one without a zone, which is then in UTC."""
+    return isinstance(value, str) and len(value) > DAY_CHARS and moment_in_utc(value) is not None
+
+
+def moment_in_utc(text: str) -> int | None:
+    """Milliseconds since 1970, or None for what is no time."""
+    try:
+        return moment(text)
+    except ValueError:
+        return None
+
+
+# --- inside ---------------------------------------------------------------------------------------------------------
+
+
+def _shown(value: Any) -> str:
+    return repr(str(value) if isinstance(value, Decimal) else value)[:SHOWN_CHARS_MAX]
+
+
+def _word(value: Any, path: str, known: Sequence[str]) -> Iterator[str]:
+    if not isinstance(value, str):
+        yield f"{path}: {_shown(value)} is not of type 'string'"
+    elif known and value not in known:
+        yield f"{path}: {_shown(value)} is not one of {list(known)}"
+
+
+def _number(value: Any, path: str, units: Sequence[str]) -> Iterator[str]:
+    if not units:
+        yield from _plain(value, path)
+    elif not isinstance(value, dict):
+        yield f"{path}: {_shown(value)} is not of type 'object'"
+    else:
+        if "unit" in value:
+            yield from _word(value["unit"], f"{path}.unit", units)
+        if "value" in value:
+            yield from _plain(value["value"], f"{path}.value")
+        yield from missing(value, ("value", "unit"), f"{path}: ")
+
+
+def _plain(value: Any, path: str) -> Iterator[str]:
+    if isinstance(value, bool) or not isinstance(value, int | Decimal):
+        yield f"{path}: {_shown(value)} is not of type 'number'"
+
+
+def _frame(value: Any, schema: Schema) -> Iterator[str]:
+    if not isinstance(value, dict):
+        yield f"{TIME}: {_shown(value)} is not of type 'object'"
+    elif "time_interval" in value and "date_time" in value:
+        yield f"{TIME}: a point in time and an interval: one of them is allowed"
+    elif "time_interval" in value:
+        yield from _interval(value["time_interval"], f"{TIME}.time_interval", schema)
+    elif schema.time.endswith("interval"):
+        yield f"{TIME}: 'time_interval' is a required property"
+    elif "date_time" not in value:
+        yield f"{TIME}: 'date_time' or 'time_interval' is a required property"
+    elif not is_moment(value["date_time"]):
+        yield f"{TIME}.date_time: the time is not a time: {_shown(value['date_time'])}"
+
+
+def _interval(value: Any, path: str, schema: Schema) -> Iterator[str]:
+    if not isinstance(value, dict):
+        yield f"{path}: {_shown(value)} is not of type 'object'"
+        return
+    for name in ("start_date_time", "end_date_time"):
+        if name in value and not is_moment(value[name]):
+            yield f"{path}.{name}: the time is not a time: {_shown(value[name])}"
+    if "duration" in value:
+        yield from _number(value["duration"], f"{path}.duration", tuple(DURATION_MS))
+    known = [name for name in ("start_date_time", "end_date_time", "duration") if name in value]
+    if len(known) == 3:
+        yield f"{path}: a start, an end and a duration: two of them are allowed"
+    elif known == ["start_date_time"]:
+        yield f"{path}: time interval without its end: 'end_date_time' or 'duration' is a required property"
+    elif len(known) == 1:
+        yield f"{path}: time interval without its start: 'start_date_time' is a required property"
+    elif not known and (schema.time.startswith("exact") or not _is_part_of_day(value)):
+        yield f"{path}: the time is not a time: 'start_date_time' and 'end_date_time' are required properties"
+
+
+def _is_part_of_day(value: Mapping[str, Any]) -> bool:
+    return value.get("part_of_day") in PARTS_OF_DAY and is_moment(f"{value.get('date')}T00:00:00Z")

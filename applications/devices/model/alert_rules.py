@@ -1,0 +1,181 @@
+"""Rules for what needs a look, as a nurse writes them down and as a program reads them: the same sentence.
+
+    oxygen saturation below 90 % in three readings in a row
+    systolic blood pressure above 180 mmHg or diastolic blood pressure above 120 mmHg
+    no blood glucose for 12 hours
+
+A rule compares in its own unit, whatever the device tells. What it does not understand it refuses: half a rule would be
+worse than none.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from decimal import Decimal
+from functools import lru_cache
+from typing import Final
+
+from consilium.applications.devices.errors import BAD_RULE
+from consilium.applications.devices.model import measurements, units
+from consilium.applications.devices.model.measurements import KINDS, Kind, kind_of
+from consilium.applications.devices.model.readings import Reading, Value
+
+RULE_CHARS_MAX: Final = 400
+ROW_MAX: Final = 50
+"""So many readings in a row a rule may want."""
+RULES_KEPT_MAX: Final = 1_024
+
+_COUNTS: Final = [
+    "one",
+    "two",
+    "three",
+    "four",
+    "five",
+    "six",
+    "seven",
+    "eight",
+    "nine",
+    "ten",
+    "eleven",
+    "twelve",
+]
+_BELOW: Final = ("below", "under", "less than", "lower than", "at most")
+_ABOVE: Final = ("above", "over", "more than", "higher than", "at least")
+_SPANS: Final = {"minute": 60_000, "hour": 3_600_000, "day": 86_400_000, "week": 604_800_000}
+_ALSO: Final = {
+    "blood sugar": measurements.GLUCOSE,
+    "sugar": measurements.GLUCOSE,
+    "systolic": measurements.SYSTOLIC,
+    "systolic pressure": measurements.SYSTOLIC,
+    "diastolic": measurements.DIASTOLIC,
+    "diastolic pressure": measurements.DIASTOLIC,
+    "heart rate": measurements.PULSE,
+    "pulse rate": measurements.PULSE,
+    "saturation": measurements.OXYGEN,
+    "spo2": measurements.OXYGEN,
+    "respiratory rate": measurements.BREATHING,
+    "breathing rate": measurements.BREATHING,
+}
+_WORDS: Final = {
+    **{
+        name.lower(): one
+        for one in KINDS
+        for name in (one.name, one.title, one.word.replace("-", " "))
+        if name
+    },
+    **_ALSO,
+}
+_LIMIT: Final = re.compile(
+    rf"(?P<what>.+?) (?:is )?(?P<than>{'|'.join((*_BELOW, *_ABOVE))}) (?P<number>\d+(?:[.,]\d+)?)(?P<unit>.*?)"
+    r"(?: (?:in|for) (?P<count>\w+) (?:readings|measurements)(?: in a row)?| (?P<row>\w+) times in a row)?",
+)
+_SILENCE: Final = re.compile(
+    r"no (?P<what>.+?) (?:for|in|within) (?P<count>\w+) (?P<span>minute|hour|day|week)s?"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Limit:
+    """So many readings in a row lie beyond a number, or on it where `is_included`."""
+
+    text: str
+    kind: Kind
+    is_below: bool
+    is_included: bool
+    number: Decimal
+    unit: str
+    row: int
+
+    def is_met(self, reading: Reading) -> bool | None:
+        """Whether a reading lies beyond; None where it says nothing of this."""
+        for value in reading.values if reading.counts or _off_scale(reading) else ():
+            if kind_of(value.kind) is self.kind:
+                return self._is_beyond(value)
+        return None
+
+    def _is_beyond(self, value: Value) -> bool | None:
+        if value.number is None:
+            return (value.bound == "<") is self.is_below if value.bound else None
+        if value.unit not in self.kind.scale.units:
+            return None
+        told = self.kind.scale.told(value.number, value.unit, self.unit)
+        if told == self.number:
+            return self.is_included or value.bound == ("<" if self.is_below else ">")
+        return (told < self.number) is self.is_below
+
+
+@dataclass(frozen=True, slots=True)
+class Silence:
+    """Nothing came for so long: no reading of a kind, or none at all."""
+
+    text: str
+    kind: Kind | None
+    after_ms: int
+
+
+Rule = Limit | Silence
+
+
+def read_rules(texts: Sequence[str]) -> list[Rule]:
+    """The rules that people wrote, one or more to a text. Raises Refused `devices.bad_rule`."""
+    return [rule for text in texts for rule in _read(" ".join(text.split()))]
+
+
+@lru_cache(maxsize=RULES_KEPT_MAX)
+def _read(text: str) -> tuple[Rule, ...]:
+    if len(text) > RULE_CHARS_MAX:
+        raise BAD_RULE(f"it has {len(text)} characters; at most {RULE_CHARS_MAX}")
+    return tuple(_one(part.strip(" .,;")) for part in re.split(r" or (?!more|less|higher|lower)", text))
+
+
+def _one(text: str) -> Rule:
+    said = text.lower()
+    if silence := _SILENCE.fullmatch(said):
+        what = re.sub(r"(^| )(readings?|measurements?|values?)$", "", silence["what"]).strip()
+        kind = measurements.SYSTOLIC if what == "blood pressure" else _kind(what, text) if what else None
+        return Silence(text, kind, _count(silence["count"], text) * _SPANS[silence["span"]])
+    limit = _LIMIT.fullmatch(said)
+    if limit is None:
+        raise BAD_RULE(f"{text[:100]!r}")
+    kind, than = _kind(limit["what"], text), limit["than"]
+    unit = units.ucum(limit["unit"].strip()) or kind.scale.usual
+    if unit not in kind.scale.units:
+        raise BAD_RULE(f"{text[:100]!r}: {kind.title.lower()} is told in {kind.scale.spoken()}")
+    count = limit["count"] or limit["row"]
+    return Limit(
+        text=text,
+        kind=kind,
+        is_below=than in _BELOW,
+        is_included=than.startswith("at "),
+        number=Decimal(limit["number"].replace(",", ".")),
+        unit=unit,
+        row=_count(count, text, ROW_MAX) if count else 1,
+    )
+
+
+def kind_called(words: str) -> Kind | None:
+    """What people mean by some words, such as `blood sugar` or `SpO2`."""
+    return _WORDS.get(" ".join(words.lower().split()).removeprefix("the ").removeprefix("a "))
+
+
+def _kind(what: str, text: str) -> Kind:
+    found = kind_called(what)
+    if found is None:
+        known = ", ".join(one.title.lower() for one in KINDS)
+        raise BAD_RULE(f"{text[:100]!r}: {what[:40]!r} is not known; known are {known}")
+    return found
+
+
+def _count(word: str, text: str, most: int = 9_999) -> int:
+    if word in _COUNTS:
+        return _COUNTS.index(word) + 1
+    count = int(word) if re.fullmatch("[0-9]{1,4}", word) else 0
+    if not 0 < count <= most:
+        raise BAD_RULE(f"{text[:100]!r}: {word[:40]!r} is no count from 1 to {most}")
+    return count
+
+
+def _off_scale(reading: Reading) -> bool:
+    return any(one.number is None and one.bound for one in reading.values)

@@ -1,0 +1,187 @@
+"""What is measured at home, by whatever code it goes: LOINC, IEEE 11073, or a word of Open mHealth.
+
+A value keeps the codes under which it came. Here stands which of them mean the same, and which units fit.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from decimal import Decimal
+from functools import lru_cache
+from typing import Final
+
+from consilium.applications.devices.errors import BAD_MEMBER, WRONG_UNIT
+from consilium.applications.devices.model import units
+from consilium.applications.devices.model.readings import Names, Value
+from consilium.applications.devices.model.units import Scale
+
+LOINC: Final = "http://loinc.org"
+IEEE: Final = "urn:iso:std:iso:11073:10101"
+OPEN_MHEALTH: Final = "omh"
+SYSTEMS: Final = {
+    LOINC: ("urn:oid:2.16.840.1.113883.6.1",),
+    IEEE: ("urn:oid:2.16.840.1.113883.6.24",),
+    OPEN_MHEALTH: (),
+}
+"""How else documents name them, above all those that were made of CDA and HL7 v2."""
+DIGITS_MAX: Final = 20
+NAMES_KEPT_MAX: Final = 4_096
+"""So many combinations of codes are remembered."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Kind:
+    """`codes` are those of LOINC, then those of IEEE 11073; the first of each says it in general."""
+
+    name: str
+    title: str
+    scale: Scale
+    loinc: tuple[str, ...]
+    ieee: tuple[str, ...] = ()
+    word: str = ""
+    """Of Open mHealth."""
+
+    def names(self, unit: str) -> Names:
+        """For a value that came without a code."""
+        loinc = IN_MOLES if unit == "mmol/L" else self.loinc
+        return tuple(f"{system}|{codes[0]}" for system, codes in ((LOINC, loinc), (IEEE, self.ieee)) if codes)
+
+
+IN_MOLES: Final = ("15074-8", "14749-6", "14743-9", "14771-0", "105272-9")
+"""LOINC has codes of their own for glucose in mmol/L."""
+
+GLUCOSE: Final = Kind(
+    "glucose",
+    "Blood glucose",
+    units.GLUCOSE,
+    ("2339-0", "2345-7", "1558-6", "32016-8", "41604-0", "41653-7", "2340-8", "99504-3", *IN_MOLES),
+    ("160364", "160184", "160188", "160192", "160196", "160200", "160204", "160212", "160368"),
+    "blood-glucose",
+)
+SYSTOLIC: Final = Kind(
+    "systolic", "Systolic blood pressure", units.PRESSURE, ("8480-6",), ("150021",), "systolic-blood-pressure"
+)
+DIASTOLIC: Final = Kind(
+    "diastolic",
+    "Diastolic blood pressure",
+    units.PRESSURE,
+    ("8462-4",),
+    ("150022",),
+    "diastolic-blood-pressure",
+)
+MEAN_PRESSURE: Final = Kind("mean-pressure", "Mean blood pressure", units.PRESSURE, ("8478-0",), ("150023",))
+PULSE: Final = Kind(
+    "pulse",
+    "Pulse",
+    units.RATE,
+    ("8867-4", "8889-8", "8893-0", "40443-4", "68999-2"),
+    ("149546", "149530", "147842"),
+    "heart-rate",
+)
+OXYGEN: Final = Kind(
+    "oxygen",
+    "Oxygen saturation",
+    units.SHARE,
+    ("59408-5", "2708-6", "20564-1", "2710-2"),
+    ("150456",),
+    "oxygen-saturation",
+)
+TEMPERATURE: Final = Kind(
+    "temperature",
+    "Body temperature",
+    units.TEMPERATURE,
+    ("8310-5", "8331-1", "8328-7", "8329-5", "8332-9", "8333-7"),
+    ("150364", "150392", "188420", "188424", "188428"),
+    "body-temperature",
+)
+WEIGHT: Final = Kind(
+    "weight",
+    "Body weight",
+    units.WEIGHT,
+    ("29463-7", "3141-9", "3142-7", "8335-2"),
+    ("188736",),
+    "body-weight",
+)
+HEIGHT: Final = Kind(
+    "height", "Body height", units.LENGTH, ("8302-2", "3137-7", "8301-4"), ("188740",), "body-height"
+)
+STEPS: Final = Kind("steps", "Steps", units.STEPS, ("55423-8", "41950-7"), (), "step-count")
+BREATHING: Final = Kind("breathing", "Breathing", units.RATE, ("9279-1",), ("151562",), "respiratory-rate")
+MASS_INDEX: Final = Kind(
+    "bmi", "Body mass index", units.MASS_INDEX, ("39156-5",), ("188752",), "body-mass-index"
+)
+PEAK_FLOW: Final = Kind("peak-flow", "Peak flow", units.FLOW, ("33452-4", "19935-6"), ("152584",))
+FORCED_VOLUME: Final = Kind(
+    "fev1",
+    "Forced volume in one second",
+    units.VOLUME,
+    ("20150-9",),
+    ("152586",),
+    "forced-expiratory-volume-1-second",
+)
+FORCED_CAPACITY: Final = Kind(
+    "fvc", "Forced vital capacity", units.VOLUME, ("19868-9", "19870-5"), (), "forced-vital-capacity"
+)
+CLOTTING: Final = Kind("inr", "INR", units.CLOTTING, ("46418-0", "34714-6", "6301-6"), ("160260",))
+SIGNAL: Final = Kind("signal", "Pulse wave", units.NUMBER, (), ("150452",))
+"""What a light sensor sees: its peaks are heartbeats, its numbers say nothing by themselves."""
+
+KINDS: Final = (
+    GLUCOSE,
+    SYSTOLIC,
+    DIASTOLIC,
+    MEAN_PRESSURE,
+    PULSE,
+    OXYGEN,
+    TEMPERATURE,
+    WEIGHT,
+    HEIGHT,
+    STEPS,
+    BREATHING,
+    MASS_INDEX,
+    PEAK_FLOW,
+    FORCED_VOLUME,
+    FORCED_CAPACITY,
+    CLOTTING,
+    SIGNAL,
+)
+BY_NAME: Final = {one.name: one for one in KINDS}
+"""As commands take them."""
+_BY_CODE: Final = {
+    f"{system}|{code}": one
+    for one in KINDS
+    for named, codes in ((LOINC, one.loinc), (IEEE, one.ieee), (OPEN_MHEALTH, (one.word,)))
+    for system in (named, *SYSTEMS[named])
+    for code in codes
+}
+
+
+@lru_cache(maxsize=NAMES_KEPT_MAX)
+def kind_of(names: Names) -> Kind | None:
+    """What a value measures, or None: a test solution in a glucose meter has a code of its own, and is no blood."""
+    return next((_BY_CODE[one] for one in names if one in _BY_CODE), None)
+
+
+def is_measurable(number: Decimal) -> bool:
+    """Whether a device could mean this number, and one can calculate with it."""
+    return (
+        number.is_finite()
+        and abs(number.adjusted()) < DIGITS_MAX
+        and len(number.as_tuple().digits) <= DIGITS_MAX
+    )
+
+
+def measured(names: Names, number: Decimal | None, unit: str, *, where: str, bound: str = "") -> Value:
+    """A value whose unit fits what was measured, as it was brought: no number is converted. `where` names it in
+    messages. Raises Refused `devices.wrong_unit`, `devices.bad_member`."""
+    kind, code = kind_of(names), units.ucum(unit)
+    if kind is not None and number is not None and not is_measurable(number):
+        raise BAD_MEMBER(f"{where}: {str(number)[:40]} is no number of at most {DIGITS_MAX} digits")
+    if kind is not None and code not in kind.scale.units:
+        if code or len(kind.scale.units.keys() - {"1"}) > 1:
+            said = f"{code[:40]!r} is no unit" if code else "it has no unit"
+            raise WRONG_UNIT(
+                f"{where}: {said} for {kind.title.lower()}, which is told in {kind.scale.spoken()}"
+            )
+        code = kind.scale.usual
+    return Value(kind=names, number=number, unit=code, bound=bound)

@@ -1,0 +1,89 @@
+"""The pulse from the wave that a light sensor sees at the wrist or at a finger.
+
+A beat is where the wave stands above its own moving mean. How far above, the beats decide: that height counts which
+gives the steadiest intervals, so that the small second wave of each beat is not taken for another one. Intervals that
+differ from the mean by a third are a finger that moved, and are left out.
+
+It is a number for looking at, not for a diagnosis: an irregular heart looks like a bad signal here.
+
+Source: van Gent et al., "HeartPy: a novel heart rate algorithm for the analysis of noisy signals", Transportation
+Research Part F 66 (2019), section 2.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from decimal import Decimal
+from itertools import accumulate, pairwise
+from statistics import fmean, pstdev
+from typing import Final
+
+from consilium.applications.devices.model.series import Series, rounded
+
+WINDOW_S: Final = 0.75
+"""Over which the moving mean is taken: about one beat."""
+HEIGHTS: Final = (0.05, 0.1, 0.15, 0.2, 0.25, 0.3, 0.4, 0.5, 0.6, 0.8, 1.0)
+"""Above the moving mean, as parts of the mean of all."""
+PER_MINUTE: Final = (40, 180)
+DIFFERS: Final = 0.3
+"""By so much of the mean interval, or of a second if that is more, an interval may differ."""
+SAMPLES_A_SECOND_MIN: Final = 10
+SECONDS_MIN: Final = 5
+
+
+@dataclass(frozen=True, slots=True)
+class Pulse:
+    """`steady` says how many percent of the intervals were used: below 80, look at the signal itself."""
+
+    per_minute: Decimal
+    steady: Decimal
+
+
+def pulse_of(series: Series) -> Pulse | None:
+    """The mean pulse; None where no height gives beats as a heart has them. Sensors write coarse times, so samples are
+    taken as evenly spaced."""
+    count = len(series.numbers)
+    seconds = (series.times_ms[-1] - series.times_ms[0]) / 1000 if count else 0
+    if seconds < SECONDS_MIN or count < SAMPLES_A_SECOND_MIN * seconds:
+        return None
+    wave, rate = [float(one) for one in series.numbers], (count - 1) / seconds
+    above, whole = _above_mean(wave, round(WINDOW_S * rate / 2)), abs(fmean(wave))
+    found = []
+    for height in HEIGHTS:
+        apart = [(after - before) / rate for before, after in pairwise(_beats(wave, above, height * whole))]
+        if len(apart) > 2 and PER_MINUTE[0] <= 60 * len(apart) / seconds <= PER_MINUTE[1]:
+            found.append((pstdev(apart), apart))
+    if not found:
+        return None
+    _, apart = min(found)
+    mean = fmean(apart)
+    sound = [abs(one - mean) < max(DIFFERS * mean, DIFFERS) for one in apart]
+    # The interval after a wrong beat is wrong too.
+    kept = [one for one, *fits in zip(apart, sound, [True, *sound], strict=False) if all(fits)]
+    if not kept:
+        return None
+    return Pulse(rounded(Decimal(60 / fmean(kept))), rounded(Decimal(100 * len(kept) / len(apart))))
+
+
+def _above_mean(wave: Sequence[float], half: int) -> list[float]:
+    """How far each sample stands above the mean of those around it."""
+    sums, count = [0.0, *accumulate(wave)], len(wave)
+    found = []
+    for place, sample in enumerate(wave):
+        first, last = max(0, place - half), min(count, place + half + 1)
+        found.append(sample - (sums[last] - sums[first]) / (last - first))
+    return found
+
+
+def _beats(wave: Sequence[float], above: Sequence[float], height: float) -> list[int]:
+    """Where the peak of each beat is."""
+    beats = []
+    start: int | None = None
+    for place, one in enumerate(above):
+        if one > height:
+            start = place if start is None else start
+        elif start is not None:
+            beats.append(max(range(start, place), key=wave.__getitem__))
+            start = None
+    return beats

@@ -1,0 +1,247 @@
+"""What many readings of one kind say together: gaps, shares of a range, a trend or none.
+
+    pressure = series_of(readings, SYSTOLIC)
+    overview(pressure, ZoneInfo("Europe/Berlin"), target=(90, 135)).trend
+
+A series is in one unit and in the order of time. What was cancelled is not in it, and a try without a value is counted
+apart. Nothing is filled in: between two readings with a gap between them nobody knows anything.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from datetime import date, tzinfo
+from decimal import ROUND_HALF_UP, Decimal
+from itertools import pairwise
+from math import sqrt
+from statistics import fmean, median
+from typing import Final, Literal
+
+from consilium.applications.devices.model.measurements import GLUCOSE, Kind, kind_of
+from consilium.applications.devices.model.readings import VOID, Reading, Value
+from consilium.applications.devices.model.timestamps import QUARTER_MS, day_of
+
+GAP_INTERVALS: Final = 3
+"""So many of a series' own intervals may pass between two readings before something is missing."""
+GAP_MS_MIN: Final = 1_000
+"""Clocks of sensors are coarse: less is none."""
+TREND_DAYS_MIN: Final = 14
+TREND_SPANS_MAX: Final = 200
+"""A longer series is compared by weeks or months instead of days."""
+CERTAIN: Final = 2.58
+"""Standard deviations: by chance alone a trend shows once in a hundred series."""
+SENSOR_ENDS: Final = {
+    "mg/dL": ((Decimal(35), Decimal(40)), (Decimal(400), Decimal(600))),
+    "g/L": ((Decimal("0.35"), Decimal("0.4")), (Decimal(4), Decimal(6))),
+    "mmol/L": ((Decimal("1.9"), Decimal("2.2")), (Decimal("22.2"), Decimal("33.3"))),
+}
+"""Where the scales of glucose sensors end, below and above: beyond that they repeat their last number."""
+
+
+Trend = Literal["falls", "none", "rises", "too short"]
+
+
+@dataclass(frozen=True, slots=True)
+class Series:
+    """`times_ms` and `numbers` go together. `off_low` and `off_high` are when a reading lay beyond the device's scale,
+    without a number. `missing` tries had no value at all."""
+
+    kind: Kind | None
+    unit: str
+    times_ms: Sequence[int]
+    numbers: Sequence[Decimal]
+    off_low: Sequence[int] = ()
+    off_high: Sequence[int] = ()
+    missing: int = 0
+
+    @property
+    def readings(self) -> int:
+        """All that say something."""
+        return len(self.numbers) + len(self.off_low) + len(self.off_high)
+
+
+@dataclass(frozen=True, slots=True)
+class Shares:
+    """How many readings lie below, within and above a range, and in percent."""
+
+    below: int
+    within: int
+    above: int
+
+    def percent(self, part: int) -> Decimal:
+        """Of all, to one place behind the point."""
+        return rounded(Decimal(100 * part) / max(1, self.below + self.within + self.above))
+
+
+@dataclass(frozen=True, slots=True)
+class Overview:
+    """`lowest` and `highest` are only a bound where the sensor shows the same for all beyond."""
+
+    readings: int
+    missing: int
+    days: int
+    mean: Decimal | None
+    lowest: Decimal | None
+    highest: Decimal | None
+    or_less: bool
+    or_more: bool
+    gaps: Sequence[tuple[int, int]]
+    shares: Shares | None
+    trend: Trend
+
+
+def series_of(readings: Iterable[Reading], kind: Kind, unit: str = "", column: str = "") -> Series:
+    """The readings of a kind, in a unit or that of most. Of several values in a reading the first counts, or that of a
+    table's `column`."""
+    found: list[tuple[int, Value]] = []
+    for reading in readings:
+        moment_ms = reading.moment_ms
+        if reading.status in VOID or moment_ms is None:
+            continue
+        for value in reading.values:
+            if kind_of(value.kind) is kind and (not column or f"|{column}" in value.kind):
+                found.append((moment_ms, value))
+                if value.number is not None:
+                    break
+    found.sort(key=lambda one: one[0])
+    units = [value.unit for _, value in found if value.number is not None]
+    unit = unit or (max(set(units), key=units.count) if units else kind.scale.usual)
+    told = {one: kind.scale.told for one in set(units) if one != unit}
+    known = [(time_ms, value) for time_ms, value in found if value.number is not None]
+    return Series(
+        kind=kind,
+        unit=unit,
+        times_ms=[time_ms for time_ms, _ in known],
+        numbers=[
+            told[one.unit](one.number, one.unit, unit) if one.unit in told else one.number
+            for _, one in known
+            if one.number is not None
+        ],
+        off_low=[time_ms for time_ms, one in found if one.number is None and one.bound == "<"],
+        off_high=[time_ms for time_ms, one in found if one.number is None and one.bound == ">"],
+        missing=sum(one.number is None and not one.bound for _, one in found),
+    )
+
+
+def overview(
+    series: Series, zone: tzinfo, target: tuple[Decimal | int, Decimal | int] | None = None
+) -> Overview:
+    """All that is told of a series. `zone` is the patient's, `target` the range in which readings should lie."""
+    numbers = series.numbers
+    return Overview(
+        readings=series.readings,
+        missing=series.missing,
+        days=len(days(series, zone)),
+        mean=rounded(sum(numbers, Decimal(0)) / len(numbers)) if numbers else None,
+        lowest=min(numbers, default=None),
+        highest=max(numbers, default=None),
+        or_less=bool(series.off_low) or _repeats_end(series, 0),
+        or_more=bool(series.off_high) or _repeats_end(series, 1),
+        gaps=gaps(series),
+        shares=None if target is None else shares(series, *target),
+        trend=trend(series, zone),
+    )
+
+
+def between(series: Series, since_ms: int, until_ms: int) -> Series:
+    """The part from one time to before another. `missing` is of the whole."""
+    first, last = bisect_left(series.times_ms, since_ms), bisect_left(series.times_ms, until_ms)
+    return replace(
+        series,
+        times_ms=series.times_ms[first:last],
+        numbers=series.numbers[first:last],
+        off_low=[one for one in series.off_low if since_ms <= one < until_ms],
+        off_high=[one for one in series.off_high if since_ms <= one < until_ms],
+    )
+
+
+def rounded(number: Decimal) -> Decimal:
+    """To one place behind the point."""
+    return number.quantize(Decimal("0.1"), ROUND_HALF_UP)
+
+
+def shares(series: Series, low: Decimal | int, high: Decimal | int) -> Shares:
+    """How many readings lie in a range, both ends of which belong to it."""
+    below = sum(one < low for one in series.numbers)
+    above = sum(one > high for one in series.numbers)
+    within = len(series.numbers) - below - above
+    return Shares(below + len(series.off_low), within, above + len(series.off_high))
+
+
+def interval_ms(series: Series) -> float:
+    """The usual time between two readings; 0 where there are not two."""
+    apart = [after - before for before, after in pairwise(_all_times(series)) if after != before]
+    return median(apart) if apart else 0
+
+
+def gaps(series: Series, longer_than_ms: float | None = None) -> list[tuple[int, int]]:
+    """Where readings are missing: the last before and the first after, further apart than a few intervals of the series
+    itself, or than this."""
+    limit = max(GAP_INTERVALS * interval_ms(series), GAP_MS_MIN) if longer_than_ms is None else longer_than_ms
+    return [(before, after) for before, after in pairwise(_all_times(series)) if after - before > limit]
+
+
+def repeated_times(series: Series) -> int:
+    """How many readings have the time of an earlier one."""
+    return len(series.times_ms) - len(set(series.times_ms))
+
+
+def days(series: Series, zone: tzinfo) -> set[date]:
+    """The days with readings, where the patient is."""
+    return set(_days_of(_all_times(series), zone))
+
+
+def trend(series: Series, zone: tzinfo) -> Trend:
+    """Whether the readings rise or fall over weeks: the means of days are compared, each with each (Mann and Kendall),
+    and the change must be greater than what lies between one day and the next anyway."""
+    by_day: dict[date, list[float]] = defaultdict(list)
+    for day, number in zip(_days_of(series.times_ms, zone), series.numbers, strict=True):
+        by_day[day].append(float(number))
+    if len(by_day) < TREND_DAYS_MIN:
+        return "too short"
+    means = [(day.toordinal(), fmean(found)) for day, found in sorted(by_day.items())]
+    width = -(-len(means) // TREND_SPANS_MAX)
+    spans = [means[start : start + width] for start in range(0, len(means), width)]
+    points = [(fmean(day for day, _ in span), fmean(mean for _, mean in span)) for span in spans]
+    pairs = [(one, other) for place, one in enumerate(points) for other in points[place + 1 :]]
+    rises = sum((other[1] > one[1]) - (other[1] < one[1]) for one, other in pairs)
+    count = len(points)
+    deviation = sqrt(count * (count - 1) * (2 * count + 5) / 18)
+    slope = median((other[1] - one[1]) / (other[0] - one[0]) for one, other in pairs)
+    level = median(mean - slope * day for day, mean in points)
+    scatter = median(abs(mean - slope * day - level) for day, mean in points)
+    change = slope * (points[-1][0] - points[0][0])
+    if abs(rises) < CERTAIN * deviation or abs(change) <= 2 * scatter:
+        return "none"
+    return "rises" if change > 0 else "falls"
+
+
+# --- inside ---------------------------------------------------------------------------------------------------------
+
+
+def _all_times(series: Series) -> Sequence[int]:
+    if not series.off_low and not series.off_high:
+        return series.times_ms
+    return sorted((*series.times_ms, *series.off_low, *series.off_high))
+
+
+def _repeats_end(series: Series, side: int) -> bool:
+    """Whether the sensor shows the same number for all that is lower, or higher."""
+    if series.kind is not GLUCOSE or not series.numbers:
+        return False
+    last = (min, max)[side](series.numbers)
+    first, end = SENSOR_ENDS[series.unit][side]
+    return first <= last <= end and any(one == other == last for one, other in pairwise(series.numbers))
+
+
+def _days_of(times_ms: Iterable[int], zone: tzinfo) -> Iterator[date]:
+    """The day of each time. All of a quarter of an hour are on one day, wherever that is."""
+    known: dict[int, date] = {}
+    for time_ms in times_ms:
+        quarter = time_ms // QUARTER_MS
+        if quarter not in known:
+            known[quarter] = day_of(time_ms, zone)
+        yield known[quarter]

@@ -1,0 +1,1 @@
+"""The institution's local database for this application."""

@@ -1,0 +1,170 @@
+"""A patient's readings as the book has them: of a day or any other time, with what is missing between them.
+
+A day becomes one record in the chart when it is over, and another version of it where something came late. Each further
+version waits for longer, so that a device that sends old readings for weeks does not make one every hour.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from datetime import date, datetime, time, timedelta
+from enum import IntFlag
+from itertools import pairwise
+from typing import Final, NamedTuple
+from zoneinfo import ZoneInfo
+
+from consilium.applications.devices.model.acceptance import UNCOUNTED
+from consilium.applications.devices.model.entries import reading_of
+from consilium.applications.devices.model.readings import Reading
+from consilium.applications.devices.model.timestamps import HOUR_MS, at, day_of
+
+OVER_AFTER_MS: Final = HOUR_MS
+"""So long a day is waited for after its end: most of what is late comes within it."""
+CORRECTED_AFTER_MS: Final = 6 * HOUR_MS
+"""So long the second version waits for more, and each further one twice as long."""
+DOUBLED_MAX: Final = 8
+
+
+class Mark(IntFlag):
+    """What is to be said about a reading."""
+
+    LATE = 1
+    OUT_OF_ORDER = 2
+    UNTIMED = 4
+    """When it was taken, nobody knows: its time is that of its arrival."""
+    CONTRADICTS = 8
+    """Another reading came under this number before, and counts."""
+
+
+class Day(NamedTuple):
+    """Somebody's day, as far as it is of one class (`contracts.kernel.classes`). `number` is `date.toordinal`."""
+
+    person: int
+    number: int
+    sensitivity: int
+
+
+class Kept(NamedTuple):
+    """A reading as the book has it. `times` is how often it came; `moved_ms` by how much its time was corrected."""
+
+    device: int
+    run: int
+    number: int
+    moment_ms: int
+    marks: Mark
+    moved_ms: int
+    times: int
+    reading: Reading
+
+    @property
+    def counts(self) -> bool:
+        """Whether it is in counts, means and trends."""
+        return self.reading.counts and Mark.CONTRADICTS not in self.marks
+
+
+class Gap(NamedTuple):
+    """Numbers that never came, and the times between which they were taken."""
+
+    device: int
+    run: int
+    first: int
+    last: int
+    since_ms: int
+    until_ms: int
+
+    @property
+    def missing(self) -> int:
+        """How many there are."""
+        return self.last - self.first + 1
+
+
+class Days:
+    """Numbers of days at a place. Most readings are of the day that was asked for last."""
+
+    def __init__(self, zone: str) -> None:
+        self.zone = ZoneInfo(zone)
+        self._first_ms = self._end_ms = self._number = 0
+
+    @classmethod
+    def of(cls, file: sqlite3.Connection) -> Days:
+        """Those of the book."""
+        found = file.execute("SELECT zone FROM owner").fetchone()
+        return cls("UTC" if found is None else found[0])
+
+    def number(self, moment_ms: int) -> int:
+        """The number of a moment's day."""
+        if not self._first_ms <= moment_ms < self._end_ms:
+            self._number = day_of(moment_ms, self.zone).toordinal()
+            self._first_ms, self._end_ms = self.bounds(self._number)
+        return self._number
+
+    def bounds(self, number: int) -> tuple[int, int]:
+        """When a day begins and ends."""
+        first = datetime.combine(date.fromordinal(number), time())
+        return at(first, self.zone), at(first + timedelta(days=1), self.zone)
+
+
+def mark_days(file: sqlite3.Connection, days: Mapping[Day, int], zone: Days) -> None:
+    """Something new arrived of these days, at these times: they are to be recorded, once they are over."""
+    later = f"""INSERT INTO days (person, day, sensitivity, due_ms, version) VALUES (?1, ?2, ?3, ?4, 0)
+        ON CONFLICT (person, day, sensitivity) DO UPDATE SET due_ms = COALESCE(due_ms,
+            MAX(?4, ?5 + ({CORRECTED_AFTER_MS} << MIN(MAX(version, 1) - 1, {DOUBLED_MAX}))))"""
+    rows = [
+        (*day, zone.bounds(day.number)[1] + OVER_AFTER_MS, arrived_ms) for day, arrived_ms in days.items()
+    ]
+    file.executemany(later, rows)
+
+
+def mark_for_the_night(file: sqlite3.Connection, day: Day, time_ms: int, zone: Days) -> None:
+    """A day is to be recorded anew together with the one that passes at that time."""
+    said = """INSERT INTO days (person, day, sensitivity, due_ms, version) VALUES (?, ?, ?, ?, 0)
+        ON CONFLICT (person, day, sensitivity) DO UPDATE SET due_ms = COALESCE(due_ms, excluded.due_ms)"""
+    file.execute(said, (*day, zone.bounds(zone.number(time_ms))[1] + OVER_AFTER_MS))
+
+
+def readings(
+    file: sqlite3.Connection,
+    person: int | None,
+    since_ms: int,
+    until_ms: int,
+    sensitivity: int | None = None,
+) -> list[Kept]:
+    """Somebody's readings of a time (the end excluded), in the order in which they were taken. Nobody has none."""
+    asked = """SELECT device, run, readings.number, moment_ms, marks, moved_ms, times, raw FROM readings
+        JOIN entries ON entries.number = entry WHERE person = ?1 AND moment_ms >= ?2 AND moment_ms < ?3
+        AND (?4 IS NULL OR sensitivity = ?4) ORDER BY moment_ms, run, readings.number, nth"""
+    found = file.execute(asked, (person, since_ms, until_ms, sensitivity))
+    return [
+        Kept(device, run, number, moment_ms, Mark(marks), moved_ms or 0, times, reading_of(raw))
+        for device, run, number, moment_ms, marks, moved_ms, times, raw in found
+    ]
+
+
+def gaps(file: sqlite3.Connection, kept: Sequence[Kept]) -> list[Gap]:
+    """What is missing between and before some readings of one person: numbers under which nothing came."""
+    runs: dict[tuple[int, int], list[int]] = defaultdict(list)
+    for one in kept:
+        if one.run != UNCOUNTED:
+            runs[one.device, one.run].append(one.number)
+    found = []
+    for (device, run), numbers in runs.items():
+        first, last = _before(file, device, run, min(numbers)), max(numbers)
+        asked = """SELECT number, moment_ms, MAX(nth) FROM readings
+            WHERE device = ? AND run = ? AND number BETWEEN ? AND ? GROUP BY number ORDER BY number"""
+        heard = file.execute(asked, (device, run, first, last))
+        for (one, since_ms, _), (other, until_ms, _) in pairwise(heard):
+            if other > one + 1:
+                found.append(Gap(device, run, one + 1, other - 1, since_ms, until_ms))
+    return found
+
+
+def _before(file: sqlite3.Connection, device: int, run: int, number: int) -> int:
+    """The number before, where the same person had the device then; else this one."""
+    asked = """SELECT earlier.number FROM readings AS earlier, readings AS this
+        WHERE this.device = ?1 AND this.run = ?2 AND this.number = ?3 AND this.nth = 0
+        AND earlier.device = ?1 AND earlier.run = ?2 AND earlier.nth = 0 AND earlier.person = this.person
+        AND earlier.number = (SELECT MAX(number) FROM readings WHERE device = ?1 AND run = ?2 AND number < ?3)"""
+    found = file.execute(asked, (device, run, number)).fetchone()
+    return number if found is None else int(found[0])

@@ -1,0 +1,60 @@
+"""All patients at a glance, as whoever looks after them needs it: those first where something is to be done.
+
+    consilium devices list
+
+A row is one patient with one device. What nobody has sent for long stands above what came a moment ago.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections import Counter
+from typing import NamedTuple
+
+from consilium.applications.devices.store import alerts, assignments
+from consilium.applications.devices.store.assignments import Held
+from consilium.applications.devices.store.days import Days, Kept, Mark, gaps, readings
+from consilium.ledger import codec
+
+
+class Row(NamedTuple):
+    """A device, and whose it is; `today` has the readings since midnight, `missing` how many numbers lack among them,
+    and `waiting` how many looks somebody is to take at the patient. `refused` counts what came and is nobody's."""
+
+    held: Held
+    last: Kept | None
+    today: int
+    missing: int
+    waiting: int
+    refused: int
+
+
+def rows(file: sqlite3.Connection, now_ms: int, silent_ms: int, most: int) -> tuple[list[Row], int]:
+    """The first rows, and how many there are. Only those that have been silent for `silent_ms`."""
+    found = [
+        one
+        for one in assignments.held(file, now_ms)
+        if one.person is not None or (one.heard_ms is not None and one.revoked_ms is None)
+    ]
+    found = [one for one in found if now_ms - one.quiet_ms >= silent_ms]
+    waiting = Counter(one.person for one in alerts.waiting(file))
+    found.sort(key=lambda one: -waiting[one.person or b""])
+    days = Days.of(file)
+    midnight_ms, _ = days.bounds(days.number(now_ms))
+    return [_row(file, one, midnight_ms, waiting[one.person or b""]) for one in found[:most]], len(found)
+
+
+def _row(file: sqlite3.Connection, held: Held, midnight_ms: int, waiting: int) -> Row:
+    asked = "SELECT COUNT(*) FROM readings WHERE device = ? AND code IS NOT NULL AND moment_ms >= ?"
+    (refused,) = file.execute(asked, (held.device, midnight_ms)).fetchone()
+    if held.person is None:
+        return Row(held, None, 0, 0, 0, refused)
+    person = assignments.person_of(file, held.person)
+    asked = "SELECT MAX(moment_ms) FROM readings WHERE person = ? AND device = ?"
+    (last_ms,) = file.execute(asked, (person, held.device)).fetchone()
+    since_ms = min(midnight_ms, midnight_ms if last_ms is None else last_ms)
+    own = [one for one in readings(file, person, since_ms, codec.UINT_MAX) if one.device == held.device]
+    counted = [one for one in own if Mark.CONTRADICTS not in one.marks]
+    today = [one for one in counted if one.moment_ms >= midnight_ms]
+    missing = sum(gap.missing for gap in gaps(file, today))
+    return Row(held, counted[-1] if counted else None, len(today), missing, waiting, refused)

@@ -1,0 +1,1 @@
+"""Tasks that combine the application's client, file formats and local store."""

@@ -1,0 +1,238 @@
+"""A patient's day as one record: a Bundle of FHIR R4 with all readings, and a page that says in words what came, what
+is missing, what was corrected, and who looked.
+
+Readings stand there by the gateway's clock. Those that follow each other in equal steps stand together, as the samples
+of one Observation: a glucose sensor's day is forty times shorter so. What is missing stands among them, with the times
+around it, so that nobody draws a line across it. The second value of a reading that came twice has the status
+`registered`, and counts nowhere."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import date
+from typing import Any, Final, NamedTuple
+from xml.sax.saxutils import escape
+
+import msgspec
+
+from consilium.applications.devices.formats.fhir_export import write_observation
+from consilium.applications.devices.model import measurements, series
+from consilium.applications.devices.model.acceptance import run_told
+from consilium.applications.devices.model.measurements import kind_of
+from consilium.applications.devices.model.readings import Names, Reading
+from consilium.applications.devices.model.timestamps import written
+from consilium.applications.devices.model.units import shown
+from consilium.applications.devices.store.alerts import Look
+from consilium.applications.devices.store.days import Gap, Kept, Mark
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.formats.fhir.document import encoded
+
+MEDIA_TYPE: Final = "application/fhir+json"
+SECOND_MS: Final = 1_000
+DEVICES: Final = "urn:consilium:device"
+"""Of devices that tell no system for what they call themselves."""
+SAMPLED_MIN: Final = 6
+"""So many readings in equal steps stand together."""
+
+
+class Content(NamedTuple):
+    """A day, all of one class. `names` has those of each device."""
+
+    day: date
+    since_ms: int
+    until_ms: int
+    kept: Sequence[Kept]
+    gaps: Sequence[Gap]
+    looks: Sequence[Look]
+    names: dict[int, Names]
+
+
+def header(content: Content) -> HeaderFields:
+    """What is said of the record to those who keep it."""
+    return HeaderFields(
+        "Bundle", "", MEDIA_TYPE, period_start_ms=content.since_ms, period_end_ms=content.until_ms
+    )
+
+
+def record(content: Content, patient: bytes, author: bytes, zone: Any, now_ms: int) -> bytes:
+    """The day as it goes into the chart."""
+    resources = [
+        encoded(_page(content, patient, author, zone, now_ms)),
+        *_observations(content.kept, zone),
+        *(encoded(_missing(one, content.names[one.device], zone)) for one in content.gaps),
+    ]
+    entries = b",".join(b'{"resource":' + one + b"}" for one in resources)
+    return b'{"resourceType":"Bundle","type":"collection","entry":[' + entries + b"]}"
+
+
+def told(content: Content, zone: Any) -> Iterator[str]:
+    """The day in sentences, the same that a nurse reads."""
+    counted = [one.reading for one in content.kept if Mark.CONTRADICTS not in one.marks]
+    for kind in measurements.KINDS:
+        found = series.series_of(counted, kind)
+        if found.numbers:
+            low, high = min(found.numbers), max(found.numbers)
+            span = f"{low}" if low == high else f"{low} to {high}"
+            yield f"{kind.title}: {_many(found.readings, 'reading')}, {span} {shown(found.unit)}".strip()
+    others = sum(all(kind_of(value.kind) is None for value in one.values) for one in counted)
+    if others:
+        yield f"Of another kind: {_many(others, 'reading')}"
+    for gap in content.gaps:
+        yield (
+            f"Missing: {_many(gap.missing, 'reading')} of {_called(content.names[gap.device])} between "
+            f"{_clock(gap.since_ms, zone)} and {_clock(gap.until_ms, zone)} ({_numbers(gap)})"
+        )
+    marks = Counter(mark for one in content.kept for mark in one.marks)
+    if marks[Mark.LATE]:
+        yield f"Late by more than an hour: {_many(marks[Mark.LATE], 'reading')}"
+    if marks[Mark.UNTIMED]:
+        yield f"Without a clock: {_many(marks[Mark.UNTIMED], 'reading')}, told by when they came"
+    if marks[Mark.CONTRADICTS]:
+        again = _many(marks[Mark.CONTRADICTS], "reading")
+        yield f"Contradicting: {again} came again with another value; the first one counts"
+    moved: dict[int, set[int]] = defaultdict(set)
+    for one in content.kept:
+        if one.moved_ms:
+            moved[one.device].add(round(one.moved_ms / SECOND_MS))
+    for device, seconds in moved.items():
+        told = " and ".join(f"{one:+d} s" for one in sorted(seconds) if one)
+        if told:
+            yield f"Clock of {_called(content.names[device])}: corrected by {told}"
+    for look in content.looks:
+        yield look_told(look, zone)
+
+
+def look_told(look: Look, zone: Any) -> str:
+    """What became of a look."""
+    since = "" if look.flagged_ms is None else f" since {_clock(look.flagged_ms, zone)}"
+    note = f". {look.note}" if look.note else ""
+    if look.answered_ms is None:
+        told = "Closed, and nobody looked" if look.state == "closed" else "Nobody has looked yet"
+        return f"{told}, asked{since}: {look.rule}{note}"
+    by = f" by {look.answered_by.hex()}" if look.answered_by else ""
+    return f"Looked at{by} at {_clock(look.answered_ms, zone)}, asked{since}: {look.rule}{note}"
+
+
+# --- inside -----------------------------------------------------------------------------------------------------------
+
+
+def _observations(kept: Sequence[Kept], zone: Any) -> Iterator[bytes]:
+    """All readings, those of equal steps together."""
+    for row in sorted(_rows(kept), key=lambda row: row[0].moment_ms):
+        first = write_observation(_as_recorded(row[0]), zone)
+        if len(row) < SAMPLED_MIN:
+            yield first
+            yield from (write_observation(_as_recorded(one), zone) for one in row[1:])
+            continue
+        said = msgspec.json.decode(first)
+        quantity = said.pop("valueQuantity") | {"value": 0}
+        del said["effectiveDateTime"]
+        said["effectivePeriod"] = {
+            "start": written(row[0].moment_ms, zone),
+            "end": written(row[-1].moment_ms, zone),
+        }
+        said["valueSampledData"] = {
+            "origin": quantity,
+            "period": row[1].moment_ms - row[0].moment_ms,
+            "dimensions": 1,
+            "data": " ".join(str(one.reading.values[0].number) for one in row),
+        }
+        yield encoded(said)
+
+
+def _rows(kept: Sequence[Kept]) -> Iterator[list[Kept]]:
+    """Readings of one device and kind whose numbers follow each other in equal steps of time; each other one alone."""
+    rows: dict[Any, list[Kept]] = {}
+    for one in kept:
+        value = one.reading.values[0] if len(one.reading.values) == 1 else None
+        if value is None or value.number is None or value.bound or not _is_plain(one):
+            yield [one]
+            continue
+        key = (one.device, one.run, value.kind, value.unit)
+        row = rows.setdefault(key, [])
+        if row and not _continues(row, one):
+            yield row
+            row = rows[key] = []
+        row.append(one)
+    yield from rows.values()
+
+
+def _continues(row: Sequence[Kept], one: Kept) -> bool:
+    step_ms = one.moment_ms - row[-1].moment_ms
+    is_next = one.number == row[-1].number + 1 and step_ms > 0
+    return is_next and (len(row) == 1 or step_ms == row[1].moment_ms - row[0].moment_ms)
+
+
+def _is_plain(one: Kept) -> bool:
+    """Whether nothing is to be said of a reading but its value."""
+    reading = one.reading
+    return (
+        not one.marks
+        and reading.number is not None
+        and reading.status == "final"
+        and reading.until_ms is None
+    )
+
+
+def _as_recorded(one: Kept) -> Reading:
+    """A reading by the gateway's clock. When it arrived is only said where that matters."""
+    reading = one.reading
+    is_odd = one.marks & (Mark.LATE | Mark.UNTIMED)
+    until_ms = None if reading.until_ms is None else reading.until_ms + one.moved_ms
+    return msgspec.structs.replace(
+        reading,
+        device=tuple(name if "|" in name else f"{DEVICES}|{name}" for name in reading.device),
+        run=max(0, run_told(one.run)),
+        gateway=(),
+        person=(),
+        taken_ms=None if Mark.UNTIMED in one.marks else one.moment_ms,
+        until_ms=until_ms,
+        arrived_ms=reading.arrived_ms if is_odd else None,
+        status="registered" if Mark.CONTRADICTS in one.marks else reading.status,
+        names=reading.names if reading.number is None else (),
+    )
+
+
+def _missing(gap: Gap, device: Names, zone: Any) -> dict[str, Any]:
+    system, _, value = f"{'' if '|' in device[0] else f'{DEVICES}|'}{device[0]}".rpartition("|")
+    return {
+        "resourceType": "Observation",
+        "status": "final",
+        "code": {"text": "Readings that never came"},
+        "effectivePeriod": {"start": written(gap.since_ms, zone), "end": written(gap.until_ms, zone)},
+        "device": {"identifier": {"system": system, "value": value}},
+        "valueString": f"{_many(gap.missing, 'reading')}: {_numbers(gap)}",
+    }
+
+
+def _page(content: Content, patient: bytes, author: bytes, zone: Any, now_ms: int) -> dict[str, Any]:
+    lines = "".join(f"<li>{escape(one)}</li>" for one in told(content, zone))
+    text = f'<div xmlns="http://www.w3.org/1999/xhtml"><ul>{lines}</ul></div>'
+    return {
+        "resourceType": "Composition",
+        "status": "final",
+        "type": {"text": "Readings at home"},
+        "subject": {"reference": f"Patient/{patient.hex()}"},
+        "date": written(now_ms // SECOND_MS * SECOND_MS, zone),
+        "author": [{"reference": f"Organization/{author.hex()}"}],
+        "title": f"Readings at home, {content.day}",
+        "section": [{"title": "The day", "text": {"status": "generated", "div": text}}],
+    }
+
+
+def _many(count: int, what: str) -> str:
+    return f"{count} {what}" + ("" if count == 1 else "s")
+
+
+def _numbers(gap: Gap) -> str:
+    return f"number {gap.first}" if gap.missing == 1 else f"numbers {gap.first} to {gap.last}"
+
+
+def _called(names: Iterable[str]) -> str:
+    """A device as people call it: by the number that is printed on it."""
+    return next(iter(names), "a device").rpartition("|")[2]
+
+
+def _clock(time_ms: int, zone: Any) -> str:
+    return written(time_ms // SECOND_MS * SECOND_MS, zone)[11:16]

@@ -1,0 +1,123 @@
+"""Proving an entry to somebody who was not there: that a reading, or who had a device, came in when it did, and was not
+changed since.
+
+The entry hangs in the tree of its minutes, these in the tree over all minutes of their gateway, and the newest root of
+that stands on the ledger, for which a receipt speaks. No node is needed to check it, and no other entry is shown.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from consilium.applications.devices import contract
+from consilium.applications.devices.errors import NOT_A_PROOF, NOT_KEPT, NOT_PROVED
+from consilium.applications.devices.model import entries
+from consilium.applications.devices.model.entries import Entry, Shown
+from consilium.applications.devices.store import minutes
+from consilium.applications.devices.store.database import Book, Owner
+from consilium.client.session import Session
+from consilium.ledger import codec, merkle
+from consilium.ledger.errors import Refused
+from consilium.ledger.genesis import Genesis
+from consilium.ledger.receipt import decode_receipt, verify_receipt
+from consilium.runtime.encodings import as_utf8
+
+PROOF_VERSION: Final = 1
+PROOF_BYTES_MAX: Final = 20 * 1024 * 1024
+
+
+class Proof(codec.Wire, frozen=True):
+    """See the module. `receipt` is of the gateway's entry in state."""
+
+    version: codec.Uint
+    gateway: codec.Bytes16
+    first: codec.Uint
+    last: codec.Uint
+    root: codec.Bytes32
+    shown: Shown
+    path: merkle.InclusionProof
+    receipt: bytes
+
+
+class Proved(NamedTuple):
+    """An entry, in which minutes which gateway took it in, and by when that was fixed (block time)."""
+
+    entry: Entry
+    gateway: bytes
+    first: int
+    last: int
+    fixed_ms: int
+
+
+async def prove(session: Session, book: Book, owner: Owner, entry: int) -> bytes:
+    """A proof of an entry, by its number in the book. Raises Refused `devices.not_kept`."""
+    gateway, sealed, shown = await book.ask(lambda file: minutes.show(file, owner.secret, entry))
+    receipt = await session.rpc.state_receipt(contract.GATEWAYS.key(gateway))
+    anchored = _anchored(receipt, session.genesis, gateway)[0]
+    if sealed.place >= anchored.count:
+        raise NOT_KEPT("the ledger has certified it in a moment")
+    leaves = await book.ask(lambda file: minutes.history(file, gateway, anchored.count))
+    path = merkle.inclusion_proof_of_hashes(leaves, sealed.place)
+    return codec.encode(
+        Proof(PROOF_VERSION, gateway, sealed.first, sealed.last, sealed.root, shown, path, receipt)
+    )
+
+
+def verify(raw: bytes, genesis: Genesis, trusted: bytes | None = None) -> Proved:
+    """What a proof proves, with the genesis document alone; `trusted` is as for `verify_receipt`.
+
+    Raises Refused `devices.not_a_proof`, `devices.not_proved`, `codec.newer_version`, `receipt.*`.
+    """
+    proof = _read(raw)
+    anchored, time_ms = _anchored(proof.receipt, genesis, proof.gateway, trusted)
+    leaf, path = contract.minute_leaf(proof.first, proof.last, proof.root), proof.path
+    is_there = path.size == anchored.count and merkle.verify_inclusion(
+        leaf, path.index, path.size, path.path, contract.history_of(anchored)
+    )
+    if not is_there:
+        raise NOT_PROVED("the gateway never anchored such minutes")
+    if not entries.hangs_under(proof.shown, proof.root):
+        raise NOT_PROVED("the entry is not among what came in then")
+    entry = entries.read_entry(proof.shown.entry)
+    return Proved(entry, proof.gateway, proof.first, proof.last, time_ms)
+
+
+def _read(raw: bytes) -> Proof:
+    try:
+        return codec.decode(raw, Proof, PROOF_BYTES_MAX)
+    except Refused:
+        if not raw.strip():
+            raise NOT_A_PROOF("it is empty") from None
+        if _is_text(raw):
+            raise NOT_A_PROOF("it is a text, and a proof is none") from None
+        if _is_receipt(raw):
+            raise NOT_A_PROOF("it is a receipt: `consilium receipt verify` checks it") from None
+    if raw[0] & 0xF >= len(
+        Proof.__struct_fields__
+    ):  # a newer one has more behind its version, and never less
+        codec.require_known("the proof", codec.leading_version(raw), PROOF_VERSION)
+    raise NOT_A_PROOF("it is something else, or only a part of one")
+
+
+def _is_text(raw: bytes) -> bool:
+    try:
+        return "\0" not in as_utf8(raw).decode()
+    except UnicodeDecodeError:
+        return False
+
+
+def _is_receipt(raw: bytes) -> bool:
+    try:
+        decode_receipt(raw)
+    except Refused:
+        return False
+    return True
+
+
+def _anchored(
+    receipt: bytes, genesis: Genesis, gateway: bytes, trusted: bytes | None = None
+) -> tuple[contract.Gateway, int]:
+    proved = verify_receipt(receipt, genesis, trusted)
+    if proved.key != contract.GATEWAYS.key(gateway) or proved.value is None:
+        raise NOT_PROVED("the receipt is about something else")
+    return contract.GATEWAYS.decode(proved.value), proved.time_ms

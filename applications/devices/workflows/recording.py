@@ -1,0 +1,189 @@
+"""Days that are over, from the book into the charts of their patients: a record each, sealed as every other.
+
+A day is taken out of what is due before its record is written: what comes meanwhile makes it due again. What leaves is
+kept first. So a program that is killed finds out what became of it, and no day is recorded twice, or forgotten.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sqlite3
+from collections.abc import Coroutine, Iterable, Sequence
+from datetime import date
+from functools import partial
+from typing import Any, Final, NamedTuple, TypeVar
+
+from consilium.applications.devices.store import alerts, assignments
+from consilium.applications.devices.store.database import Book, Owner
+from consilium.applications.devices.store.days import Day, Days, gaps, readings
+from consilium.applications.devices.workflows import daily_record
+from consilium.client.operations.records import corrections
+from consilium.client.operations.records.records import Payload, import_records
+from consilium.client.session import RefusedByLedger, Session, new_id
+from consilium.client.transactions.batching import Together
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.ledger.transaction import TRANSACTION_BYTES_MAX, Transaction, Verified, verify_transaction
+
+AT_ONCE: Final = 32
+"""Days that are on their way at a time."""
+AGAIN_MS: Final = 6 * 60 * 60 * 1000
+"""So long a day waits that the ledger refused."""
+AWAY: Final = frozenset({"custodian", "mempool", "rpc", "transaction", "vault"})
+"""Areas of codes that say nothing of a day: it is open what became of it."""
+GOING_BYTES_MAX: Final = TRANSACTION_BYTES_MAX + 1_024
+
+_T = TypeVar("_T")
+
+
+class Going(codec.Wire, frozen=True):
+    """A record on its way. `transaction` is empty until it was signed; `outdated` is the version before."""
+
+    record: codec.Bytes16
+    outdated: codec.Bytes16 | None
+    transaction: bytes = b""
+
+
+class Recorded(NamedTuple):
+    """What became of a day: `refusal` says why it is not in the chart."""
+
+    patient: bytes
+    day: date
+    record: bytes | None
+    version: int
+    refusal: Refused | None = None
+
+
+async def record_due(session: Session, book: Book, owner: Owner, now_ms: int) -> list[Recorded]:
+    """Record all days that are due, as the institution or who records for it: within `Book.alone`. Raises Refused where
+    the network is away: nothing is lost, and the next call goes on."""
+    found: list[Recorded] = []
+    await _finish(session, book, now_ms)
+    together = Together(
+        session.rpc,
+        session.genesis,
+        session.wallet,
+        clock_ms=lambda: session.clock_ms,
+        sender=session.identity,
+    )
+    while due := await book.ask(lambda file: _due(file, now_ms)):
+        found += await all_of(_record(together, book, owner, day, now_ms) for day in due)
+    return found
+
+
+async def all_of(calls: Iterable[Coroutine[Any, Any, _T]]) -> list[_T]:
+    """What all return, once each has ended: also where one of them raises, or nobody wants it any more. What the ledger
+    was told goes on, and whoever comes next would take it for dead."""
+    tasks = [asyncio.create_task(one) for one in calls]
+    if tasks:
+        try:
+            await asyncio.wait(tasks)
+        except asyncio.CancelledError:
+            await asyncio.wait(tasks)
+            raise
+    errors = [error for one in tasks if (error := one.exception()) is not None]
+    if errors:
+        raise errors[0]
+    return [one.result() for one in tasks]
+
+
+async def _record(session: Session, book: Book, owner: Owner, day: Day, now_ms: int) -> Recorded:
+    going, patient, version = await book.change(lambda file: _begin(file, day))
+    content = await book.ask(lambda file: content_of(file, day))
+    zone = Days(owner.zone).zone
+    raw = await asyncio.to_thread(daily_record.record, content, patient, owner.who, zone, now_ms)
+
+    async def keep(signed: Verified[Transaction]) -> None:
+        await book.change(lambda file: _note(file, day, Going(going.record, going.outdated, signed.raw)))
+
+    payload = Payload(raw, daily_record.header(content), (day.sensitivity,), going.record)
+    try:
+        await import_records(session, patient, [payload], keep_last=keep, unsorted=True)
+        await _correct(session, going)
+    except Refused as refusal:
+        if not isinstance(refusal, RefusedByLedger) and refusal.code.partition(".")[0] in AWAY:
+            raise
+        await book.change(lambda file: _put_off(file, day, now_ms + AGAIN_MS))
+        return Recorded(patient, content.day, None, version, refusal)
+    await book.change(lambda file: _done(file, day, going.record))
+    return Recorded(patient, content.day, going.record, version + 1)
+
+
+async def _correct(session: Session, going: Going) -> None:
+    """The new version takes the place of the one before, whose readers are told."""
+    if going.outdated is not None and await corrections.can_correct(session):
+        await corrections.correct(session, {going.record: going.outdated})
+
+
+async def _finish(session: Session, book: Book, now_ms: int) -> None:
+    """What was on its way when the program ended: it arrived, or goes again."""
+    for day, going in await book.ask(_going):
+        if await _arrived(session, going):
+            await _correct(session, going)
+            await book.change(partial(_done, day=day, record=going.record))
+        else:
+            await book.change(partial(_put_off, day=day, until_ms=now_ms))
+
+
+async def _arrived(session: Session, going: Going) -> bool:
+    if not going.transaction:
+        return False
+    try:
+        await session.submit_again(verify_transaction(going.transaction, session.chain_id), certified=True)
+    except Refused as refusal:
+        if isinstance(refusal, RefusedByLedger) or refusal.code == "transaction.expired":
+            return False
+        raise
+    return True
+
+
+# --- rows -------------------------------------------------------------------------------------------------------------
+
+
+def content_of(file: sqlite3.Connection, day: Day) -> daily_record.Content:
+    """All of a day."""
+    days = Days.of(file)
+    since_ms, until_ms = days.bounds(day.number)
+    kept = readings(file, day.person, since_ms, until_ms, day.sensitivity)
+    own = alerts.looks_of(file, day.person, since_ms, until_ms, day.sensitivity)
+    names = {one.device: assignments.names_of(file, one.device) for one in kept}
+    return daily_record.Content(
+        date.fromordinal(day.number), since_ms, until_ms, kept, gaps(file, kept), own, names
+    )
+
+
+def _due(file: sqlite3.Connection, now_ms: int) -> Sequence[Day]:
+    asked = "SELECT person, day, sensitivity FROM days WHERE due_ms <= ? AND going IS NULL ORDER BY due_ms LIMIT ?"
+    return [Day._make(row) for row in file.execute(asked, (now_ms, AT_ONCE))]
+
+
+def _going(file: sqlite3.Connection) -> list[tuple[Day, Going]]:
+    asked = "SELECT person, day, sensitivity, going FROM days WHERE going IS NOT NULL"
+    return [(Day._make(row[:3]), codec.decode(row[3], Going, GOING_BYTES_MAX)) for row in file.execute(asked)]
+
+
+def _begin(file: sqlite3.Connection, day: Day) -> tuple[Going, bytes, int]:
+    asked = """SELECT record, version, who FROM days JOIN people ON people.id = person
+        WHERE person = ? AND day = ? AND sensitivity = ?"""
+    outdated, version, patient = file.execute(asked, day).fetchone()
+    going = Going(new_id(), outdated)
+    said = "UPDATE days SET due_ms = NULL, going = ? WHERE person = ? AND day = ? AND sensitivity = ?"
+    file.execute(said, (codec.encode(going), *day))
+    return going, patient, version
+
+
+def _note(file: sqlite3.Connection, day: Day, going: Going) -> None:
+    said = "UPDATE days SET going = ? WHERE person = ? AND day = ? AND sensitivity = ?"
+    file.execute(said, (codec.encode(going), *day))
+
+
+def _done(file: sqlite3.Connection, day: Day, record: bytes) -> None:
+    said = """UPDATE days SET going = NULL, record = ?, version = version + 1
+        WHERE person = ? AND day = ? AND sensitivity = ?"""
+    file.execute(said, (record, *day))
+
+
+def _put_off(file: sqlite3.Connection, day: Day, until_ms: int) -> None:
+    said = """UPDATE days SET going = NULL, due_ms = COALESCE(due_ms, ?)
+        WHERE person = ? AND day = ? AND sensitivity = ?"""
+    file.execute(said, (until_ms, *day))

@@ -1,0 +1,80 @@
+"""What the patient is handed: the slip's code, its link as a picture, and what it is for; on a screen or on paper."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from html import escape
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from rich.console import Group, RenderableType
+
+from consilium.appkit.cli import qr
+from consilium.appkit.cli.output import Answer
+from consilium.applications.prescription.model.slip import View
+from consilium.applications.prescription.workflows.dispensing_point import value
+from consilium.applications.prescription.workflows.status_text import Seen, ordered
+from consilium.client.user_files import SECRET_MODE, write_new
+
+_PAGE: Final = """<!doctype html>
+<html lang="en"><meta charset="utf-8"><title>Prescription</title>
+<style>
+  body {{ font: 11pt/1.4 sans-serif; margin: 2cm; }}
+  section {{ break-inside: avoid; border: 1px solid; padding: 1em 1.5em; margin-bottom: 1.5em; }}
+  svg {{ float: right; width: 4.5cm; height: 4.5cm; }}
+  code {{ font-size: 13pt; }}
+</style>
+{slips}
+</html>
+"""
+_SLIP: Final = """<section>
+{picture}
+<h1>{medicine}</h1>
+<p>{amount}</p>
+<p>Until {last_day}, at any pharmacy. Prescribed by {doctor}.</p>
+<p><code>{code}</code></p>
+<p>Whoever has this slip can fetch the medicine: keep it like money.</p>
+</section>"""
+
+
+class Issued(NamedTuple):
+    """A slip that was just made. `called` is how the institution's folder calls it."""
+
+    slip: View
+    seen: Seen
+    called: str
+
+    def value(self) -> dict[str, Any]:
+        """For programs."""
+        return {"code": self.slip.code, "link": self.slip.link(), **value(self.called, self.seen)}
+
+
+def answer(issued: Sequence[Issued]) -> Answer:
+    """All slips that were made, on a terminal and for programs."""
+    parts: list[RenderableType] = []
+    for one in issued:
+        parts += [
+            f"{one.seen.medicine}: {ordered(one.seen)} until {one.seen.last_day}, at any pharmacy.",
+            qr.shown(one.slip.link()),
+            f"Slip: {one.slip.code}",
+            f"Link: {one.slip.link()}",
+        ]
+    if parts:
+        parts.append("Give it to the patient: whoever has the slip can fetch the medicine.")
+    return Answer({"slips": [one.value() for one in issued]}, Group(*parts))
+
+
+def write(path: Path, issued: Sequence[Issued], doctor: str) -> None:
+    """As a page that a browser prints. Raises Refused `cli.unwritable`."""
+    slips = "\n".join(
+        _SLIP.format(
+            picture=qr.inline(one.slip.link()),
+            medicine=escape(one.seen.medicine),
+            amount=escape(ordered(one.seen)),
+            last_day=one.seen.last_day,
+            doctor=escape(doctor),
+            code=one.slip.code,
+        )
+        for one in issued
+    )
+    write_new(path, _PAGE.format(slips=slips).encode(), SECRET_MODE)

@@ -1,0 +1,46 @@
+"""What a prescription says to people: whose it is, and how it is taken."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from consilium.applications.prescription.formats.fhir_values import document_of
+from consilium.applications.prescription.model.document import WORD_CHARS_MAX, Prescription
+from consilium.formats.fhir.document import items
+from consilium.ledger.errors import Refused
+
+
+def patient_of(prescription: Prescription) -> str:
+    """The patient's name, as the doctor's document has it; nothing where it has none."""
+    try:
+        document = document_of(prescription.bundle)
+    except Refused:  # another program signed it, and a list goes on
+        return ""
+    for request in document.of("MedicationRequest"):
+        subject = request.value.get("subject")
+        target = document.follow(subject, request)
+        named = [] if target is None else items(target.value.get("name"))
+        told = [_human(one) for one in named] + [str(one.get("display") or "") for one in items(subject)]
+        return next(filter(None, told), "")[:WORD_CHARS_MAX]
+    return ""
+
+
+def directions_of(prescription: Prescription) -> str:
+    """How the medicine is taken, as the doctor wrote it; nothing where the document does not say it in words."""
+    try:
+        document = document_of(prescription.bundle)
+    except Refused:
+        return ""
+    asked = [one.value for one in document.of("MedicationRequest")]
+    said = [one for one in asked if one.get("id") == prescription.request]
+    texts = [str(dosage.get("text") or "") for one in said for dosage in items(one.get("dosageInstruction"))]
+    if any(texts) and not all(texts):
+        texts.append("(The prescription has further dosage instructions that are not shown here.)")
+    return " ".join(filter(None, texts))
+
+
+def _human(name: dict[str, Any]) -> str:
+    """A HumanName."""
+    given = name.get("given")
+    parts = [*(given if isinstance(given, list) else [given]), name.get("family")]
+    return str(name.get("text") or " ".join(str(one) for one in parts if one))

@@ -1,0 +1,441 @@
+"""Prescriptions, dispenses and tasks of FHIR R4, as national systems write them, in the words of this application.
+
+    prescription = read_prescription(raw)            # a MedicationRequest, with whatever it refers to
+    limits = limits_of(prescription, rules)          # `limits.py`
+    dispenses = read_dispenses(raw)                  # what a pharmacy's system says it gave
+
+A document of several medicines is several prescriptions (`read_orders`): each is sealed by itself, and no pharmacy
+reads the others. What cannot be used is refused by the name of the member; nothing is guessed. `fhir_out.py` writes.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass
+from datetime import date, tzinfo
+from typing import Any, Final
+from zoneinfo import ZoneInfo
+
+from consilium.applications.prescription.errors import BAD_DOCUMENT
+from consilium.applications.prescription.formats.fhir_values import (
+    amount_of,
+    days_of,
+    document_of,
+    member_of,
+    taken,
+)
+from consilium.applications.prescription.model.amounts import require_amount
+from consilium.applications.prescription.model.checks import is_same
+from consilium.applications.prescription.model.document import (
+    NAMES_MAX,
+    WORD_CHARS_MAX,
+    Dispense,
+    Names,
+    Prescription,
+)
+from consilium.applications.prescription.rules import form
+from consilium.applications.prescription.rules.form import Rules
+from consilium.formats.fhir.document import Document, Found, items
+from consilium.formats.fhir.elements import Member
+from consilium.ledger.errors import Refused
+
+PART: Final = "https://fhir.kbv.de/StructureDefinition/KBV_EX_ERP_Multiple_Prescription"
+"""Germany's extension for one part of several, with a period of its own."""
+PARTS_MAX: Final = 4
+LAST_DAY: Final = "https://gematik.de/fhir/erp/StructureDefinition/GEM_ERP_EX_ExpiryDate"
+GIVEN: Final = frozenset({"", "completed", "in-progress", "unknown"})
+"""The states of a MedicationDispense in which something was given, or is being."""
+BEING_GIVEN: Final = GIVEN | {"preparation"}
+"""Those that a pharmacy reports before it hands something over."""
+DISPENSED: Final = BEING_GIVEN | {"cancelled", "declined", "entered-in-error", "on-hold", "stopped"}
+NO_PRODUCTS: Final = "https://fhir.kbv.de/CodeSystem/KBV_CS_ERP_Medication_Type|"
+"""These codes say that there is no product number, but a text, a substance or a recipe."""
+SECRETS: Final = ("AccessCode", "Secret")
+"""How systems of identifiers end that are no names, but let their reader act in a national service."""
+OVER: Final = frozenset({"cancelled", "completed", "entered-in-error", "stopped"})
+"""The states of a MedicationRequest on which nothing is given any more."""
+ORDERED: Final = OVER | {"", "active", "draft", "on-hold", "unknown"}
+NOT_DISPENSABLE: Final = OVER | {"draft", "on-hold"}
+"""The statuses which say that a pharmacy must not dispense a MedicationRequest."""
+ORDER_INTENTS: Final = frozenset(
+    {"order", "original-order", "reflex-order", "filler-order", "instance-order"}
+)
+INTENTS: Final = ORDER_INTENTS | {"proposal", "plan", "option"}
+
+
+@dataclass(frozen=True, slots=True)
+class Order:
+    """A MedicationRequest: the prescription, its state in the words of FHIR, and by which names others speak of it."""
+
+    prescription: Prescription
+    status: str
+    names: Names
+
+
+@dataclass(frozen=True, slots=True)
+class Dispensed:
+    """A MedicationDispense, its state, the prescriptions that it names, and the day on which it was handed over."""
+
+    dispense: Dispense
+    status: str
+    prescriptions: Names
+    day: date | None
+
+
+@dataclass(frozen=True, slots=True)
+class Task:
+    """Where another system says that a prescription stands, or what it asks for: `text` may be `claim` or `release`."""
+
+    id: str
+    status: str
+    text: str
+    prescriptions: Names
+    requester: Names
+    owner: Names
+    last_day: date | None
+
+
+# --- prescriptions --------------------------------------------------------------------------------------------------
+
+
+def read_prescription(raw: bytes, rules: Rules | None = None) -> Prescription:
+    """The one prescription in a document. Without `rules`, those that come with the program for the country that the
+    document shows.
+
+    Raises Refused `prescription.bad_document`, `prescription.bad_member`, `prescription.no_amount`, `bundle.*`.
+    """
+    orders = read_orders(raw, rules)
+    if len(orders) > 1:
+        raise BAD_DOCUMENT(f"it has {len(orders)} prescriptions: issue each by itself")
+    require_dispensable(orders[0].prescription)
+    return orders[0].prescription
+
+
+def require_dispensable(prescription: Prescription) -> None:
+    """Check that no modifier element of the prescription's MedicationRequest forbids dispensing.
+
+    A program may build a prescription without a FHIR document. Such a prescription passes.
+
+    Raises:
+        Refused: `prescription.bad_document` or `prescription.bad_member`, naming the element.
+    """
+    try:
+        document = document_of(prescription.bundle)
+    except Refused:
+        return
+    requests = [member_of(found.value, found.kind) for found in document.of("MedicationRequest")]
+    matching = [request for request in requests if _request_id(request) == prescription.request]
+    for request in matching or requests:
+        if reason := _reason_not_to_dispense(request):
+            raise BAD_DOCUMENT(
+                f"MedicationRequest.{reason}, so {_request_id(request)!r} is not an order to dispense. "
+                "If the patient needs this medication, the prescriber must write an active order"
+            )
+
+
+def _reason_not_to_dispense(request: Member) -> str | None:
+    if request["doNotPerform"].truth():
+        return "doNotPerform is true"
+    if (status := request["status"].word(ORDERED)) in NOT_DISPENSABLE:
+        return f"status is {status}"
+    if (intent := request["intent"].word(INTENTS)) and intent not in ORDER_INTENTS:
+        return f"intent is {intent}"
+    # FHIR forbids acting on a resource whose modifiers the reader does not understand.
+    if request["implicitRules"]:
+        return "implicitRules names rules that this program does not know"
+    if path := next(_modifier_extensions(request.value), None):
+        return f"{path} may change the meaning of the request"
+    return None
+
+
+def _modifier_extensions(element: Any) -> Iterator[str]:
+    """Yield the path of each modifier extension in an element, except in contained resources."""
+    for item in items(element):
+        for name, value in item.items():
+            if name == "modifierExtension" and value:
+                yield name
+            elif name != "contained":
+                yield from (f"{name}.{path}" for path in _modifier_extensions(value))
+
+
+def _request_id(request: Member) -> str:
+    return request["id"].text() or request["identifier"]["value"].text() or "prescription"
+
+
+def read_orders(raw: bytes, rules: Rules | None = None) -> list[Order]:
+    """All prescriptions in a document, including those that `require_dispensable` refuses."""
+    document = document_of(raw)
+    found = document.require("MedicationRequest")
+    chosen = rules or rules_shown(document)
+    return [_order(document, one, chosen) for one in found]
+
+
+def rules_shown(document: Document) -> Rules:
+    """The rules that come with the program for the country whose profiles a document follows; else the plain ones."""
+    shown = {
+        str(profile)
+        for one in document.found
+        if isinstance(meta := one.value.get("meta"), dict) and isinstance(meta.get("profile"), list)
+        for profile in meta["profile"]
+    }
+    shown |= {mark for one in document.of("MedicationRequest") for mark in _marks(one.value)}
+    known = form.shipped()
+    return next(
+        (rules for rules in known.values() if any(one.startswith(rules.profiles) for one in shown)),
+        known[form.PLAIN],
+    )
+
+
+def _order(document: Document, found: Found, rules: Rules) -> Order:
+    request, zone = member_of(found.value, "MedicationRequest"), ZoneInfo(rules.zone)
+    supply = request["dispenseRequest"]
+    if supply["initialFill"]["quantity"]:
+        raise supply["initialFill"].refuse(
+            "a first filling of its own is not known here: prescribe it by itself"
+        )
+    amount, unit = amount_of(supply["quantity"])
+    if amount is not None:
+        require_amount(amount)
+    part = _part(request)
+    period = part or supply["validityPeriod"]
+    written = _written(document, request, period, zone)
+    first_day = period["start"].day(zone)
+    if part is not None and first_day is not None and first_day < written:
+        raise period["start"].refuse(f"{first_day} is before {written}, when it was written")
+    medicine, products = _medicine(document, found, request)
+    marks = {mark for one in _around(document, found) for mark in _marks(one)}
+    prior = request["priorPrescription"]
+    prescription = Prescription(
+        bundle=taken(document, found),
+        request=_request_id(request),
+        patient=_person(document, found, request["subject"]),
+        medicine=medicine,
+        products=products,
+        amount=amount,
+        unit=unit,
+        repeats=supply["numberOfRepeatsAllowed"].whole(),
+        every_days=days_of(supply["dispenseInterval"]),
+        written=written,
+        first_day=first_day,
+        last_day=period["end"].day(zone, last=True),
+        may_substitute=_may_substitute(request["substitution"]),
+        category=rules.kind_of(marks).name,
+        country=rules.country,
+        replaces=(_id_of(prior["reference"].text()) or prior["identifier"]["value"].text()) or None,
+    )
+    return Order(prescription, request["status"].word(ORDERED), _names(document, found))
+
+
+def _written(document: Document, request: Member, period: Member, zone: tzinfo) -> date:
+    """The day of writing; some say it only of the whole document, or as the first day."""
+    others = []
+    if not document.of("MedicationDispense"):
+        others += [member_of(one.value, "Composition")["date"] for one in document.of("Composition")]
+        others += [member_of(one.value, "Bundle")["timestamp"] for one in document.of("Bundle")]
+    for member in (request["authoredOn"], period["start"], *others):
+        day = member.day(zone)
+        if day is not None:
+            return day
+    raise request["authoredOn"].refuse("nothing says when it was written")
+
+
+def _part(request: Member) -> Member | None:
+    """The period of one part of several, whose numbers do not contradict each other. Raises Refused
+    `prescription.bad_member`."""
+    for extension in request["extension"]:
+        if extension["url"].text() == PART:
+            said = {one["url"].text(): one for one in extension["extension"]}
+            nothing = member_of(None, f"{extension.path}.extension")
+            number, period = said.get("Nummerierung", nothing), said.get("Zeitraum", nothing)["valuePeriod"]
+            if not said.get("Kennzeichen", nothing)["valueBoolean"].truth():
+                if number or period:
+                    raise extension.refuse(
+                        "it has a number or a period, and says that it is no part of several"
+                    )
+                return None
+            part = number["valueRatio"]["numerator"]["value"].whole()
+            parts = number["valueRatio"]["denominator"]["value"].whole()
+            if not 1 <= part <= parts or not 2 <= parts <= PARTS_MAX:
+                raise number.refuse(f"part {part} of {parts}: there are 2 to {PARTS_MAX}")
+            if not period["start"]:
+                raise period["start"].refuse("a part needs its first day")
+            return period
+    return None
+
+
+def _may_substitute(said: Member) -> bool:
+    allowed = said["allowedBoolean"].truth()
+    codes = [name.rpartition("|")[2] for name in said["allowedCodeableConcept"].names()]
+    return allowed if allowed is not None else "N" not in codes
+
+
+# --- dispenses ------------------------------------------------------------------------------------------------------
+
+
+def read_dispenses(
+    raw: bytes, prescription: Sequence[str] = (), *, states: Collection[str] = GIVEN
+) -> list[Dispense]:
+    """What was given, by all MedicationDispenses of a document that are in one of the `states`; of one `prescription`
+    alone, where its names are told.
+
+    Raises Refused `prescription.bad_document`, also where nothing was given, `prescription.bad_member`, `bundle.*`.
+    """
+    dispensed = read_dispensed(raw)
+    given = [one for one in dispensed if one.status in states and one.dispense.amount != 0]
+    if not given:
+        said = ", ".join(sorted({one.status for one in dispensed if one.status not in states}))
+        raise BAD_DOCUMENT(f"nothing was given: {f'the status is {said}' if said else 'the quantity is 0'}")
+    return [
+        one.dispense
+        for one in given
+        if not prescription or is_same(prescription, one.prescriptions) is not False
+    ]
+
+
+def read_dispensed(raw: bytes) -> list[Dispensed]:
+    """All MedicationDispenses of a document, whatever their state. Raises as `read_dispenses`."""
+    document = document_of(raw)
+    found = document.require("MedicationDispense")
+    return [_dispensed(document, one) for one in found]
+
+
+def _dispensed(document: Document, found: Found) -> Dispensed:
+    said = member_of(found.value, "MedicationDispense")
+    amount, unit = amount_of(said["quantity"])
+    _, products = _medicine(document, found, said)
+    resource = taken(document, found)
+    dispense = Dispense(
+        id=said["id"].text() or said["identifier"]["value"].text() or hashlib.sha256(resource).hexdigest(),
+        patient=_person(document, found, said["subject"]),
+        products=products,
+        amount=amount,
+        unit=unit if amount is not None else "",
+        resource=resource,
+    )
+    handed = said["whenHandedOver"] or said["whenPrepared"]
+    prescriptions = [
+        name for one in said["authorizingPrescription"] for name in _referred(document, found, one)
+    ]
+    prescriptions += said["identifier"].names()
+    day = handed.day(ZoneInfo("UTC"))
+    return Dispensed(dispense, said["status"].word(DISPENSED), tuple(dict.fromkeys(prescriptions)), day)
+
+
+# --- tasks ----------------------------------------------------------------------------------------------------------
+
+
+def read_task(raw: bytes) -> Task:
+    """The one Task of a document. Raises Refused `prescription.bad_document`, `prescription.bad_member`, `bundle.*`."""
+    document = document_of(raw)
+    found = document.of("Task")
+    if len(found) != 1:
+        raise BAD_DOCUMENT(f"it has {len(found)} Tasks instead of one")
+    task = member_of(found[0].value, "Task")
+    ends = [one["valueDate"] for one in task["extension"] if one["url"].text() == LAST_DAY]
+    ends.append(task["restriction"]["period"]["end"])
+    last_day = next((day for one in ends if (day := one.day(ZoneInfo("UTC"), last=True)) is not None), None)
+    own = [name for name in task["identifier"].names() if not name.partition("|")[0].endswith(SECRETS)]
+    names = (*_referred(document, found[0], task["focus"]), *own)
+    return Task(
+        id=task["id"].text(),
+        status=task["status"].text(),
+        text=task["code"]["text"].text(),
+        prescriptions=tuple(dict.fromkeys(names)),
+        requester=_person(document, found[0], task["requester"]),
+        owner=_person(document, found[0], task["owner"]),
+        last_day=last_day,
+    )
+
+
+# --- names ----------------------------------------------------------------------------------------------------------
+
+
+def _names(document: Document, found: Found) -> Names:
+    """By what others speak of a resource: its identifiers, its id, and the identifiers of its document."""
+    own = member_of(found.value, found.kind)["identifier"].names()
+    is_alone = found.container is None and len(document.of(found.kind)) == 1
+    bundles = document.of("Bundle") if is_alone else []
+    held = [name for one in bundles for name in member_of(one.value, "Bundle")["identifier"].names()]
+    return (*own, *held, *([f"{found.kind}|{found.id}"] if found.id else []))
+
+
+def _referred(document: Document, source: Found, reference: Member) -> Names:
+    """The names of what a Reference means."""
+    target = document.follow(reference.value, source)
+    if target is not None:
+        return _names(document, target)
+    named = reference["identifier"].names()
+    written = reference["reference"].text()
+    kind = written.partition("/_history/")[0].rpartition("/")[0].rpartition("/")[2]
+    return (*named, f"{kind or reference['type'].text()}|{_id_of(written)}") if written else named
+
+
+def _person(document: Document, source: Found, reference: Member) -> Names:
+    """By what a person or an institution is known. An id counts only where there is nothing better: another document
+    gives the same person another."""
+    target = document.follow(reference.value, source)
+    identified = () if target is None else member_of(target.value, target.kind)["identifier"].names()
+    found = (*reference["identifier"].names(), *identified)
+    if found or target is not None:
+        return tuple(dict.fromkeys(found))[:NAMES_MAX]
+    written = reference["reference"].text()
+    return (f"{written.rpartition('/')[0]}|{_id_of(written)}",) if written else ()
+
+
+def _id_of(reference: str) -> str:
+    return reference.partition("/_history/")[0].rpartition("/")[2]
+
+
+def _medicine(document: Document, source: Found, said: Member) -> tuple[str, Names]:
+    """A medicine as people call it, and its product numbers. One that the pharmacy makes, or chooses by its substance,
+    has none."""
+    concept, substances = said["medicationCodeableConcept"], []
+    target = document.follow(said["medicationReference"].value, source)
+    if target is not None:
+        medicine = member_of(target.value, target.kind)
+        concept = medicine["code"]
+        items = [one["itemCodeableConcept"] for one in medicine["ingredient"]]
+        substances = [one["text"].text() or one["coding"]["display"].text() for one in items]
+    displayed = [one["display"].text() for one in concept["coding"]]
+    called = [concept["text"].text(), *displayed, said["medicationReference"]["display"].text()]
+    products = tuple(one for one in concept["coding"].names() if not one.startswith(NO_PRODUCTS))
+    made_of = ", ".join(filter(None, substances))[:WORD_CHARS_MAX]
+    return next((one for one in (*called, made_of, *products) if one), ""), products[:NAMES_MAX]
+
+
+# --- marks ----------------------------------------------------------------------------------------------------------
+
+
+def _around(document: Document, found: Found) -> Iterator[Any]:
+    """What says which rules hold: the request, its medicine, who pays, and the cover of its document."""
+    yield {name: value for name, value in found.value.items() if name != "contained"}
+    references = [found.value.get("medicationReference"), *_listed(found.value.get("insurance"))]
+    for reference in references:
+        target = document.follow(reference, found)
+        if target is not None:
+            yield target.value
+    if len(document.of("MedicationRequest")) == 1:
+        yield from (one.value for one in document.of("Composition"))
+
+
+def _listed(value: Any) -> list[Any]:
+    return value if isinstance(value, list) else [value]
+
+
+def _marks(value: Any) -> Iterator[str]:
+    """Codings as `system|code`, and the addresses of extensions that say true."""
+    if isinstance(value, list):
+        for one in value:
+            yield from _marks(one)
+    elif isinstance(value, dict):
+        if isinstance(value.get("code"), str):
+            yield f"{value.get('system') or ''}|{value['code']}"
+        url, inner = value.get("url"), _listed(value.get("extension"))
+        if isinstance(url, str) and any(
+            isinstance(one, dict) and one.get("valueBoolean") is True for one in (value, *inner)
+        ):
+            yield url
+        for one in value.values():
+            if isinstance(one, dict | list):
+                yield from _marks(one)

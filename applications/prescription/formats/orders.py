@@ -1,0 +1,67 @@
+"""What a doctor prescribes, from a document or as it was typed, with the limits that follow from a country's rules."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import NamedTuple
+from zoneinfo import ZoneInfo
+
+import msgspec
+
+from consilium.applications.prescription.formats import fhir, typed_orders
+from consilium.applications.prescription.model.document import Limits, Prescription
+from consilium.applications.prescription.model.limits import limits_of
+from consilium.applications.prescription.rules import form
+from consilium.applications.prescription.rules.adopted import rules_in_force
+from consilium.applications.prescription.rules.form import PLAIN
+from consilium.client.session import Session
+from consilium.client.user_files import read_given
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.formats.fhir.document import DOCUMENT_BYTES_MAX
+from consilium.ledger.errors import Refused
+
+
+class Ordered(NamedTuple):
+    """A prescription of one medicine, what holds for it, and from where these rules are; nothing for the plain ones."""
+
+    prescription: Prescription
+    limits: Limits
+    source: str
+
+
+async def ordered(
+    session: Session, order: typed_orders.Order | Path, doctor: str, until_ms: int | None, country: str | None
+) -> Sequence[Ordered]:
+    """One for each medicine. The rules are those that are in force in the network: for the `country`, or for the one
+    that a document shows.
+
+    Raises Refused `prescription.*`, `bundle.*`, `cli.unreadable`.
+    """
+    time_ms = await session.tip_ms()
+    if isinstance(order, Path):
+        raw = read_given(order, DOCUMENT_BYTES_MAX)
+    else:
+        raw = typed_orders.request(order, doctor, datetime.fromtimestamp(time_ms / 1000, UTC))
+    shown = fhir.read_orders(raw)[0].prescription.country
+    in_force = await rules_in_force(session.rpc, shown if country is None else country)
+    rules = in_force.rules
+    if country and rules.country == PLAIN != country.lower():
+        known = ", ".join(name for name in form.shipped() if name != PLAIN)
+        raise Refused(
+            "cli.bad_value",
+            f"{country[:40]!r}: there are rules of {known}; without a country, plain ones hold",
+        )
+    requests = fhir.read_orders(raw, rules)
+    found = [one.prescription for one in requests if one.status not in fhir.OVER]
+    # Check every request before the caller issues the first. If all have ended, the error names a status.
+    for prescription in found or [requests[0].prescription]:
+        fhir.require_dispensable(prescription)
+    if until_ms is not None:
+        # A date that was typed is the end of that day in UTC, and means that day everywhere.
+        zone = ZoneInfo(rules.zone) if until_ms % DAY_MS else UTC
+        last_day = datetime.fromtimestamp((until_ms - 1) / 1000, zone).date()
+        found = [msgspec.structs.replace(one, last_day=last_day) for one in found]
+    source = "" if rules.country == PLAIN else in_force.source
+    return [Ordered(one, limits_of(one, rules, now_ms=time_ms), source) for one in found]

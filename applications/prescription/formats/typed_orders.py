@@ -1,0 +1,151 @@
+"""What a doctor or a pharmacist types, as the FHIR resources that everybody else writes."""
+
+from __future__ import annotations
+
+import json
+import re
+import uuid
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+from decimal import Decimal
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from consilium.applications.prescription.formats.fhir_values import amount_of, member_of
+from consilium.applications.prescription.model.document import Dispense, Prescription
+from consilium.ledger.errors import Refused
+
+PACK: Final = "urn:consilium:pack"
+"""The extension with what the patient keeps of a pack: a recall is found by it."""
+
+_AMOUNT: Final = re.compile(r"([0-9]{1,9}(?:[.,][0-9]{1,4})?)\s*([^\s\d]\D{0,40})?")
+_THOUSANDS: Final = re.compile(r"[1-9][0-9]{0,2}[.,][0-9]{3}")
+
+
+class Amount(NamedTuple):
+    """So much of something. Where no unit was typed, that of the prescription is meant."""
+
+    value: Decimal
+    unit: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.value:f} {self.unit}".strip()
+
+
+def amount(text: str) -> Amount:
+    """An amount as people write it: `20`, `20 capsules`, `2.5 ml`, `2,5ml`. Raises Refused `cli.bad_value`."""
+    typed = _AMOUNT.fullmatch(text.strip())
+    if typed is None or not Decimal(typed[1].replace(",", ".")):
+        raise Refused("cli.bad_value", f"{text[:80]!r}: give 20, 20 capsules or 2.5 ml")
+    if _THOUSANDS.fullmatch(typed[1]):
+        whole = re.sub("[.,]", "", typed[1])
+        raise Refused("cli.bad_value", f"{text[:80]!r}: is that {whole}? Write it without a point or comma")
+    return Amount(Decimal(typed[1].replace(",", ".")), (typed[2] or "").strip())
+
+
+def counted(amount: Amount) -> tuple[Decimal | None, str]:
+    """The same in the unit in which prescriptions count: `20 Kapseln` are 20 capsules, `0.1 l` 100 mL."""
+    return amount_of(member_of(_quantity(amount), "amount"))
+
+
+class Order(NamedTuple):
+    """A prescription of one medicine. `code` is `system|code`, or None; `amount` is given at one time."""
+
+    medicine: str
+    code: str | None
+    amount: Amount
+    refills: int
+    every_days: int
+    patient: str
+    directions: str | None
+    may_substitute: bool
+
+
+def request(order: Order, doctor: str, written: datetime) -> bytes:
+    """A Bundle with one MedicationRequest."""
+    supply: dict[str, Any] = {
+        "quantity": _quantity(order.amount),
+        "numberOfRepeatsAllowed": order.refills,
+    }
+    if order.every_days:
+        days = {"value": order.every_days, "unit": "day", "system": "http://unitsofmeasure.org", "code": "d"}
+        supply["dispenseInterval"] = days
+    asked: dict[str, Any] = {
+        "resourceType": "MedicationRequest",
+        "id": str(uuid.uuid4()),
+        "status": "active",
+        "intent": "order",
+        "medicationCodeableConcept": _concept(order.medicine, () if order.code is None else (order.code,)),
+        "subject": {"display": order.patient},
+        "authoredOn": written.isoformat(timespec="seconds"),
+        "requester": {"display": doctor},
+        "dispenseRequest": supply,
+        "substitution": {"allowedBoolean": order.may_substitute},
+    }
+    if order.directions:
+        asked["dosageInstruction"] = [{"text": order.directions}]
+    return _bundle(asked)
+
+
+def dispense(
+    prescription: Prescription | None, given: Amount | None, handed_over: datetime, event: str = ""
+) -> Dispense:
+    """What a pharmacy gives of a prescription, with a MedicationDispense of it: so much, or all that can be given.
+
+    Its id follows from the `event`, where that is said: who types the same again means the same.
+    """
+    products = () if prescription is None else prescription.products
+    medicine = "as prescribed" if prescription is None else prescription.medicine
+    gave: dict[str, Any] = {
+        "resourceType": "MedicationDispense",
+        "id": str(uuid.uuid5(uuid.NAMESPACE_OID, f"{event}/{given}") if event else uuid.uuid4()),
+        "status": "completed",
+        "medicationCodeableConcept": _concept(medicine, products),
+        "whenHandedOver": handed_over.isoformat(timespec="seconds"),
+    }
+    if prescription is not None:
+        gave["authorizingPrescription"] = [{"reference": f"MedicationRequest/{prescription.request}"}]
+    if given is not None:
+        gave["quantity"] = _quantity(given)
+    value, unit = (None, "") if given is None else counted(given)
+    return Dispense(
+        id=gave["id"],
+        products=products,
+        amount=value,
+        unit=unit,
+        resource=json.dumps(gave, ensure_ascii=False).encode(),
+    )
+
+
+def with_packs(dispense: Dispense, notes: Sequence[str]) -> Dispense:
+    """The same with the notes of the packs that it is, for the patient.
+
+    Raises Refused `cli.bad_value` where a pharmacy's system wrote XML.
+    """
+    try:
+        resource = json.loads(dispense.resource)
+    except ValueError:
+        raise Refused("cli.bad_value", "packs are added to a MedicationDispense in JSON") from None
+    added = [{"url": PACK, "valueString": note} for note in notes]
+    resource["extension"] = [*resource.get("extension", ()), *added]
+    return msgspec.structs.replace(dispense, resource=json.dumps(resource, ensure_ascii=False).encode())
+
+
+def _bundle(resource: Mapping[str, Any]) -> bytes:
+    entry = {"fullUrl": f"urn:uuid:{resource['id']}", "resource": resource}
+    value = {"resourceType": "Bundle", "type": "collection", "entry": [entry]}
+    return json.dumps(value, ensure_ascii=False, indent=1).encode()
+
+
+def _concept(text: str, codes: Sequence[str]) -> dict[str, Any]:
+    coding = []
+    for code in codes:
+        system, _, value = code.rpartition("|")
+        coding.append({"system": system, "code": value} if system else {"code": value})
+    return {"text": text, "coding": coding} if coding else {"text": text}
+
+
+def _quantity(amount: Amount) -> dict[str, Any]:
+    value = int(amount.value) if amount.value == amount.value.to_integral_value() else float(amount.value)
+    return {"value": value, "unit": amount.unit} if amount.unit else {"value": value}

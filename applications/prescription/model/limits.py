@@ -1,0 +1,123 @@
+"""From a prescription and the rules of its country to plain limits, so that whoever fills it needs no rules.
+
+The doctor's client asks here before anything is signed, and refuses what no pharmacy might fill. Where doctor and law
+both name a day, the earlier one counts. A day lasts until midnight where the prescription was written.
+"""
+
+from __future__ import annotations
+
+import calendar
+from datetime import date, datetime, time, timedelta, tzinfo
+from decimal import Decimal
+from typing import Final
+from zoneinfo import ZoneInfo
+
+from consilium.applications.prescription import contract
+from consilium.applications.prescription.errors import (
+    AGAINST_THE_RULES,
+    BAD_PRODUCT_NUMBER,
+    NO_REFILLS,
+    TOO_MANY_REFILLS,
+)
+from consilium.applications.prescription.model.document import NAMES_MAX, WORD_CHARS_MAX, Limits, Prescription
+from consilium.applications.prescription.rules.adopted import rules_of as rules_of
+from consilium.applications.prescription.rules.form import Kind, Period, Rules
+
+LIFETIME_DAYS: Final = 730
+"""The ledger keeps no prescription for longer."""
+
+
+def limits_of(prescription: Prescription, rules: Rules, *, now_ms: int | None = None) -> Limits:
+    """What holds for a prescription. `now_ms` is when it is issued: what is over by then is refused.
+
+    Raises Refused `prescription.against_the_rules`, `prescription.bad_limits`, `prescription.bad_product_number`,
+    `prescription.no_refills`, `prescription.past_its_end`, `prescription.too_many_refills`.
+    """
+    kind = rules.kind(prescription.category)
+    if kind.forbidden:
+        raise AGAINST_THE_RULES(kind.forbidden + (f" ({kind.sources[0].rule})" if kind.sources else ""))
+    _require_products(prescription, rules)
+    _require_refills(prescription, kind)
+    first = prescription.first_day or prescription.written
+    last = _last_day(prescription, kind, first)
+    zone = ZoneInfo(rules.zone)
+    until_ms = _begins_ms(last + timedelta(days=1), zone)
+    if now_ms is not None and now_ms >= until_ms:
+        raise contract.PAST_ITS_END(f"its last day was {last}")
+    amount = prescription.amount
+    # Without an amount the whole is given at once: one of one.
+    portion = Decimal(1) if amount is None else amount
+    times = 1 + prescription.repeats
+    return Limits(
+        total=portion * times,
+        portion=portion,
+        unit="" if amount is None else prescription.unit,
+        from_ms=_begins_ms(first, zone),
+        until_ms=until_ms,
+        every_days=prescription.every_days,
+        fills=contract.FILLS_MAX if kind.in_portions else min(times, contract.FILLS_MAX),
+        transfers=contract.TRANSFERS_MAX if kind.transfers is None else kind.transfers,
+        rest_until_ms=None
+        if kind.rest is None
+        else _begins_ms(_end_of(kind.rest, prescription.written) + timedelta(days=1), zone),
+        may_substitute=kind.may_substitute and (prescription.may_substitute or rules.by_substance),
+        zone=rules.zone,
+        rules=_for_people(kind),
+    )
+
+
+def _require_products(prescription: Prescription, rules: Rules) -> None:
+    for product in prescription.products:
+        system, _, number = product.rpartition("|")
+        for known in rules.product_numbers:
+            if system == known.system and not (len(number) == known.digits and number.isdecimal()):
+                raise BAD_PRODUCT_NUMBER(f"{known.name} {number}: it has {known.digits} digits")
+
+
+def _require_refills(prescription: Prescription, kind: Kind) -> None:
+    ordered = prescription.repeats
+    if kind.refills is None or ordered <= kind.refills:
+        return
+    if not kind.refills:
+        raise NO_REFILLS(f"{ordered} ordered, none allowed: {_by(kind)}")
+    raise TOO_MANY_REFILLS(f"{ordered} ordered, {kind.refills} allowed: {_by(kind)}")
+
+
+def _last_day(prescription: Prescription, kind: Kind, first: date) -> date:
+    """The doctor's, or what the law says where that is earlier or the doctor says none."""
+    if prescription.last_day is not None and prescription.last_day < first:
+        raise contract.BAD_LIMITS(f"it ends on {prescription.last_day}, before it begins on {first}")
+    if prescription.last_day is not None and prescription.last_day < prescription.written:
+        raise contract.BAD_LIMITS(
+            f"it ends on {prescription.last_day}, before {prescription.written}, when it was written"
+        )
+    begin = max(first, prescription.written) if kind.counts_from_first_day else prescription.written
+    last = prescription.last_day or _end_of(kind.valid, begin)
+    if kind.at_most is not None:
+        last = min(last, _end_of(kind.at_most, begin))
+    last = min(last, prescription.written + timedelta(days=LIFETIME_DAYS))
+    if last < first:
+        raise contract.BAD_LIMITS(f"it begins on {first}, and ends on {last} by law: {kind.title}")
+    return last
+
+
+def _end_of(period: Period, begin: date) -> date:
+    """The last day of a period: the same day of a later month, or the last one of a shorter month."""
+    months = begin.month - 1 + period.months
+    year, month = begin.year + months // 12, months % 12 + 1
+    day = min(begin.day, calendar.monthrange(year, month)[1])
+    return date(year, month, day) + timedelta(days=period.days - period.begins_with_first_day)
+
+
+def _begins_ms(day: date, zone: tzinfo) -> int:
+    return int(datetime.combine(day, time(), zone).timestamp() * 1000)
+
+
+def _by(kind: Kind) -> str:
+    """What a refusal names: of several sources the first says what is forbidden."""
+    return f"{kind.title} ({kind.sources[0].rule})" if kind.sources else kind.title
+
+
+def _for_people(kind: Kind) -> tuple[str, ...]:
+    told = [*(one.rule for one in kind.sources), *([kind.to_know] if kind.to_know else [])]
+    return tuple(one[:WORD_CHARS_MAX] for one in told)[:NAMES_MAX]

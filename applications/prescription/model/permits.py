@@ -1,0 +1,57 @@
+"""A permit: the patient's word that one pharmacy may claim a slip, as a file that a wallet sends.
+
+That pharmacy is given the view of the slip with it, so it can read it once it has claimed it, and cannot pass it on.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Annotated, Final
+
+import msgspec
+
+from consilium.applications.prescription import contract
+from consilium.applications.prescription.errors import BAD_PERMIT
+from consilium.applications.prescription.model import slip
+from consilium.applications.prescription.model.slip import CODE_TEXT_CHARS_MAX, View
+from consilium.client.format_version import refuse_newer
+from consilium.client.operations.identity import carried
+from consilium.client.rpc.values import decode_json, encode_json
+
+FORMAT: Final = "consilium-prescription-permit/1"
+CLAIM: Final = "prescription.claim"
+PERMIT_BYTES_MAX: Final = 2 * carried.FILE_BYTES_MAX
+
+
+@dataclass(frozen=True, slots=True)
+class Permit:
+    """See the module."""
+
+    view: View
+    claim: carried.Carried[contract.Claim]
+
+
+class _File(msgspec.Struct, frozen=True):
+    format: str
+    view: Annotated[str, msgspec.Meta(max_length=CODE_TEXT_CHARS_MAX)]
+    claim: Annotated[bytes, msgspec.Meta(max_length=carried.FILE_BYTES_MAX)]
+
+
+def write(permit: Permit) -> bytes:
+    """The file: JSON on one line."""
+    return encode_json(_File(FORMAT, permit.view.code, carried.write(permit.claim)))
+
+
+def read(raw: bytes) -> Permit:
+    """A permit from its file. Raises Refused `prescription.bad_permit`, `prescription.bad_code`, `carried.*`,
+    `codec.newer_version`."""
+    if len(raw) > PERMIT_BYTES_MAX:
+        raise BAD_PERMIT(f"it has {len(raw)} bytes; the limit is {PERMIT_BYTES_MAX}")
+    refuse_newer(raw, "the permit", FORMAT)
+    try:
+        file = decode_json(raw, _File)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise BAD_PERMIT(str(error)) from None
+    if file.format != FORMAT:
+        raise BAD_PERMIT(f"its format is {file.format[:80]!r}")
+    return Permit(slip.read(file.view).view, carried.read(file.claim, CLAIM, contract.Claim))

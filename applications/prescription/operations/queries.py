@@ -1,0 +1,223 @@
+"""Finding a slip, and reading what its sealed texts say.
+
+A slip has another name for each operation, and these follow from its secret. Who moves it may put it elsewhere all the
+same, but each move is told to whoever knows the place that was left. So a slip is looked for where it was seen last,
+and followed from there.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from fractions import Fraction
+from functools import partial
+from typing import Final
+from weakref import WeakKeyDictionary
+
+from consilium.applications.prescription import contract
+from consilium.applications.prescription.model import amounts, checks, document
+from consilium.applications.prescription.model.document import Note, Text
+from consilium.applications.prescription.model.slip import Slip, View
+from consilium.client import private_data
+from consilium.client.certified_state import CertifiedState, Remembering
+from consilium.client.operations.network.history import in_parts
+from consilium.client.private_data import LOOK_PAUSE_S, LOOKS, letter_digest
+from consilium.client.rpc import BEFORE_ALL, RpcClient
+from consilium.client.session import Session
+from consilium.client.transactions.error_origin import reading
+from consilium.contracts.kernel.letters import LetterKind
+from consilium.contracts.people import identity
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.ledger.execution import EVENT_BYTES_MAX
+from consilium.ledger.state import Change
+
+NAMES_AHEAD_MAX: Final = 32
+MOVES_MAX: Final = 10_000
+
+_MOVING: Final = ("letters.not_here", "letters.not_yours")
+"""What a node says where it, or the peer that has the text, knows of a move that state shows only a moment later."""
+_PEOPLE: Final = (identity.IDENTITIES.prefix, identity.KEYS.prefix, contract.ACCREDITED.prefix)
+_SOURCES: Final[WeakKeyDictionary[Session, Remembering]] = WeakKeyDictionary()
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    """A slip as it was seen, and what its sealed texts say; None where this reader is not given them.
+
+    `place` is where it stands, `number` that of its newest name that was used."""
+
+    slip: View
+    number: int
+    place: bytes
+    state: contract.Slip
+    known: CertifiedState = field(repr=False, compare=False)
+    """What was read of the ledger so far."""
+    text: Text | None = None
+    note: Note | None = None
+
+    def names(self, ahead: int = 0) -> tuple[bytes, bytes]:
+        """The name that the next operation shows, and the place where the slip stands after it. `ahead` are operations
+        of the same transaction before it."""
+        number = self.number + ahead
+        is_named = ahead or self.place == self.slip.place(number)
+        return self.slip.name(number) if is_named else self.place, self.slip.place(number + 1)
+
+    @property
+    def noted(self) -> Fraction | None:
+        """How much was given by the note, exactly; None where the ledger counts something else, or nobody may know."""
+        if self.text is None:
+            return None
+        note = self.note or Note()
+        noted = Fraction(note.given())
+        told = amounts.told_of(noted, self.text.limits, self.slip.document_key)
+        return noted if abs(told - self.parts) <= len(note.entries) else None
+
+    @property
+    def given(self) -> Fraction | None:
+        """How much was given, in the prescription's unit, what was given beyond the whole too: by the note where that
+        is right, else as the ledger counts."""
+        if self.text is None:
+            return None
+        noted = self.noted
+        return amounts.given_of(self.parts, self.text.limits.total) if noted is None else noted
+
+    @property
+    def parts(self) -> int:
+        """What was given, as the ledger counts it."""
+        return contract.WHOLE - self.state.left + self.state.over
+
+    @property
+    def left(self) -> Fraction | None:
+        """How much can still be given, in the prescription's unit."""
+        given = self.given
+        return (
+            None
+            if self.text is None or given is None
+            else max(Fraction(self.text.limits.total) - given, Fraction(0))
+        )
+
+
+def known(session: Session, read: Mapping[bytes, bytes | None]) -> CertifiedState:
+    """The ledger as this session reads it. Who may do what is not asked for each time."""
+    source = _SOURCES.get(session)
+    if source is None:
+        source = _SOURCES[session] = Remembering(session.rpc, _PEOPLE)
+    return CertifiedState(source, read)
+
+
+def free(slip: View, number: int) -> list[Change]:
+    """That nothing stands where the slip goes next. It need not be asked: should somebody have put another slip there,
+    the ledger finds a place beside it, and whoever looks again finds that."""
+    return [(contract.SLIPS.key(slip.place(number + ahead)), None) for ahead in (1, 2)]
+
+
+async def look(session: Session, slip: View) -> Found:
+    """Where a slip stands, as the ledger has it. Raises Refused `prescription.unknown`."""
+    found = await _at(session, slip, slip.place(slip.seen), slip.seen)
+    for start in dict.fromkeys((slip.seen, 0)):
+        found = found or await _followed(session, slip, start)
+    found = found or await _ahead(session, slip)
+    if found is None:
+        raise contract.UNKNOWN()
+    slip.seen = found.number
+    return found
+
+
+async def show(session: Session, slip: View | Found, *, others: Sequence[RpcClient] = ()) -> Found:
+    """Where a slip stands, what it says and what was given, as far as this reader is told.
+
+    `others` are nodes beside the session's own: they may have the sealed texts where that has not.
+
+    Raises Refused `prescription.unknown`, and RefusedByReader where no doctor signed it who might:
+    `prescription.not_signed`, `prescription.not_accredited`, `prescription.text_differs`.
+    """
+    found = await look(session, slip) if isinstance(slip, View) else slip
+    state = found.state
+    gave_last = None if state.last is None else state.last.pharmacy
+    is_reader = isinstance(found.slip, Slip) or session.identity in (state.clinic, state.pharmacy, gave_last)
+    if not is_reader or state.text == contract.NO_TEXT:
+        return replace(found, text=None, note=None)
+    text = found.slip.opened.get(state.text)
+    if text is None:
+        sealed = await _letter(session, found, contract.TEXT_LETTER, others)
+        with reading():
+            text = document.open_text(found.slip.document_key, sealed)
+            rule = partial(checks.require_text, text=text, key=state.key, clinic=state.clinic)
+            await found.known.judge(partial(rule, chain_id=session.chain_id))
+        found.slip.remember(state.text, text)
+        found.slip.key = state.key
+    note = Note() if state.note is None else await read_note(session, found, contract.NOTE_LETTER, others)
+    return replace(found, text=text, note=note)
+
+
+async def read_note(session: Session, found: Found, kind: LetterKind, others: Sequence[RpcClient]) -> Note:
+    """What was given, or is reported. Raises RefusedByReader `prescription.text_differs`, and Refused `letters.*`."""
+    known: Note | None = found.slip.opened.get(kind.named_by(found.state, 0) or b"")
+    if known is not None:
+        return known
+    sealed = await _letter(session, found, kind, others)
+    with reading():
+        opened = document.open_note(found.slip.document_key, sealed)
+    rule = partial(checks.signed_alone, note=opened, key=found.state.key, chain_id=session.chain_id)
+    note = await found.known.judge(rule)
+    found.slip.remember(letter_digest(sealed), note)
+    return note
+
+
+async def _letter(session: Session, found: Found, kind: LetterKind, others: Sequence[RpcClient]) -> bytes:
+    """A sealed text that the slip names; who has the slip itself asks by its own key. Where somebody has moved the slip
+    since it was found, it is asked for at the new place."""
+    key = found.slip.signing if isinstance(found.slip, Slip) else None
+    digest = kind.named_by(found.state, 0)
+    place = found.place
+    for _ in range(LOOKS - 1):
+        try:
+            return await private_data.fetch(session, others, kind, place, key, digest=digest)
+        except Refused as refusal:
+            if refusal.code in _MOVING:
+                await asyncio.sleep(LOOK_PAUSE_S)
+            elif refusal.code != "letters.not_named":
+                raise
+            asked, place = place, (await look(session, found.slip)).place
+            if place == asked and refusal.code == "letters.not_named":
+                raise
+    return await private_data.fetch(session, others, kind, place, key, digest=digest)
+
+
+async def _at(session: Session, slip: View, place: bytes, number: int) -> Found | None:
+    """The slip, if it stands there: who knows its names can put another in its way."""
+    state = await session.state(contract.SLIPS, place)
+    if state is None or slip.key not in (None, state.key):
+        return None
+    read = {contract.SLIPS.key(place): codec.encode(state)}
+    return Found(slip, number, place, state, known(session, read).after(free(slip, number)))
+
+
+async def _followed(session: Session, slip: View, number: int) -> Found | None:
+    """By the events of its moves, from its place of that number on."""
+    place, after = slip.place(number), BEFORE_ALL
+    for _ in range(MOVES_MAX):
+        moves = await session.rpc.events(after, 1, [contract.CHANGED.name], place)
+        if not moves:
+            break
+        place = codec.decode(moves[0].event.data, contract.Changed, EVENT_BYTES_MAX).place
+        after = moves[0].cursor
+        number += place == slip.place(number + 1)
+    if after == BEFORE_ALL:
+        return None
+    for left in reversed(range(LOOKS)):
+        found = await _at(session, slip, place, number)
+        if found is not None:
+            return found
+        if left:  # events are told a block before state is certified
+            await asyncio.sleep(LOOK_PAUSE_S)
+    return None
+
+
+async def _ahead(session: Session, slip: View) -> Found | None:
+    """By its next names: a node that began with a snapshot does not have all events."""
+    numbers = range(slip.seen + 1, slip.seen + 1 + NAMES_AHEAD_MAX)
+    found = await in_parts(numbers, lambda number: _at(session, slip, slip.place(number), number))
+    return next(filter(None, found), None)

@@ -1,0 +1,177 @@
+"""Sending operations on a slip: each gives it another name, and may name a sealed text, which nodes are given after it.
+
+What the ledger would refuse is found before anything is sent: a refused transaction stands in the chain for good, with
+the slip's name in it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import replace
+from typing import Annotated, Final, TypeVar
+
+import msgspec
+
+from consilium.applications.prescription import contract
+from consilium.applications.prescription.model import slip as slips
+from consilium.applications.prescription.model.slip import View
+from consilium.applications.prescription.operations.queries import Found, free, look
+from consilium.client import private_data as letters
+from consilium.client.certified_state import CertifiedState
+from consilium.client.crypto import texts
+from consilium.client.operations.identity import carried
+from consilium.client.private_data import letter_digest
+from consilium.client.rpc import Committed, RpcClient
+from consilium.client.session import RefusedByLedger, Session
+from consilium.client.transactions.dry_run import rehearse
+from consilium.contracts import registry
+from consilium.contracts.kernel.letters import LetterKind
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.ledger.transaction import (
+    TRANSACTION_BYTES_MAX,
+    VALIDITY_MAX_MS,
+    Operation,
+    Transaction,
+    Verified,
+)
+
+UNFINISHED_VERSION: Final = 1
+OPEN: Final = frozenset({"custodian", "letters", "rpc", "vault"})
+"""Areas of codes after which it is open what became of a transaction: others say no before it is admitted."""
+
+_RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
+_W = TypeVar("_W", contract.Cancel, contract.Claim, contract.Release, contract.Supply)
+
+
+class Unfinished(codec.Wire, frozen=True):
+    """What an act needs to come to its end, whatever breaks off: keep it like the slip itself, and `finish` it."""
+
+    version: codec.Uint
+    code: Annotated[str, msgspec.Meta(max_length=slips.CODE_TEXT_CHARS_MAX)]
+    seen: codec.Uint
+    transaction: Annotated[bytes, msgspec.Meta(max_length=TRANSACTION_BYTES_MAX)]
+    letters: Annotated[
+        tuple[tuple[str, Annotated[bytes, msgspec.Meta(max_length=texts.LENGTHS[-1])]], ...],
+        msgspec.Meta(max_length=4),
+    ]
+
+
+class Interrupted(Refused):
+    """No answer came, or the nodes did not take a text: whether the ledger took the act is open. `finish` it."""
+
+    def __init__(self, refusal: Refused, unfinished: Unfinished) -> None:
+        super().__init__(refusal.code, refusal.detail, refusal.entry)
+        self.unfinished = unfinished
+
+
+Keep = Callable[[Unfinished], Awaitable[None]]
+Sealed = Mapping[LetterKind, bytes]
+NOTHING: Final[Sealed] = {}
+
+
+async def act(session: Session, found: Found, name: str, body: codec.Wire) -> Found:
+    """One operation that names no sealed text. Returns the slip after it."""
+    operations = [registry.operation(name, body)]
+    await rehearsed(session, found.known, operations, await session.tip_ms())
+    return await settled(session, found, operations)
+
+
+async def rehearsed(
+    session: Session, known: CertifiedState, operations: Sequence[Operation], time_ms: int
+) -> None:
+    """That the ledger takes the operations at that block time, as far as is known. Raises RefusedByLedger."""
+    await rehearse(session, _RULES, operations, known, time_ms)
+
+
+async def settled(
+    session: Session,
+    found: Found,
+    operations: Sequence[Operation],
+    sealed: Sealed = NOTHING,
+    others: Sequence[RpcClient] = (),
+    keep: Keep | None = None,
+) -> Found:
+    """Send operations that each give the slip another name, and return it after them."""
+    number = found.number + len(operations)
+    done = await submitted(session, found.slip, operations, number, sealed, others, keep)
+    after = await decided(session, found.slip, operations, found.known, done)
+    return replace(after, text=found.text, note=found.note)
+
+
+async def decided(
+    session: Session, slip: View, operations: Sequence[Operation], known: CertifiedState, done: Committed
+) -> Found:
+    """The slip after what the ledger took: what it did follows from its rules."""
+    try:
+        changes = await rehearse(session, _RULES, operations, known, done.time_ms)
+    except RefusedByLedger:  # it knew better
+        return await look(session, slip)
+    known, place = known.after(changes), slip.place(slip.seen)
+    state = await known.judge(lambda reader: contract.SLIPS.get(reader, place))
+    if state is None or slip.key not in (None, state.key):
+        return await look(session, slip)
+    return Found(slip, slip.seen, place, state, known.after(free(slip, slip.seen)))
+
+
+async def submitted(
+    session: Session,
+    slip: View,
+    operations: Sequence[Operation],
+    number: int,
+    sealed: Sealed,
+    others: Sequence[RpcClient],
+    keep: Keep | None,
+) -> Committed:
+    """Send operations, after which the slip stands under its name of that number, and leave the sealed texts that they
+    name. `keep` has all that it takes before anything leaves.
+
+    Raises Interrupted where it is open what became of it, and RefusedByLedger.
+    """
+    unfinished: Unfinished | None = None
+
+    async def kept(signed: Verified[Transaction]) -> None:
+        nonlocal unfinished
+        texts = tuple((kind.digest, text) for kind, text in sealed.items())
+        unfinished = Unfinished(UNFINISHED_VERSION, slip.code, slip.seen, signed.raw, texts)
+        if keep is not None:
+            await keep(unfinished)
+
+    try:
+        done = await session.submit(operations, certified=True, keep=kept)
+        slip.seen = number
+        await leave(session, slip, sealed, others)
+    except RefusedByLedger:
+        raise
+    except Refused as refusal:
+        if unfinished is None or refusal.code.partition(".")[0] not in OPEN:
+            raise
+        raise Interrupted(refusal, unfinished) from None
+    return done
+
+
+async def leave(session: Session, slip: View, sealed: Sealed, others: Sequence[RpcClient]) -> None:
+    """Leave sealed texts where the slip stands. It may have moved on since: nobody reads what it no longer names."""
+    place = slip.place(slip.seen)
+    for kind, text in sealed.items():
+        try:
+            await letters.leave(session, others, kind, place, text)
+        except Refused as refusal:
+            if refusal.code != "letters.not_named":
+                raise
+            found = await look(session, slip)
+            if kind.named_by(found.state, 0) == letter_digest(text):
+                await letters.leave(session, others, kind, found.place, text)
+
+
+def signed_for(session: Session, slip: View, name: str, bare: _W, time_ms: int) -> _W:
+    """The body with the word of the slip's key, for this session alone. Raises Refused `prescription.look_only`."""
+    signed = carried.sign(
+        slips.require_whole(slip).signing,
+        session.chain_id,
+        name,
+        msgspec.structs.replace(bare, act=carried.UNSIGNED),
+        not_after_ms=time_ms + VALIDITY_MAX_MS,
+        carrier=session.identity,
+    )
+    return signed.body

@@ -1,0 +1,101 @@
+"""What a pharmacy gives: an amount that was typed, or what its system wrote."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import msgspec
+
+from consilium import applications
+from consilium.appkit.cli.inputs import moment, wall_ms
+from consilium.appkit.cli.nodes import Node
+from consilium.appkit.hooks import Packs
+from consilium.applications.prescription import client
+from consilium.applications.prescription.client import Found
+from consilium.applications.prescription.formats import fhir, typed_orders
+from consilium.applications.prescription.model.document import Dispense, Prescription
+from consilium.applications.prescription.operations.submission import Keep
+from consilium.applications.prescription.workflows.dispensing_point import Counter
+from consilium.client.session import Session
+from consilium.client.transactions.atomic import as_one
+from consilium.client.user_files import read_given
+from consilium.formats.fhir.document import DOCUMENT_BYTES_MAX
+from consilium.ledger.errors import Refused
+
+_TIME: Final = re.compile(r"\d{4}-\d{2}-\d{2}[T ]\d", re.ASCII)
+
+
+def past(text: str) -> int:
+    """A moment that is over, as milliseconds since 1970. Raises Refused `cli.bad_value`."""
+    if _TIME.match(text) is None:
+        raise Refused(
+            "cli.bad_value", f"{text[:80]!r}: give the day, the time and its zone: 2026-12-24T09:30+01:00"
+        )
+    time_ms = moment(text, 0)
+    if time_ms > wall_ms():
+        raise Refused("cli.bad_value", f"{text[:80]!r} has not come yet: give the time when it was given")
+    return time_ms
+
+
+class Given(NamedTuple):
+    """With neither, it is what was reported, else all that can be given now. `notes` are of the packs that it is."""
+
+    amount: typed_orders.Amount | None
+    dispense_file: Path | None
+    notes: tuple[str, ...] = ()
+
+    async def by(
+        self,
+        act: Callable[..., Awaitable[Found]],
+        here: Counter,
+        found: Found,
+        keep: Keep,
+        *,
+        at_ms: int | None = None,
+    ) -> Found:
+        """Give it by a function of the client: `fill`, `report`, `supply`. It is handed over now, or was at a time."""
+        is_unsaid = self.amount is None and self.dispense_file is None and not self.notes
+        if is_unsaid and act is client.fill and found.state.reported is not None:
+            return await act(here.session, found, keep=keep)
+        with suppress(Refused):  # the act says it too, unless the ledger has a better reason
+            found = await client.show(here.session, found)
+        handed_over = datetime.fromtimestamp((at_ms or await here.session.tip_ms()) / 1000, UTC)
+        prescription = None if found.text is None else found.text.prescription
+        states = fhir.BEING_GIVEN if act is client.report else fhir.GIVEN
+        event = "" if at_ms is None else f"{here.session.identity.hex()}/{at_ms}"
+        dispenses = self._dispenses(prescription, handed_over, event, states)
+        if self.notes:
+            dispenses = [typed_orders.with_packs(dispenses[0], self.notes), *dispenses[1:]]
+        return await act(here.session, found, dispenses, keep=keep)
+
+    async def from_packs(
+        self, here: Counter, chosen: Node, codes: Sequence[str], found: Found, keep: Keep
+    ) -> Found:
+        """Fill it with these packs: both as one transaction, or nothing. The patient finds the packs in the slip."""
+        packs: Packs = applications.offered("packs")
+        async with packs(here.session, chosen, codes) as sale:
+            given = self._replace(notes=tuple(map(str, sale.notes)))
+
+            async def fill(part: Session) -> Found:
+                return await given.by(client.fill, replace(here, session=part), found, keep)
+
+            filled, _ = await as_one(here.session, fill, sale.sell)
+        done: Found = filled
+        return done
+
+    def _dispenses(
+        self, prescription: Prescription | None, handed_over: datetime, event: str, states: Collection[str]
+    ) -> list[Dispense]:
+        if self.dispense_file is None:
+            return [typed_orders.dispense(prescription, self.amount, handed_over, event)]
+        found = fhir.read_dispenses(read_given(self.dispense_file, DOCUMENT_BYTES_MAX), states=states)
+        if self.amount is None or len(found) != 1:
+            return found
+        amount, unit = typed_orders.counted(self.amount)
+        return [msgspec.structs.replace(found[0], amount=amount, unit=unit)]

@@ -1,0 +1,187 @@
+"""Slips that somebody keeps: a folder with a small file for each, named by the first letters of the slip's code.
+
+A patient keeps the slip itself, which speaks for them; an institution the view of it, with which it can look, and act
+for itself alone. An act that was signed and not answered stands in the file too, until it has come to its end.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Annotated, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from consilium.applications.prescription.client import Unfinished
+from consilium.applications.prescription.errors import BAD_CODE
+from consilium.applications.prescription.model import slip as slips
+from consilium.applications.prescription.model.slip import View
+from consilium.applications.prescription.workflows.status_text import Seen
+from consilium.client.user_files import SECRET_MODE, named_file, private_folder, write_over
+from consilium.formats import secret_codes
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.runtime.files import read_bounded
+
+SUFFIX: Final = ".slip"
+FILE_BYTES_MAX: Final = 1024 * 1024
+PHOTO_CHARS_MAX: Final = 100_000
+KEPT_MAX: Final = 100_000
+
+CALLED_GROUPS: Final = 2
+"""Of a code: one would do to type, and two slips of a large pharmacy could share it."""
+
+_SHORT: Final = re.compile(r"[0-9A-Za-z]{4}(?:-[0-9A-Za-z]{4}){0,5}")
+_ALIKE: Final = str.maketrans("OIL", "011")
+
+
+class Kept(msgspec.Struct, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
+    """A file: `number` is how often somebody had acted on the slip when it was seen last."""
+
+    code: Annotated[str, msgspec.Meta(max_length=slips.CODE_TEXT_CHARS_MAX)]
+    number: Annotated[int, msgspec.Meta(ge=0)] = 0
+    seen: Seen | None = None
+    unfinished: bytes | None = None
+
+    def slip(self) -> View:
+        """The slip, which is looked for where it was seen last. Raises Refused `prescription.bad_code`."""
+        found = slips.read(self.code)
+        found.seen = self.number
+        return found
+
+
+class SlipFolder:
+    """See the module. The folder is made when the first slip is kept."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self._found: dict[View, Path] = {}
+
+    def find(self, text: str) -> View:
+        """The slip that somebody means: by its code or link, a file in which that stands, or the first letters of one
+        that is kept here. Raises Refused `prescription.bad_code`, `cli.ambiguous`, `config.*`."""
+        try:
+            slip = slips.read(text)
+        except Refused as refusal:
+            named = self._named(text)
+            if named is None and _SHORT.fullmatch(text.strip()):
+                raise BAD_CODE(f"{refusal.detail}; and none that is kept in {self.path} begins so") from None
+            if named is None:
+                raise refusal from None
+            slip = _in_file(named)
+            if named.parent == self.path:
+                self._found[slip.view] = named
+        _, kept = self._place(slip)
+        slip.seen = max(slip.seen, kept.number if kept else 0)
+        return slip
+
+    def each(self) -> Iterator[tuple[str, Kept]]:
+        """All that are kept, with their names. Raises Refused `cli.bad_value` where a file is none."""
+        for path in sorted(self.path.glob(f"*{SUFFIX}"))[:KEPT_MAX]:
+            yield path.stem, _read(path)
+
+    def seen(self, slip: View) -> Seen | None:
+        """What was known of a slip when it was seen last."""
+        _, kept = self._place(slip)
+        return None if kept is None else kept.seen
+
+    def known(self, slip: View, time_s: float) -> int:
+        """How often somebody had acted on a slip, as far as this folder said at that time; 0 where it said nothing or
+        was written since."""
+        path, kept = self._place(slip)
+        return 0 if kept is None or path.stat().st_mtime >= time_s else kept.number
+
+    def unfinished(self, slip: View) -> Unfinished | None:
+        """What was signed and not answered."""
+        _, kept = self._place(slip)
+        if kept is None or kept.unfinished is None:
+            return None
+        return codec.decode(kept.unfinished, Unfinished, FILE_BYTES_MAX)
+
+    def keep(self, slip: View, seen: Seen | None = None, *, whole: bool = False) -> str:
+        """Keep what is known of a slip, and the slip itself if `whole`. Returns how it is called here."""
+        path, kept = self._place(slip)
+        code = slip.code if whole else slip.view.code
+        if kept is None:
+            return self._write(path, slip, Kept(code=code, seen=seen))
+        if isinstance(slips.read(kept.code), slips.Slip):
+            code = kept.code
+        return self._write(path, slip, replace(kept, code=code, seen=seen or kept.seen))
+
+    def begin(self, slip: View, unfinished: Unfinished) -> None:
+        """Keep an act that is about to be sent, until `settle`."""
+        path, kept = self._place(slip)
+        kept = kept or Kept(code=slip.view.code)
+        self._write(path, slip, replace(kept, unfinished=codec.encode(unfinished)))
+
+    def settle(self, slip: View) -> None:
+        """It is known what became of the act that was begun."""
+        path, kept = self._place(slip)
+        if kept is not None and kept.unfinished is not None:
+            self._write(path, slip, replace(kept, unfinished=None))
+
+    def forget(self, slip: View) -> None:
+        """Keep a slip no more."""
+        path, _ = self._place(slip)
+        path.unlink(missing_ok=True)
+
+    def _write(self, path: Path, slip: View, kept: Kept) -> str:
+        private_folder(self.path)
+        raw = msgspec.json.encode(replace(kept, number=slip.seen))
+        write_over(path, msgspec.json.format(raw) + b"\n", SECRET_MODE)
+        self._found[slip.view] = path
+        return path.stem
+
+    def _place(self, slip: View) -> tuple[Path, Kept | None]:
+        """Where a slip is kept, or would be: under so many groups of its code as no other has. An institution keeps the
+        view alone, and nevertheless under the letters that stand on the paper."""
+        known = self._found.get(slip.view)
+        if known is not None and known.exists():
+            return known, _read(known)
+        groups = slip.code.split("-")
+        for count in range(CALLED_GROUPS, len(groups)):
+            path = self.path / f"{'-'.join(groups[:count])}{SUFFIX}"
+            if not path.exists():
+                return path, None
+            kept = _read(path)
+            if kept.slip().view == slip.view:
+                return path, kept
+        raise Refused("cli.unwritable", f"{self.path}: no name is left")
+
+    def _named(self, text: str) -> Path | None:
+        """A file that was named, or the one that is kept under these letters."""
+        given = named_file(text)
+        if given is not None:
+            return given
+        if not _SHORT.fullmatch(text.strip()):
+            return None
+        letters = text.strip().upper().translate(_ALIKE)
+        found = sorted(self.path.glob(f"{letters}*{SUFFIX}"))
+        if len(found) > 1:
+            raise Refused("cli.ambiguous", f"{text}: {', '.join(one.stem for one in found[:5])}")
+        return found[0] if found else None
+
+
+def _in_file(path: Path) -> View:
+    """The slip of a file that this module wrote, or of a text in which its code or link stands, as a photo's."""
+    if path.suffix == SUFFIX:
+        return _read(path).slip()
+    text = read_bounded(path, FILE_BYTES_MAX).decode("utf-8", "replace")[:PHOTO_CHARS_MAX]
+    refusals = []
+    for candidate in secret_codes.in_text(text):
+        try:
+            return slips.read(candidate)
+        except Refused as refusal:
+            refusals.append(refusal)
+    if refusals:
+        raise refusals[0]
+    raise BAD_CODE(f"{path}: no code stands in it")
+
+
+def _read(path: Path) -> Kept:
+    try:
+        return msgspec.json.decode(read_bounded(path, FILE_BYTES_MAX), type=Kept)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise Refused("cli.bad_value", f"{path}: {error}") from None

@@ -1,0 +1,173 @@
+"""What commands of questions say, to people and to programs."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from rich.console import Group
+
+from consilium.appkit.cli.inputs import when
+from consilium.appkit.cli.output import Answer, table
+from consilium.applications.questions.client import Counting
+from consilium.applications.questions.contract import NOISY, Inquiry
+from consilium.applications.questions.operations import results
+from consilium.applications.questions.operations.queries import Asked, Table
+from consilium.applications.questions.operations.results import Bar, Told
+
+STANDING: Final[Mapping[str, str]] = {
+    "waiting": "has yet to commit",
+    "committed": "has committed",
+    "answered": "has answered",
+    "departed": "DEPARTED: opened something else than it committed to",
+    "silent": "SILENT: committed to nothing in time",
+    "unopened": "SILENT: did not open what it committed to",
+}
+"""Where an institution stands, in words. What is in capitals names who did not do what they were to do."""
+
+
+def tables(found: Sequence[Table]) -> Answer:
+    """Each in a line, and its columns below."""
+    value = [
+        {
+            "table": one.id.hex(),
+            "title": one.design.title,
+            "owner": one.about.owner.hex(),
+            "way": one.about.way,
+            "left": one.about.left,
+            "until_ms": one.about.until_ms,
+            "document": one.about.document.hex(),
+            "columns": [column.name for column in one.design.columns],
+            "questions": [results.describe(one.design, question) for question in one.design.questions],
+            "askers": [who.hex() for who in one.about.askers],
+        }
+        for one in found
+    ]
+    rows = [
+        (
+            one.id.hex(),
+            one.design.title,
+            f"with noise, {one.about.left:,} left" if one.about.way == NOISY else "exact",
+            ", ".join(column.name for column in one.design.columns),
+            one.about.owner.hex(),
+        )
+        for one in found
+    ]
+    if not found:
+        return Answer(value, "Nobody answers questions.")
+    return Answer(value, table("Tables", ("table", "about", "answers", "columns", "by"), rows))
+
+
+def inquiries(found: Sequence[tuple[bytes, Inquiry]]) -> Answer:
+    """Each in a line."""
+    value = [
+        {
+            "inquiry": one.hex(),
+            "asker": about.asker.hex(),
+            "until_ms": about.until_ms,
+            "committed": about.committed,
+        }
+        for one, about in found
+    ]
+    rows = [
+        (
+            one.hex(),
+            f"{about.committed} of {len(about.tables)}",
+            when(about.commit_until_ms),
+            when(about.until_ms),
+            about.asker.hex(),
+        )
+        for one, about in found
+    ]
+    if not found:
+        return Answer(value, "Nothing was asked.")
+    return Answer(
+        value, table("Inquiries", ("inquiry", "committed", "commit until", "open until", "by"), rows)
+    )
+
+
+def inquiry(found: Asked) -> Answer:
+    """What everybody said together, and where each institution stands."""
+    sites = [
+        {"table": one.table.id.hex(), "owner": one.table.about.owner.hex(), "standing": one.standing}
+        for one in found.sites
+    ]
+    value = {"inquiry": found.id.hex(), "sites": sites, "answers": [_value(one) for one in found.told]}
+    stand = [(one.table.about.owner.hex(), STANDING[one.standing]) for one in found.sites]
+    shown: list[Any] = [table("Institutions", ("institution", ""), stand)]
+    if any(one.standing == "answered" for one in found.sites):
+        answers = [row for number, one in enumerate(found.told, 1) for row in _rows(number, one)]
+        shown.insert(0, table("Answers", ("question", "", "answer", "institutions"), answers))
+    return Answer(value, Group(*shown))
+
+
+def counting(found: Counting) -> Answer:
+    """What an institution would say, to itself alone."""
+    cells = found.counted.cells
+    numbers = [number for number, one in enumerate(found.design.questions, 1) for _ in one.cells]
+    labels = results.labels(found.design)
+    value = {
+        "persons": found.persons,
+        "left_out": found.left_out,
+        "counts": [
+            {"question": number, "group": label, "count": one.count, "why": one.told}
+            for number, label, one in zip(numbers, labels, cells, strict=True)
+        ],
+    }
+    rows = [
+        (number, label, "withheld" if one.count is None else one.count, one.told)
+        for number, label, one in zip(numbers, labels, cells, strict=True)
+    ]
+    said = f"{found.persons} persons are counted. {found.left_out} have not permitted research, and are not."
+    return Answer(value, Group(said, table("", ("question", "who", "count", "why"), rows)))
+
+
+def committed(found: Counting | None) -> str:
+    """That an institution has committed, and what will be withheld."""
+    if found is None:
+        return "committed to the answer that was made before"
+    withheld = [f"  question {number}: {cell.told}" for number, cell in found.withheld]
+    persons = (
+        f"committed to an answer about {found.persons} persons; {found.left_out} have not permitted research"
+    )
+    return "\n".join([persons, *(["withheld:", *withheld] if withheld else [])])
+
+
+def _value(one: Told) -> dict[str, Any]:
+    return {
+        "question": one.label,
+        "counts": [
+            {
+                "who": bar.label,
+                "count": bar.count,
+                "margin": bar.margin,
+                "of": bar.of,
+                "withheld": list(bar.withheld),
+            }
+            for bar in one.bars
+        ],
+        "mean": one.mean,
+        "mean_margin": one.mean_margin,
+    }
+
+
+def _rows(number: int, one: Told) -> list[tuple[object, ...]]:
+    rows: list[tuple[object, ...]] = [
+        (number, bar.label if len(one.bars) > 1 else one.label, _count(bar), bar.of) for bar in one.bars
+    ]
+    if one.mean is not None:
+        (bar,) = one.bars
+        mean = f"{one.mean:.2f}{_margin(one.mean_margin, 2)}, of {_count(bar)}"
+        rows = [(number, one.label, mean, bar.of)]
+    return rows
+
+
+def _count(bar: Bar) -> str:
+    reasons = "; ".join(dict.fromkeys(bar.withheld))
+    if not bar.of:
+        return f"withheld: {reasons}" if reasons else "nothing yet"
+    return f"{bar.count}{_margin(bar.margin, 0)}" + (f" (others withheld: {reasons})" if reasons else "")
+
+
+def _margin(margin: float, places: int) -> str:
+    return f" ± {margin:.{places}f}" if margin else ""

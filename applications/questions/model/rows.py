@@ -1,0 +1,123 @@
+"""Whose data are counted: one row for each patient, as a file of the institution has them.
+
+    patient,sex,age,diagnoses
+    5b0c…,female,42,195967001|38341003
+
+What a person has several of stands in one cell, with `|` between. What is empty is not known, and no condition holds
+for it. Rows never leave the institution; whose they are is asked for nothing but consent.
+"""
+
+from __future__ import annotations
+
+import csv
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from io import StringIO
+from random import SystemRandom
+from typing import Any, Final
+
+from consilium.applications.questions.errors import BAD_DATA
+from consilium.applications.questions.model.design import PATIENT, Column, Design, word
+from consilium.formats import csv_reader
+
+DATA_BYTES_MAX: Final = 256 * 1024 * 1024
+BETWEEN: Final = "|"
+TOLD_CHARS: Final = 200
+
+Value = str | int | list[str] | None
+
+
+@dataclass(frozen=True, slots=True)
+class Row:
+    """What a table has of one patient, column by column."""
+
+    patient: bytes
+    values: tuple[Value, ...]
+
+
+def row(design: Design, patient: bytes, said: Mapping[str, Any]) -> Row:
+    """A row of what is said of somebody, by the names of the columns. Raises ValueError where it is no such value."""
+    known = {word(name): value for name, value in said.items()}
+    return Row(patient, tuple(_value(column, known.get(column.name)) for column in design.columns))
+
+
+def read(raw: bytes, design: Design, patient: Callable[[str], bytes]) -> list[Row]:
+    """A CSV file, with commas, semicolons or tabs. Raises Refused `questions.bad_data`, and as `patient`, which reads
+    whose a row is."""
+    names, lines = table(raw)
+    if missing := next(
+        (one for one in (PATIENT, *(one.name for one in design.columns)) if one not in names), None
+    ):
+        raise BAD_DATA(f"the column {missing} is missing; it has {', '.join(names)[:TOLD_CHARS]}")
+    found, seen = [], dict[bytes, int]()
+    for number, cells in lines:
+        said = dict(zip(names, cells, strict=True))
+        if not said[PATIENT].strip():
+            raise BAD_DATA(f"row {number} names no patient")
+        whose = patient(said[PATIENT].strip())
+        if whose in seen:
+            raise BAD_DATA(f"rows {seen[whose]} and {number} are of the same patient: each has one")
+        seen[whose] = number
+        try:
+            found.append(_listed(design, row(design, whose, said)))
+        except ValueError as error:
+            raise BAD_DATA(f"row {number}: {error}") from None
+    return found
+
+
+def table(raw: bytes) -> tuple[list[str], list[tuple[int, list[str]]]]:
+    """The names of a file's columns, and its rows with their numbers there, without empty ones. Raises Refused
+    `questions.bad_data`."""
+    try:
+        names, found = csv_reader.table_of(raw, [PATIENT])
+    except ValueError as error:
+        raise BAD_DATA(str(error)) from None
+    return [word(one) for one in names], found
+
+
+def columns(design: Design, rows: Sequence[Row]) -> list[list[Value]]:
+    """The same by columns, without whose they are."""
+    return [[one.values[place] for one in rows] for place in range(len(design.columns))]
+
+
+def written(design: Design, rows: Sequence[Row]) -> bytes:
+    """A CSV file of these rows, in another order each time, without whose they are."""
+    text = StringIO(newline="")
+    writer = csv.writer(text, lineterminator="\n")
+    writer.writerow([csv_reader.inert(column.name) for column in design.columns])
+    shuffled = list(rows)
+    SystemRandom().shuffle(shuffled)
+    for one in shuffled:
+        writer.writerow(
+            [
+                csv_reader.inert(_cell(column, value))
+                for column, value in zip(design.columns, one.values, strict=True)
+            ]
+        )
+    return text.getvalue().encode()
+
+
+def _listed(design: Design, read: Row) -> Row:
+    """A file that says `F` where the study says `female` would have no women. Raises ValueError."""
+    for column, value in zip(design.columns, read.values, strict=True):
+        if column.values and isinstance(value, str) and value not in column.values:
+            raise ValueError(
+                f"{column.name} is {value[:TOLD_CHARS]!r}: write {', '.join(column.values)[:TOLD_CHARS]}, "
+                "or leave the cell empty"
+            )
+    return read
+
+
+def _cell(column: Column, value: Value) -> str:
+    if isinstance(value, list):
+        return BETWEEN.join(value)
+    return "" if value is None else column.written(value) if isinstance(value, int) else value
+
+
+def _value(column: Column, said: Any) -> Value:
+    if column.kind == "words":
+        parts = said if isinstance(said, list | tuple) else str(said or "").split(BETWEEN)
+        return list(dict.fromkeys(filter(None, map(word, parts))))
+    if said is None or not str(said).strip():
+        return None
+    return column.number(said) if column.kind == "number" else word(said)

@@ -1,0 +1,71 @@
+"""Rows from the institution's own charts, as the ledger lets it read them for research.
+
+A column's `source` says where charts have it: `sex`, `age`, a type of FHIR resource, whose codes it has (`Condition`,
+`Procedure`, `MedicationRequest`, …), or `Observation` and a code, whose newest number it has. Only records of the
+general class are read: what is sensitive is counted nowhere.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, date, datetime
+from functools import partial
+from typing import Any
+
+from consilium.applications.questions.errors import BAD_QUESTIONS
+from consilium.applications.questions.model.design import Column, Design
+from consilium.applications.questions.model.rows import Row, row
+from consilium.client.operations.charts.research import RESEARCH, chart_for
+from consilium.client.operations.network.history import in_parts
+from consilium.client.session import Session
+from consilium.formats.fhir.coded_facts import Resource, codes, is_denied, years
+
+SEX, AGE, OBSERVATION = "sex", "age", "Observation"
+
+
+async def read(session: Session, patients: Sequence[bytes], design: Design) -> list[Row]:
+    """A row for each of these patients who permits research; `check` and `commit` ask the ledger again. Raises Refused
+    `questions.bad_questions` where a column names no source, and as `read_patient`."""
+    for column in design.columns:
+        _source(column)
+    today = datetime.fromtimestamp(await session.tip_ms() / 1000, UTC).date()
+    found = await in_parts(patients, partial(_row, session, design, today))
+    return [one for one in found if one is not None]
+
+
+def values(resources: Sequence[Resource], design: Design, today: date) -> dict[str, Any]:
+    """What a chart has for each column."""
+    return {column.name: _value(_source(column), resources, today) for column in design.columns}
+
+
+async def _row(session: Session, design: Design, today: date, patient: bytes) -> Row | None:
+    resources = await chart_for(session, RESEARCH, patient)
+    try:
+        return None if resources is None else row(design, patient, values(resources, design, today))
+    except ValueError as error:
+        raise BAD_QUESTIONS(f"the chart of {patient.hex()}: {error}") from None
+
+
+def _source(column: Column) -> str:
+    source = column.source or (column.name if column.name in (SEX, AGE) else "")
+    if not source:
+        raise BAD_QUESTIONS(f"column {column.name} does not say where charts have it: give it a `source`")
+    return source
+
+
+def _value(source: str, resources: Sequence[Resource], today: date) -> Any:
+    if source in (SEX, AGE):
+        patient = next((one for one in resources if one.get("resourceType") == "Patient"), {})
+        return patient.get("gender") if source == SEX else years(str(patient.get("birthDate", "")), today)
+    kind, _, code = source.partition(" ")
+    sound = [one for one in resources if one.get("resourceType") == kind and not is_denied(one)]
+    if not code:
+        return [text for one in sound for text in codes(one)]
+    measured = [
+        (str(one.get("effectiveDateTime", "")), quantity["value"])
+        for one in sound
+        if code.casefold() in map(str.casefold, codes(one))
+        and isinstance(quantity := one.get("valueQuantity"), dict)
+        and "value" in quantity
+    ]
+    return max(measured, key=lambda one: one[0])[1] if measured else None

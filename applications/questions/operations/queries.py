@@ -1,0 +1,103 @@
+"""Tables and inquiries as they stand, with what was published about them, and who has said what."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from consilium.appkit.active_items import standing
+from consilium.applications.questions import contract
+from consilium.applications.questions.contract import AskedTable, Inquiry, Standing
+from consilium.applications.questions.model import design
+from consilium.applications.questions.model.design import Design
+from consilium.applications.questions.operations import results
+from consilium.applications.questions.operations.results import Part, Told
+from consilium.client.certified_state import CertifiedState
+from consilium.client.operations.network import documents
+from consilium.client.operations.network.history import in_parts
+from consilium.client.session import Session
+
+
+@dataclass(frozen=True, slots=True)
+class Table:
+    """A table that may be asked."""
+
+    id: bytes
+    about: AskedTable
+    design: Design
+
+
+@dataclass(frozen=True, slots=True)
+class Site:
+    """An institution in an inquiry, and where it stands with its answer."""
+
+    table: Table
+    standing: Standing
+
+
+@dataclass(frozen=True, slots=True)
+class Asked:
+    """An inquiry: what each institution did, and what their answers say together."""
+
+    id: bytes
+    about: Inquiry
+    sites: tuple[Site, ...]
+    told: tuple[Told, ...]
+
+
+async def tables(session: Session, owner: bytes | None = None) -> list[Table]:
+    """Those of one institution, or of all."""
+    state = CertifiedState(session.rpc)
+    owners = [owner] if owner else await state.judge(contract.openers)
+    listed = await in_parts(owners, partial(standing, session, contract.OWN, contract.TABLES))
+    return await in_parts([one.id for some in listed for one in some], partial(table, session))
+
+
+async def table(session: Session, identifier: bytes) -> Table:
+    """One of them, also when it is over. Raises Refused `questions.unknown`, `questions.bad_questions`."""
+    known = await session.state(contract.TABLES, identifier)
+    if known is None:
+        raise contract.UNKNOWN(f"table {identifier.hex()}")
+    _, content = await documents.fetch(session.rpc, known.document)
+    return Table(identifier, known, design.read(content))
+
+
+async def inquiries(session: Session) -> list[tuple[bytes, Inquiry]]:
+    """What the session's institution asked, and what it was asked, in the order of their ends."""
+    own = await standing(session, contract.OWN, contract.TABLES)
+    keys = [session.identity, *(one.id for one in own)]
+    found = await in_parts(keys, partial(standing, session, contract.LISTED, contract.INQUIRIES))
+    every = {one.id: one for some in found for one in some}.values()
+    return [(one.id, one.thing) for one in sorted(every, key=lambda one: (one.until_ms, one.id))]
+
+
+async def inquiry(session: Session, identifier: bytes) -> Asked:
+    """One of them, also after its end. Raises Refused `questions.unknown`."""
+    known = await session.state(contract.INQUIRIES, identifier)
+    if known is None:
+        raise contract.UNKNOWN(f"inquiry {identifier.hex()}")
+    time_ms = await session.tip_ms()
+    asked = await in_parts(known.tables, partial(table, session))
+    questions = await read_questions(session, known, asked)
+    raw = await session.rpc.states([contract.SAID.key(identifier, one) for one in known.tables])
+    said = [None if one is None else contract.SAID.decode(one) for one in raw]
+    sites = [Site(one, contract.stands(known, its, time_ms)) for one, its in zip(asked, said, strict=True)]
+    parts = [
+        Part(
+            one.id,
+            one.about.owner,
+            its,
+            results.read(heard.content, its) if heard and heard.content else None,
+        )
+        for one, its, heard in zip(asked, questions, said, strict=True)
+    ]
+    return Asked(identifier, known, tuple(sites), tuple(results.together(parts, known.cost)))
+
+
+async def read_questions(session: Session, known: Inquiry, asked: Sequence[Table]) -> list[Design]:
+    """What each table is asked, in its own columns."""
+    if known.way == contract.EXACT:
+        return [one.design for one in asked]
+    _, content = await documents.fetch(session.rpc, known.document)
+    return [design.read(content, one.design) for one in asked]

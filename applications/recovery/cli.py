@@ -1,0 +1,151 @@
+"""`consilium recovery`: a new key for a patient who lost every key, by guardians."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+import typer
+from msgspec.structs import astuple
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import exact, open_wallet, when
+from consilium.appkit.cli.naming import Whole
+from consilium.appkit.cli.nodes import require_known
+from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.signing import Made, anybody, committed, person, signed, unsigned
+from consilium.applications.recovery import client
+from consilium.applications.recovery.contract import ProposeRecovery
+from consilium.client.rpc.values import Hex16, Hex32, Hex64
+from consilium.client.session import Session
+from consilium.client.user_files import read_json, write_json
+from consilium.client.wallet import Wallet
+from consilium.ledger.crypto import KEY_BYTES
+
+app = group()
+
+
+class Offer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """What the patient hands to a guardian, as a file."""
+
+    patient: Hex16
+    key: Hex32
+    encryption_key: Hex32
+    proof: Hex64
+
+
+def _offered(
+    offer_file: Annotated[
+        Path, typer.Argument(metavar="OFFER", help="What the patient wrote.", show_default=False)
+    ],
+) -> ProposeRecovery:
+    return ProposeRecovery(*map(bytes, astuple(read_json(offer_file, Offer))))
+
+
+def _fresh(wallet_file: options.Wallet, passphrase_file: options.PassphraseFile = None) -> Wallet:
+    return open_wallet(wallet_file, passphrase_file)
+
+
+KeyArgument = Annotated[
+    bytes,
+    typer.Argument(
+        metavar="KEY", parser=exact(KEY_BYTES, "a key"), help="The proposed key.", show_default=False
+    ),
+]
+
+
+@app.command(
+    "offer",
+    epilog=example(
+        "consilium recovery offer --node demo/node-0 --patient 5b0c… --wallet fresh.wallet --out ada.offer"
+    ),
+)
+@unsigned
+async def offer(
+    session: Session,
+    patient: options.Patient,
+    fresh: Annotated[Wallet, Made(_fresh)],
+    out: Annotated[Path, typer.Option("--out", metavar="FILE", help="Where it goes.", show_default=False)],
+) -> Answer:
+    """Write what a guardian proposes: the public keys of the patient's fresh wallet, signed for by it."""
+    made = await client.offer(session, patient, fresh)
+    offered = {name: getattr(made, name).hex() for name in Offer.__struct_fields__}
+    write_json(out, offered)
+    return Answer({"file": str(out), **offered}, f"{out}: hand it to a guardian")
+
+
+@app.command(
+    "propose", epilog=example("consilium recovery propose ada.offer --node demo/node-0 --wallet bob.wallet")
+)
+@signed(by=anybody)
+async def propose(session: Session, offered: Annotated[ProposeRecovery, Made(_offered)]) -> Answer:
+    """Propose the offered key, as a guardian. Be sure that it is the patient who offers it."""
+    done = await client.propose(session, offered)
+    return Answer(
+        {"patient": offered.patient.hex(), "key": offered.key.hex(), **committed(done)},
+        f"key {offered.key.hex()} is proposed: the other guardians approve it",
+    )
+
+
+@app.command(
+    "approve",
+    epilog=example("consilium recovery approve 3a… --node demo/node-0 --patient 5b0c… --wallet eve.wallet"),
+)
+@signed(by=anybody)
+async def approve(session: Session, key: KeyArgument, patient: options.Patient) -> Answer:
+    """Approve a proposed key, as another guardian. With more than half of them the waiting time begins."""
+    done = await client.approve(session, patient, key)
+    return Answer(
+        {"patient": patient.hex(), "key": key.hex(), **committed(done)}, f"key {key.hex()} is approved"
+    )
+
+
+@app.command(
+    "complete",
+    epilog=example("consilium recovery complete 3a… --node demo/node-0 --patient 5b0c… --wallet bob.wallet"),
+)
+@signed(by=anybody)
+async def complete(session: Session, key: KeyArgument, patient: options.Patient) -> Answer:
+    """Carry a recovery out, as a guardian, when the waiting time is over: the old keys end, the new one speaks."""
+    done = await client.complete(session, patient, key)
+    return Answer(
+        {"patient": patient.hex(), "key": key.hex(), **committed(done)}, f"key {key.hex()} is the patient's"
+    )
+
+
+@app.command("veto", epilog=example("consilium recovery veto 3a… --node demo/node-0 --wallet ada.wallet"))
+@signed(by=person)
+async def veto(session: Session, key: KeyArgument) -> Answer:
+    """Stop a recovery, as the patient, with any key that still speaks."""
+    done = await client.veto(session, key)
+    return Answer({"key": key.hex(), **committed(done)}, f"key {key.hex()} will not become yours")
+
+
+@app.command("list", epilog=example("consilium recovery list --node demo/node-0 --patient 5b0c…"))
+@unsigned
+async def list_(session: Session, patient: options.Patient) -> Answer:
+    """List a patient's open recoveries: who proposed which key, who approves, when it can be completed."""
+    await require_known(session.rpc, patient)
+    found = await client.proposals(session, patient)
+    value = [
+        {
+            "key": one.key.hex(),
+            "proposer": one.proposer.hex(),
+            "approved_by": [guardian.hex() for guardian in one.approved_by],
+            "proposed_ms": one.proposed_ms,
+            "ready_ms": one.ready_ms,
+        }
+        for one in found
+    ]
+    rows = [
+        (
+            Whole(one.key.hex()),  # guardians compare it with what the patient reads out
+            one.proposer.hex(),
+            len(one.approved_by),
+            "too few approve" if one.ready_ms is None else when(one.ready_ms),
+        )
+        for one in found
+    ]
+    return Answer(value, table(f"{len(found)} recoveries", ("key", "proposer", "approvals", "ready"), rows))

@@ -1,0 +1,500 @@
+"""`consilium register`: what was said of a trial, when, and what changed. Whoever looks needs no wallet."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import digits, wall_ms, when
+from consilium.appkit.cli.output import Answer, ExitStatus, example, reporting
+from consilium.appkit.cli.signing import committed, institution, signed, unsigned
+from consilium.applications.register import client, contract
+from consilium.applications.register.cli import output, parsers
+from consilium.applications.register.client import Taken
+from consilium.applications.register.contract import Paper
+from consilium.applications.register.errors import NOT_IN_FORM, UNREAD
+from consilium.applications.register.formats import readers
+from consilium.applications.register.formats.readers import Form
+from consilium.applications.register.model import dates, registration
+from consilium.applications.register.model.registry_numbers import number_of
+from consilium.applications.register.operations import commitments
+from consilium.applications.register.operations.queries import Known
+from consilium.client.session import Session
+from consilium.client.user_files import free_path, read_given, write_new
+from consilium.ledger.receipt import verify_receipt
+
+app = group()
+
+TrialArgument = Annotated[
+    str,
+    typer.Argument(
+        metavar="TRIAL",
+        show_default=False,
+        help="Its number at a registry, or the first digits of its id.",
+    ),
+]
+VersionArgument = Annotated[
+    int, typer.Argument(metavar="VERSION", min=1, show_default=False, help="As `show` numbers them.")
+]
+FileArgument = Annotated[Path, typer.Argument(metavar="FILE", show_default=False, help="The file.")]
+PaperOption = Annotated[Paper, typer.Option("--as", help="What the file is.")]
+CodeOption = Annotated[
+    bytes | None,
+    typer.Option(
+        "--code",
+        metavar="CODE",
+        parser=digits(commitments.CODE_BYTES, "a code"),
+        show_default=False,
+        help="What its owner gave you with the file.",
+    ),
+]
+Out = Annotated[
+    Path,
+    typer.Option("--out", metavar="FILE", parser=free_path, show_default=False, help="Where it goes."),
+]
+
+
+def _files(paths: list[Path]) -> list[bytes]:
+    return [read_given(one, readers.FILE_BYTES_MAX) for one in paths]
+
+
+# --- whoever looks ----------------------------------------------------------------------------------------------------
+
+
+@app.command(
+    "show",
+    epilog=example(
+        "consilium register show NCT04523987 --node demo/node-1",
+        "consilium register show 5b0c --node https://node.example",
+    ),
+)
+@unsigned
+async def show(session: Session, trial: TrialArgument) -> Answer:
+    """Show a trial: what it says now, who approved what, and the facts: registered before or after the start, and
+    whether the primary outcome changed. Where words fit several, they are listed."""
+    found = await parsers.trials(session.rpc, trial)
+    return output.shown(found) if len(found) == 1 or number_of(trial) else output.listed(found)
+
+
+@app.command(
+    "find",
+    epilog=example(
+        "consilium register find sepsis --node demo/node-1", "consilium register find --node demo/node-1"
+    ),
+)
+@unsigned
+async def find(
+    session: Session,
+    text: Annotated[
+        list[str] | None,
+        typer.Argument(
+            metavar="[WORD...]",
+            show_default="all trials",
+            help="Words of its title, illness, treatment or sponsor; or its number.",
+        ),
+    ] = None,
+) -> Answer:
+    """Find trials. Each of the words must stand in what the trial says now."""
+    return output.listed(await client.find(session.rpc, " ".join(text or ())))
+
+
+@app.command(
+    "compare",
+    epilog=example(
+        "consilium register compare NCT04523987 --node demo/node-1",
+        "consilium register compare NCT04523987 --from 1 --to 4 --node demo/node-1",
+    ),
+)
+@unsigned
+async def compare(
+    session: Session,
+    trial: TrialArgument,
+    first: Annotated[
+        int | None,
+        typer.Option(
+            "--from", metavar="VERSION", min=1, show_default="each with the one before", help="Compare this."
+        ),
+    ] = None,
+    last: Annotated[
+        int | None,
+        typer.Option("--to", metavar="VERSION", min=1, show_default="the current one", help="With this one."),
+    ] = None,
+) -> Answer:
+    """Show what changed from version to version, with the old text and the new."""
+    known = await parsers.trial(session.rpc, trial)
+    return output.compared(known, parsers.steps(known, first, last))
+
+
+@app.command(
+    "check",
+    epilog=example(
+        "consilium register check protocol.pdf NCT04523987 --node demo/node-1",
+        "consilium register check protocol.pdf 5b0c --code 3f9a… --node demo/node-1",
+    ),
+)
+@unsigned
+async def check(
+    session: Session, file: FileArgument, trial: TrialArgument, code: CodeOption = None
+) -> Answer:
+    """Find out whether a file is what its owner published or committed to, and when. Status 1: it is not."""
+    content = read_given(file, readers.FILE_BYTES_MAX)
+    known = await parsers.trial(session.rpc, trial)
+    found = [known.said(number) for number in commitments.versions_of(known, content, code)]
+    value = {
+        "trial": known.id.hex(),
+        "versions": [{"version": one.number, "said_ms": one.version.said_ms} for one in found],
+    }
+    if not found:
+        hint = "" if code else " If it is not open yet, its owner has a code for it (`--code`)."
+        return Answer(
+            value, f"{file} is no version of this trial, to the last byte.{hint}", ExitStatus.REFUSED
+        )
+    told = [f"version {one.number}, which stood on {when(one.version.said_ms)}" for one in found]
+    return Answer(value, f"{file} is {'; and '.join(told)}.")
+
+
+@app.command(
+    "export",
+    epilog=example(
+        "consilium register export NCT04523987 --form r5 --out study.json --node demo/node-1",
+        "consilium register export NCT04523987 --version 2 --out protocol.pdf --node demo/node-1",
+    ),
+)
+@unsigned
+async def export(
+    session: Session,
+    trial: TrialArgument,
+    out: Out,
+    form: Annotated[
+        Form,
+        typer.Option(
+            "--form",
+            help="ctgov: as it was published, for a registration ClinicalTrials.gov's JSON; xml: its older XML; "
+            "tables: AACT's; r4, r5: FHIR.",
+        ),
+    ] = "ctgov",
+    version: Annotated[
+        int | None,
+        typer.Option("--version", min=1, show_default="the current registration", help="Which version."),
+    ] = None,
+) -> Answer:
+    """Write a version into a file, to read it or for other programs: a registration, or a protocol that was published.
+    `tables` are two files, named after yours."""
+    known = await parsers.trial(session.rpc, trial)
+    said = known.said(version or (known.facts.current if known.facts else 1))
+    if form == "ctgov":
+        files = {"": await client.read(session.rpc, said)}
+    elif said.registration is not None:
+        files = readers.written([said.registration], form)
+    else:
+        raise contract.UNKNOWN(f"version {said.number} is no registration that can be read")
+    paths = [out if len(files) == 1 else free_path(f"{out}{ending}") for ending in files]
+    for path, raw in zip(paths, files.values(), strict=True):
+        write_new(path, raw)
+    return Answer({"files": [str(one) for one in paths]}, f"written: {', '.join(map(str, paths))}")
+
+
+@app.command(
+    "receipt",
+    epilog=example("consilium register receipt NCT04523987 1 --out first.receipt --node demo/node-1"),
+)
+@unsigned
+async def receipt(session: Session, trial: TrialArgument, version: VersionArgument, out: Out) -> Answer:
+    """Get a proof of what was said when, with the file's SHA-256. Anybody checks it offline: `consilium receipt
+    verify`."""
+    known = await parsers.trial(session.rpc, trial)
+    said = known.said(version).version
+    key = contract.VERSIONS.key(known.id, contract.place_of(version))
+    raw = await session.rpc.state_receipt(key)
+    verify_receipt(raw, session.genesis, None)
+    write_new(out, raw)
+    file = "" if said.file is None else said.file.hex()
+    value = {"file": str(out), "trial": known.id.hex(), "version": version, "sha256": file or None}
+    told = f", of a file with the SHA-256 {file}" if file else ", which is not open yet"
+    return Answer(value, f"{out} proves version {version}, said {when(said.said_ms)}{told}")
+
+
+# --- who owns a trial -------------------------------------------------------------------------------------------------
+
+
+@app.command(
+    "draft",
+    epilog=example(
+        "consilium register draft --title 'Walking after hip surgery' --sponsor 'North Hospital' "
+        "--outcome 'Distance in 6 minutes; 12 weeks' --start 2027-03 --people 120 --out trial.json",
+        "consilium register draft --from trial.json --status recruiting --start 2027-03-08 --out trial-2.json",
+    ),
+)
+def draft(
+    out: Out,
+    source: Annotated[
+        Path | None,
+        typer.Option(
+            "--from", metavar="FILE", show_default=False, help="Take what is not said here from this one."
+        ),
+    ] = None,
+    title: Annotated[
+        str | None, typer.Option("--title", show_default=False, help="What the trial is called.")
+    ] = None,
+    sponsor: Annotated[
+        str | None, typer.Option("--sponsor", show_default=False, help="The institution that answers for it.")
+    ] = None,
+    outcome: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--outcome",
+            metavar="WHAT;WHEN",
+            show_default=False,
+            help="A primary outcome: what is measured, and when. Once for each.",
+        ),
+    ] = None,
+    secondary: Annotated[
+        list[str] | None,
+        typer.Option("--secondary", metavar="WHAT;WHEN", show_default=False, help="A secondary outcome."),
+    ] = None,
+    status: Annotated[
+        str | None,
+        typer.Option(
+            "--status",
+            show_default="not yet recruiting",
+            help="How it stands, such as: recruiting, completed.",
+        ),
+    ] = None,
+    start: Annotated[
+        str | None,
+        typer.Option(
+            "--start", metavar="DAY", show_default=False, help="When it begins: 2027-03-08, or 2027-03."
+        ),
+    ] = None,
+    completion: Annotated[
+        str | None,
+        typer.Option(
+            "--completion",
+            metavar="DAY",
+            show_default=False,
+            help="When the primary outcome is measured in everybody.",
+        ),
+    ] = None,
+    people: Annotated[
+        int | None, typer.Option("--people", min=0, show_default=False, help="How many take part.")
+    ] = None,
+    condition: Annotated[
+        list[str] | None, typer.Option("--condition", show_default=False, help="An illness that it is about.")
+    ] = None,
+    number: Annotated[
+        str | None,
+        typer.Option("--number", show_default=False, help="Its number at the sponsor or a registry."),
+    ] = None,
+    as_json: options.Json = False,
+) -> None:
+    """Write a registration into a file, from a few answers or another file. Look at it: what is entered stays."""
+    with reporting(as_json) as report:
+        base = readers.read([read_given(source, readers.FILE_BYTES_MAX)])[0] if source else None
+        today = dates.day_of(wall_ms())
+        answers = {
+            "identificationModule.briefTitle": title,
+            "identificationModule.orgStudyIdInfo": number and {"id": number},
+            "sponsorCollaboratorsModule.leadSponsor": sponsor and {"name": sponsor},
+            "statusModule.overallStatus": status,
+            "statusModule.startDateStruct": parsers.expected(start, today),
+            "statusModule.primaryCompletionDateStruct": parsers.expected(completion, today),
+            "designModule.enrollmentInfo": None if people is None else {"count": people, "type": "ESTIMATED"},
+            "conditionsModule.conditions": condition,
+            "outcomesModule.primaryOutcomes": parsers.outcomes(outcome or ()),
+            "outcomesModule.secondaryOutcomes": parsers.outcomes(secondary or ()),
+        }
+        made = parsers.draft(base, answers, today)
+        registration.require_complete(made)
+        write_new(out, registration.written(made))
+        report.answer(Answer({"file": str(out)}, f"{out}: look at it, then `consilium register enter {out}`"))
+
+
+@app.command(
+    "enter",
+    epilog=example(
+        "consilium register enter trial.json --node demo/node-0",
+        "consilium register enter studies.psv design_outcomes.psv --node demo/node-0",
+    ),
+)
+@signed(by=institution)
+async def enter(
+    session: Session,
+    files: Annotated[
+        list[Path],
+        typer.Argument(
+            metavar="FILE...",
+            show_default=False,
+            help="From `draft`, ClinicalTrials.gov (JSON, XML), AACT (both tables) or a hospital's system (FHIR).",
+        ),
+    ],
+) -> Answer:
+    """Enter trials, as the institution that answers for them. What changed since becomes a new version. It is published
+    for good: nobody withdraws it."""
+    found = readers.read(_files(files))
+    return output.taken(list(zip(found, await client.enter(session, found), strict=True)))
+
+
+@app.command(
+    "amend",
+    epilog=example("consilium register amend NCT04523987 protocol.pdf --as protocol --node demo/node-0"),
+)
+@signed(by=institution)
+async def amend(
+    session: Session, trial: TrialArgument, file: FileArgument, paper: PaperOption = "registration"
+) -> Answer:
+    """Publish a protocol, an analysis plan, a consent form or another registration, as the trial's next version."""
+    if paper == "registration":
+        content, media_type = read_given(file, readers.FILE_BYTES_MAX), client.JSON
+    else:
+        content, media_type = parsers.paper(file)
+    known = await parsers.trial(session.rpc, trial, session.identity)
+    done = await client.amend(session, known.id, paper, content, media_type)
+    return _version(known.id, done, f"{output.PAPERS[paper]} published")
+
+
+@app.command(
+    "commit",
+    epilog=example(
+        "consilium register commit protocol.pdf --as protocol --trial NCT04523987 --node demo/node-0",
+        "consilium register commit plan.pdf --as plan --node demo/node-0",
+    ),
+)
+@signed(by=institution)
+async def commit(
+    session: Session,
+    file: FileArgument,
+    paper: PaperOption = "protocol",
+    trial: Annotated[
+        str | None,
+        typer.Option(
+            "--trial", metavar="TRIAL", show_default="a new one", help="Of which trial it is a version."
+        ),
+    ] = None,
+) -> Answer:
+    """Commit to a file without showing it: later you prove that it stood today. Keep it to the last byte.
+
+    The code that is shown is for whom you give the file, such as the ethics committee.
+    """
+    content = _to_open_later(file, paper)
+    known = None if trial is None else await parsers.trial(session.rpc, trial, session.identity)
+    done = await client.commit(session, paper, content, known.id if known else None)
+    value = {
+        "trial": done.trial.hex(),
+        "version": done.version,
+        "code": done.code.hex(),
+        "is_new": done.is_new,
+    }
+    told = "committed" if done.is_new else "known already"
+    return Answer(
+        value,
+        f"{file}: {told}, as version {done.version} of trial {done.trial.hex()}\ncode: {done.code.hex()}",
+    )
+
+
+@app.command(
+    "open",
+    epilog=example("consilium register open NCT04523987 protocol.pdf --node demo/node-0"),
+)
+@signed(by=institution)
+async def open_(
+    session: Session, trial: TrialArgument, file: FileArgument, code: CodeOption = None
+) -> Answer:
+    """Publish a file that was committed to: everybody reads it, and sees since when it stood."""
+    content, media_type = parsers.paper(file)
+    known = await parsers.trial(session.rpc, trial, session.identity)
+    own = code or commitments.code_of(session.wallet, known.id, content)
+    numbers = commitments.versions_of(known, content, own)
+    if not numbers:
+        raise contract.OTHER_FILE(f"{file} is no version of {known.id.hex()}")
+    done = await client.open(session, known.id, numbers[0], content, media_type, own)
+    since = when(known.said(numbers[0]).version.said_ms)
+    return Answer(
+        {"trial": known.id.hex(), "version": numbers[0], **committed(done)},
+        f"{file}: everybody reads version {numbers[0]}, and that it stood on {since}",
+    )
+
+
+# --- ethics committees ------------------------------------------------------------------------------------------------
+
+
+@app.command(
+    "approve",
+    epilog=example(
+        "consilium register approve NCT04523987 1 --from 2026-03-02 --node demo/node-1",
+        "consilium register approve 5b0c 2 --file protocol.pdf --code 3f9a… --node demo/node-1",
+    ),
+)
+@signed(by=institution)
+async def approve(
+    session: Session,
+    trial: TrialArgument,
+    version: VersionArgument,
+    from_day: Annotated[
+        datetime | None,
+        typer.Option(
+            "--from",
+            metavar="DAY",
+            formats=["%Y-%m-%d"],
+            show_default="today",
+            help="From when the approval holds.",
+        ),
+    ] = None,
+    file: Annotated[
+        Path | None,
+        typer.Option(
+            "--file",
+            metavar="FILE",
+            show_default=False,
+            help="What you read, where the version is not open yet.",
+        ),
+    ] = None,
+    code: CodeOption = None,
+) -> Answer:
+    """Say that this institution, an ethics committee, approved a version of a trial. Everybody sees it."""
+    known = await parsers.trial(session.rpc, trial)
+    said = known.said(version)
+    if file is not None:
+        if version not in commitments.versions_of(known, read_given(file, readers.FILE_BYTES_MAX), code):
+            raise contract.OTHER_FILE(f"{file} is not version {version}")
+    elif said.is_closed:
+        raise UNREAD(f"version {version}, {output.PAPERS[said.version.paper]}")
+    day = from_day.date() if from_day else dates.day_of(session.clock_ms)
+    done = await client.approve(session, known.id, version, day)
+    value = {"trial": known.id.hex(), "version": version, "from_day": day.isoformat(), **committed(done)}
+    told = f"version {version} of {_named(known)}, entered by {known.trial.owner.hex()}: approved from {day}"
+    return Answer(value, told)
+
+
+@app.command("revoke", epilog=example("consilium register revoke NCT04523987 1 --node demo/node-1"))
+@signed(by=institution)
+async def revoke(session: Session, trial: TrialArgument, version: VersionArgument) -> Answer:
+    """Take an approval of this institution back, from now on. That it was there stays to be seen."""
+    known = await parsers.trial(session.rpc, trial)
+    done = await client.revoke(session, known.id, version)
+    value = {"trial": known.id.hex(), "version": version, **committed(done)}
+    return Answer(value, f"version {version} of {_named(known)}: this institution approves it no more")
+
+
+def _named(known: Known) -> str:
+    return known.trial.numbers[0] if known.trial.numbers else known.id.hex()
+
+
+def _to_open_later(file: Path, paper: Paper) -> bytes:
+    """A file as it will be published. A registration has the register's own form, which `draft` writes. Raises Refused
+    `register.not_in_form`."""
+    content, _ = parsers.paper(file)
+    if paper == "registration" and registration.written(readers.read([content])[0]) != content:
+        raise NOT_IN_FORM(str(file))
+    return content
+
+
+def _version(trial: bytes, done: Taken, told: str) -> Answer:
+    value = {"trial": trial.hex(), "version": done.version, "is_new": done.is_new}
+    if not done.is_new:
+        return Answer(value, f"known already: version {done.version} of trial {trial.hex()}")
+    return Answer(value, f"{told}, as version {done.version} of trial {trial.hex()}")

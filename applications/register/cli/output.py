@@ -1,0 +1,287 @@
+"""What commands of the register say, to people and to programs: facts in sentences, and none that judges."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import date, timedelta
+from typing import Any, Final
+
+import msgspec
+
+from consilium.appkit.cli.inputs import when
+from consilium.appkit.cli.listing import plain
+from consilium.appkit.cli.output import Answer, ExitStatus, table
+from consilium.applications.register.client import Taken
+from consilium.applications.register.model import dates, facts
+from consilium.applications.register.model.facts import Change, Facts, OutcomeChange, Step, Timing
+from consilium.applications.register.model.registration import STATUSES, Registration
+from consilium.applications.register.operations.queries import Known, Said
+
+PAPERS: Final = {
+    "form": "consent form",
+    "plan": "analysis plan",
+    "protocol": "protocol",
+    "registration": "registration",
+}
+"""What people call the papers of a trial."""
+TITLE_CHARS: Final = 60
+OUTCOMES_SHOWN: Final = 6
+DAY_CHARS: Final = len("2026-03-02")
+
+
+def line(text: str, chars_max: int | None = None) -> str:
+    """Somebody's text in one line, without what changes how a terminal shows it."""
+    bare = " ".join("".join(one if one.isprintable() else " " for one in text).split())
+    return bare if chars_max is None or len(bare) <= chars_max else f"{bare[: chars_max - 1]}…"
+
+
+# --- sentences --------------------------------------------------------------------------------------------------------
+
+
+def beside(timing: Timing, current: Registration) -> str:
+    """The rest of a sentence about a day: where it lies beside the start."""
+    start = current.status.start_date_struct.date
+    match timing.verdict:
+        case "nobody enrolled":
+            return ". Nobody ever took part, so nothing was late."
+        case "before" | "after" if timing.days:
+            at_least = "" if len(start) == len(timing.day) else "at least "
+            count = "one day" if abs(timing.days) == 1 else f"{abs(timing.days)} days"
+            return f", {at_least}{count} {timing.verdict} the start ({start})."
+        case "before":
+            return f", on the day of the start ({start})."
+    if not start:
+        why = "no start is named"
+    else:
+        why = f"only {start} is named" if len(start) < DAY_CHARS else f"{start} was only expected"
+    return f". Whether that was before the start, nobody can tell: {why}."
+
+
+def outcome(change: OutcomeChange, said: date) -> str:
+    """That primary outcomes changed, when, and both texts; and on which day this was said here, if on another."""
+    on = (
+        change.day
+        if change.day == str(said)
+        else f"{change.day} by its registry's word, and said here on {said}"
+    )
+    lines = [f"Version {change.version} changed the primary outcome {_in(change.phase)}, on {on}:"]
+    was, now = ("was", "now") if change.was and change.now else ("removed", "added")
+    lines += [f"  {was}: {line(one)}" for one in change.was]
+    lines += [f"  {now}: {line(one)}" for one in change.now]
+    return "\n".join(lines)
+
+
+def _in(phase: str) -> str:
+    return {
+        "cannot tell": "at a time that it does not tell",
+        "nobody enrolled": "though nobody took part",
+    }.get(phase, phase)
+
+
+def sentences(known: Known, found: Facts) -> Iterator[str]:
+    """All facts about a trial."""
+    current = known.said(found.current).registration
+    if current is None:  # `current` names one that can be read
+        return
+    if current.is_on_record and current.status.study_first_submit_date:
+        yield f"It was registered on {found.registered.day}{beside(found.registered, current)}"
+    first = min(one.said_ms for one in known.heard)
+    older = any(one.day.last < dates.day_of(first) for one in known.heard)
+    yield f"It stands on this ledger since {when(first)}{beside(found.entered, current)}" + (
+        " What it said before that is its registry's word." if older else ""
+    )
+    for change in found.outcome_changes:
+        yield outcome(change, dates.day_of(known.said(change.version).version.said_ms))
+    if found.steps and not found.outcome_changes:
+        yield "No version changed the primary outcome."
+    for paper in found.papers:
+        yield f"The registry has published the {line(paper.paper)} of {paper.day}, which is {_in(paper.phase)}."
+    for one in known.versions:
+        if one.version.commitment is not None:
+            day = dates.day_of(one.version.said_ms)
+            stood = beside(facts.timing(current, dates.Span(day, day)), current)
+            yield f"The {PAPERS[one.version.paper]} of version {one.number} stood on {day}{stood}"
+
+
+def version(said: Said) -> str:
+    """What a version is, when it was said, and below that who approved it."""
+    about = said.version
+    of = ""
+    if (
+        said.registration
+        and said.registration.day
+        and dates.day_of(about.said_ms) != said.registration.day.last
+    ):
+        of = f" of {facts.written(said.registration.day)}"
+    state = ""
+    if about.commitment is not None:
+        state = ", not open yet" if about.opened_ms is None else f", open since {when(about.opened_ms)}"
+    if about.document is not None and said.document is None:
+        state += ", withdrawn since"
+    return (
+        f"{said.number}. {PAPERS[about.paper]}{of}, said {when(about.said_ms)}{state}\n   {_approved(said)}"
+    )
+
+
+def _approved(said: Said) -> str:
+    told = [f"{one.committee.hex()} from {_day(one.from_day)}" for one in said.standing]
+    taken_back = [one.committee.hex() for one in said.approvals if one.revoked_ms is not None]
+    words = f"approved by {', '.join(told)}" if told else "no approval"
+    return words + (f"; {', '.join(taken_back)} took one back" if taken_back else "")
+
+
+def _day(number: int) -> date:
+    return dates.EPOCH + timedelta(days=min(number, 2_000_000))
+
+
+# --- answers ----------------------------------------------------------------------------------------------------------
+
+
+def value_of(known: Known) -> dict[str, Any]:
+    """A trial for programs."""
+    found = known.facts
+    return {
+        "trial": known.id.hex(),
+        "title": known.current.title if known.current else "",
+        **plain(known.trial),
+        "versions": [
+            {
+                "version": one.number,
+                **plain(one.version),
+                "path": f"/documents/{one.version.document.hex()}" if one.version.document else None,
+                "approvals": [
+                    {**plain(each), "from_day": str(_day(each.from_day))} for each in one.approvals
+                ],
+            }
+            for one in known.versions
+        ],
+        "facts": None if found is None else msgspec.to_builtins(found),
+    }
+
+
+def shown(found: Sequence[Known]) -> Answer:
+    """Trials with all that is known of them, beside each other where institutions have the same one."""
+    return Answer([value_of(one) for one in found], "\n\n".join(map(_sheet, found)))
+
+
+def _sheet(known: Known) -> str:
+    current = known.current
+    if current is None:
+        lines = ["A trial of which nobody can read anything yet"]
+    else:
+        status = STATUSES.get(current.status.overall_status, "no status")
+        sponsor = current.protocol_section.sponsor_collaborators_module.lead_sponsor.name
+        outcomes = [f"- {line(facts.name_of(one))}" for one in current.outcomes.primary_outcomes]
+        if len(outcomes) > OUTCOMES_SHOWN:
+            outcomes[OUTCOMES_SHOWN:] = [f"- and {len(outcomes) - OUTCOMES_SHOWN} more"]
+        lines = [
+            line(current.title) or "A trial without a title",
+            *([", ".join(known.trial.numbers)] if known.trial.numbers else []),
+            f"Sponsor: {line(sponsor) or 'not named'}. {status}, {_people(current)}.",
+            "Primary outcomes" if outcomes else "No primary outcome is named.",
+            *outcomes,
+        ]
+    lines.append(f"Entered by {known.trial.owner.hex()} as {known.id.hex()}")
+    found = known.facts
+    told = [] if found is None else list(sentences(known, found))
+    lines += ["", "Facts", *(f"- {one}" for one in told)] if told else []
+    lines += ["", "Versions", *map(version, known.versions)]
+    if current is not None and current.source:
+        lines += ["", f"Source: {line(current.source)}"]
+    return "\n".join(lines)
+
+
+def _people(current: Registration) -> str:
+    count = current.target
+    if count is None:
+        return "nobody says how many take part"
+    is_known = current.protocol_section.design_module.enrollment_info.type == "ACTUAL"
+    return f"{count} people" if is_known else f"{count} people planned"
+
+
+def listed(found: Sequence[Known]) -> Answer:
+    """Trials that were found, a line each."""
+    rows = [
+        (
+            (one.trial.numbers or [one.id.hex()])[0],
+            line(one.current.title, TITLE_CHARS) if one.current else "not open yet",
+            _verdict(one.facts),
+            len(one.facts.outcome_changes) if one.facts else "",
+            one.trial.owner.hex(),
+        )
+        for one in found
+    ]
+    columns = ("trial", "title", "registered", "changed outcomes", "entered by")
+    value = [value_of(one) for one in found]
+    if not found:
+        return Answer(value, "Nothing fits. `consilium register find` without words lists all trials.")
+    return Answer(value, table("1 trial" if len(found) == 1 else f"{len(found)} trials", columns, rows))
+
+
+def _verdict(found: Facts | None) -> str:
+    if found is None:
+        return ""
+    verdict = found.registered.verdict
+    return {"before": "before the start", "after": "after the start"}.get(verdict, verdict)
+
+
+def compared(known: Known, steps: Sequence[Step]) -> Answer:
+    """What changed from version to version, with the old and the new."""
+    rows: list[tuple[object, ...]] = []
+    for step in steps:
+        place = f"{step.version} ({step.day})"
+        for one in step.changes:
+            if one.was != one.now:
+                rows.append((place, one.what, _value(one, one.was), _value(one, one.now)))
+            if len(one.gone) == len(one.come) == 1:
+                rows.append((place, one.what, line(one.gone[0]), line(one.come[0])))
+            else:  # which became which, nobody says
+                rows += [(place, one.what, line(text), "") for text in one.gone]
+                rows += [(place, one.what, "", line(text)) for text in one.come]
+        rows += [(place, part, "", "changed too") for part in step.also]
+    value = {"trial": known.id.hex(), "steps": msgspec.to_builtins(steps)}
+    if not rows:
+        return Answer(value, "These versions say the same.")
+    return Answer(value, table("What changed", ("version", "what", "was", "became"), rows))
+
+
+def _value(change: Change, value: str | int | None) -> str:
+    if value is None:
+        return "not said"
+    return STATUSES.get(str(value), str(value)) if change.what == "status" else str(value)
+
+
+def taken(found: Sequence[tuple[Registration, Taken]]) -> Answer:
+    """What became of each registration that was handed in. The status is 1 where one was refused."""
+    value, rows = [], []
+    for registration, one in found:
+        name = (registration.numbers or [line(registration.title, TITLE_CHARS)])[0]
+        refusal = one.refusal
+        told = (
+            f"refused: {refusal.words}"
+            if refusal is not None
+            else f"version {one.version}"
+            if one.is_new
+            else f"known already: version {one.version}"
+        )
+        value.append(
+            {
+                "name": name,
+                "trial": one.trial.hex() or None,
+                "version": one.version or None,
+                "is_new": one.is_new,
+                "transaction": None if one.done is None else one.done.id.hex(),
+                "refused": None if refusal is None else {"code": refusal.code, "detail": refusal.detail},
+            }
+        )
+        rows.append((name, told, one.trial.hex()))
+    is_refused = any(one.refusal is not None for _, one in found)
+    status = ExitStatus.REFUSED if is_refused else ExitStatus.OK
+    if len(rows) == 1 and not is_refused:
+        name, told, trial = rows[0]
+        return Answer(value, f"{name}: {told} of trial {trial}")
+    return Answer(
+        value,
+        table(f"{len(rows)} registrations", ("registration", "what became of it", "trial"), rows),
+        status,
+    )

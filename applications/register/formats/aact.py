@@ -1,0 +1,207 @@
+"""Registrations in the tables of AACT, which has all of ClinicalTrials.gov as a database: `studies` and
+`design_outcomes`, a line for each trial and for each outcome, with bars between the columns.
+
+Columns are found by their names, in any order, and others are left alone. AACT fills up a month with a day, and keeps
+what was said beside it (`start_month_year`): that is what counts.
+
+Source: https://aact.ctti-clinicaltrials.org/schema.
+"""
+
+from __future__ import annotations
+
+import csv
+import io
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final
+
+from consilium.applications.register.errors import BAD_FILE
+from consilium.applications.register.formats.registry_codes import code, text
+from consilium.applications.register.model import registration
+from consilium.applications.register.model.dates import iso
+from consilium.applications.register.model.registration import Outcome, Registration
+
+ROWS_MAX: Final = 100_000
+STUDIES: Final = frozenset({"nct_id", "overall_status"})
+OUTCOMES: Final = frozenset({"nct_id", "outcome_type", "measure"})
+"""The columns by which a table is known."""
+
+STUDY_COLUMNS: Final = (
+    *(
+        "nct_id",
+        "study_type",
+        "study_first_submitted_date",
+        "start_date",
+        "start_date_type",
+        "overall_status",
+    ),
+    *("enrollment", "enrollment_type", "primary_completion_date", "primary_completion_date_type"),
+    *("results_first_submitted_date", "last_update_submitted_date", "processed_date"),
+    *("brief_title", "official_title", "acronym", "phase", "source", "why_stopped"),
+)
+OUTCOME_COLUMNS: Final = ("nct_id", "outcome_type", "measure", "time_frame", "description")
+KINDS: Final = {
+    "primary": "primaryOutcomes",
+    "secondary": "secondaryOutcomes",
+    "other": "otherOutcomes",
+    "post-hoc": "otherOutcomes",
+}
+
+Row = Mapping[str, str]
+
+
+def rows_of(raw: bytes) -> list[Row] | None:
+    """The lines of a table in UTF-8, by the names of its columns; None where it is none of AACT's. Raises Refused
+    `register.bad_file`."""
+    head = raw.partition(b"\n")[0].decode("utf-8", "replace")
+    names = set(next(csv.reader([head], delimiter="|"), []))
+    if not names >= STUDIES and not names >= OUTCOMES:
+        return None
+    try:
+        lines = io.StringIO(raw.decode("utf-8"), newline="")
+        found: list[Row] = []
+        for number, row in enumerate(csv.DictReader(lines, delimiter="|", strict=True), 2):
+            if None in row or None in row.values():
+                raise BAD_FILE(f"line {number} has another number of columns than the first one")
+            found.append({name: " ".join(said.split()) for name, said in row.items()})
+            if len(found) > ROWS_MAX:
+                raise BAD_FILE(f"it has more than {ROWS_MAX} lines")
+    except (UnicodeDecodeError, csv.Error) as error:
+        raise BAD_FILE(f"no table: {error}") from None
+    return found
+
+
+def read(tables: Iterable[Sequence[Row]]) -> list[Registration]:
+    """The registrations in some tables, in the order of the studies. Raises Refused `register.bad_file`,
+    `register.bad_member`."""
+    studies: list[Row] = []
+    outcomes: dict[str, dict[str, list[dict[str, str]]]] = defaultdict(lambda: defaultdict(list))
+    for table in tables:
+        if table and "overall_status" in table[0]:
+            studies += table
+            continue
+        for row in table:
+            kind = KINDS.get(row["outcome_type"].lower())
+            if kind is None:
+                raise BAD_FILE(f"{row['nct_id']}: {row['outcome_type']!r} is none of {', '.join(KINDS)}")
+            said = {"measure": row["measure"], "timeFrame": row.get("time_frame", "")}
+            outcomes[row["nct_id"]][kind].append({**said, "description": row.get("description", "")})
+    if not studies:
+        raise BAD_FILE("the table of studies is missing: name `studies` beside `design_outcomes`")
+    return [_registration(row, outcomes[row["nct_id"]]) for row in studies]
+
+
+def _registration(row: Row, outcomes: Mapping[str, Any]) -> Registration:
+    enrolled = row.get("enrollment", "")
+    if enrolled and not enrolled.isdecimal():
+        raise BAD_FILE(f"{row['nct_id']}: enrollment {enrolled[:40]!r} is no number")
+    phase = row.get("phase", "")
+    value = {
+        "protocolSection": {
+            "identificationModule": {
+                "nctId": row["nct_id"],
+                "briefTitle": row.get("brief_title"),
+                "officialTitle": row.get("official_title"),
+                "acronym": row.get("acronym"),
+                "organization": {"fullName": row.get("source")},
+            },
+            "statusModule": {
+                "overallStatus": row["overall_status"],
+                "whyStopped": row.get("why_stopped"),
+                "startDateStruct": _dated(row, "start"),
+                "primaryCompletionDateStruct": _dated(row, "primary_completion"),
+                "completionDateStruct": _dated(row, "completion"),
+                "studyFirstSubmitDate": row.get("study_first_submitted_date"),
+                "resultsFirstSubmitDate": row.get("results_first_submitted_date"),
+                "lastUpdateSubmitDate": row.get("last_update_submitted_date"),
+            },
+            "designModule": {
+                "studyType": code(row.get("study_type", "")),
+                "phases": [code(one) for one in phase.split("/") if one] if phase != "N/A" else ["NA"],
+                "enrollmentInfo": {
+                    "count": int(enrolled) if enrolled else None,
+                    "type": code(row.get("enrollment_type", "")),
+                },
+            },
+            "outcomesModule": dict(outcomes),
+        },
+        "derivedSection": {"miscInfoModule": {"versionHolder": row.get("processed_date")}},
+        "hasResults": bool(row.get("results_first_submitted_date")),
+    }
+    return registration.made(value, f"{row['nct_id']}: ")
+
+
+def _dated(row: Row, name: str) -> dict[str, str]:
+    said = row.get(f"{name}_month_year") or row.get(f"{name}_date", "")
+    return {"date": iso(said), "type": code(row.get(f"{name}_date_type", ""))}
+
+
+# --- writing ----------------------------------------------------------------------------------------------------------
+
+
+def written(found: Sequence[Registration]) -> dict[str, bytes]:
+    """Both tables, by the names of their files."""
+    studies = [dict(zip(STUDY_COLUMNS, _study(one), strict=True)) for one in found]
+    outcomes = [
+        dict(zip(OUTCOME_COLUMNS, _outcome(one, kind, outcome), strict=True))
+        for one in found
+        for kind, listed in (
+            ("primary", one.outcomes.primary_outcomes),
+            ("secondary", one.outcomes.secondary_outcomes),
+            ("other", one.outcomes.other_outcomes),
+        )
+        for outcome in listed
+    ]
+    return {
+        "studies.psv": _table(STUDY_COLUMNS, studies),
+        "design_outcomes.psv": _table(OUTCOME_COLUMNS, outcomes),
+    }
+
+
+def _study(one: Registration) -> tuple[str, ...]:
+    named, status = one.protocol_section.identification_module, one.status
+    design = one.protocol_section.design_module
+    start, completion = status.start_date_struct, status.primary_completion_date_struct
+    enrolled = design.enrollment_info
+    return (
+        named.nct_id,
+        _text(design.study_type),
+        status.study_first_submit_date,
+        start.date,
+        _kind(start.type),
+        registration.STATUSES.get(status.overall_status, ""),
+        "" if enrolled.count is None else str(enrolled.count),
+        _kind(enrolled.type),
+        completion.date,
+        _kind(completion.type),
+        status.results_first_submit_date,
+        status.last_update_submit_date,
+        one.derived_section.misc_info_module.version_holder,
+        named.brief_title,
+        named.official_title,
+        named.acronym,
+        "/".join(map(text, design.phases)),
+        named.organization.full_name,
+        status.why_stopped,
+    )
+
+
+def _outcome(one: Registration, kind: str, outcome: Outcome) -> tuple[str, ...]:
+    named = one.protocol_section.identification_module
+    return named.nct_id, kind, outcome.measure, outcome.time_frame, outcome.description
+
+
+def _text(said: str) -> str:
+    return text(said) if said else ""
+
+
+def _kind(said: str) -> str:
+    return {"ACTUAL": "Actual", "ESTIMATED": "Anticipated"}.get(said, "")
+
+
+def _table(columns: Sequence[str], rows: Iterable[Row]) -> bytes:
+    lines = io.StringIO(newline="")
+    writer = csv.DictWriter(lines, columns, delimiter="|", lineterminator="\n")
+    writer.writeheader()
+    writer.writerows({name: " ".join(said.split()) for name, said in row.items()} for row in rows)
+    return lines.getvalue().encode()

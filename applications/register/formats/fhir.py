@@ -1,0 +1,242 @@
+"""Trials as FHIR has them: `ResearchStudy` of R4 and of R5, read as registrations.
+
+R5 has outcomes by themselves. R4 has objectives, of which the primary one is the primary outcome. Neither has a place
+for the time of measuring: it stands behind the name, as the registry writes it, `Pain [Time Frame: 12 weeks]`. People
+are left out.
+
+Source: FHIR R4 and R5, researchstudy.html, and HL7's codes for the state of a study.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Any, Final
+
+from consilium.applications.register.errors import BAD_FILE, BAD_MEMBER
+from consilium.applications.register.formats.registry_codes import code
+from consilium.applications.register.model import registration
+from consilium.applications.register.model.registration import ACTUAL, ESTIMATED, Registration
+from consilium.applications.register.model.registry_numbers import number_of, numbers_in
+from consilium.formats.fhir.document import Document, Found
+from consilium.formats.fhir.elements import Member
+
+KIND: Final = "ResearchStudy"
+NAMESPACE: Final = b"http://hl7.org/fhir"
+STATES: Final = {
+    "active": "RECRUITING",
+    "active-but-not-recruiting": "ACTIVE_NOT_RECRUITING",
+    "administratively-completed": "TERMINATED",
+    "approved": "NOT_YET_RECRUITING",
+    "closed-to-accrual": "ACTIVE_NOT_RECRUITING",
+    "closed-to-accrual-and-intervention": "ACTIVE_NOT_RECRUITING",
+    "completed": "COMPLETED",
+    "disapproved": "WITHDRAWN",
+    "enrolling-by-invitation": "ENROLLING_BY_INVITATION",
+    "in-review": "NOT_YET_RECRUITING",
+    "not-yet-recruiting": "NOT_YET_RECRUITING",
+    "recruiting": "RECRUITING",
+    "temporarily-closed-to-accrual": "SUSPENDED",
+    "temporarily-closed-to-accrual-and-intervention": "SUSPENDED",
+    "terminated": "TERMINATED",
+    "withdrawn": "WITHDRAWN",
+}
+"""How a study stands, in HL7's codes and the registry's."""
+R5_ALONE: Final = frozenset(
+    {
+        "associatedParty",
+        "comparisonGroup",
+        "label",
+        "outcomeMeasure",
+        "progressStatus",
+        "recruitment",
+        "studyDesign",
+    }
+)
+"""Members by which a study shows that it is of R5, where `status` is that of the resource."""
+WHOLE: Final = "overall-study"
+"""No state, but from when to when all of it lasts."""
+SPONSORS: Final = ("lead-sponsor", "sponsor")
+OUTCOMES: Final = {
+    "primary": "primaryOutcomes",
+    "secondary": "secondaryOutcomes",
+    "exploratory": "otherOutcomes",
+}
+PHASES: Final = {
+    "early-phase-1": ["EARLY_PHASE1"],
+    "n-a": ["NA"],
+    "phase-1": ["PHASE1"],
+    "phase-1-phase-2": ["PHASE1", "PHASE2"],
+    "phase-2": ["PHASE2"],
+    "phase-2-phase-3": ["PHASE2", "PHASE3"],
+    "phase-3": ["PHASE3"],
+    "phase-4": ["PHASE4"],
+}
+PEOPLE_MAX: Final = 100_000_000
+
+_TIMED: Final = re.compile(r"(.*?)\s*\[\s*Time Frame:\s*(.*?)\s*\]\s*", re.DOTALL | re.IGNORECASE)
+
+
+def read(raw: bytes) -> list[Registration]:
+    """The studies in a document: JSON or XML, one resource, a Bundle or a list. Raises Refused `register.bad_file`,
+    `register.bad_member`, `bundle.*`."""
+    document = Document(raw, BAD_FILE)
+    # A site of a study may be a study by itself, which is a part of it.
+    found = [one for one in document.require(KIND) if one.container is None]
+    return [_Study(document, one).registration() for one in found]
+
+
+class _Study:
+    """One study, and what it refers to."""
+
+    def __init__(self, document: Document, found: Found) -> None:
+        self._document = document
+        self._found = found
+        self._study = Member(found.value, KIND, BAD_MEMBER)
+        self._is_r5 = not R5_ALONE.isdisjoint(found.value)
+
+    def registration(self) -> Registration:
+        study = self._study
+        value = {
+            "identificationModule": self._identification(),
+            "statusModule": self._status(),
+            "sponsorCollaboratorsModule": {"leadSponsor": {"name": self._sponsor()}},
+            "descriptionModule": {
+                "briefSummary": _text(study["descriptionSummary"]),
+                "detailedDescription": _text(study["description"]),
+            },
+            "conditionsModule": {
+                "conditions": [_said(one) for one in study["condition"]],
+                "keywords": [_said(one) for one in study["keyword"]],
+            },
+            "designModule": {
+                "studyType": self._type(),
+                "phases": PHASES.get(_code(study["phase"]), []),
+                "designInfo": {"primaryPurpose": code(_code(study["primaryPurposeType"]).replace("-", " "))},
+                "enrollmentInfo": self._enrolled(),
+            },
+            "armsInterventionsModule": {"armGroups": list(self._arms())},
+            "outcomesModule": self._outcomes(),
+        }
+        where = f"{KIND}/{self._found.id}: " if self._found.id else ""
+        return registration.made({"protocolSection": value}, where)
+
+    def _identification(self) -> dict[str, Any]:
+        """A number without a type or a system is the sponsor's own, as a rule."""
+        listed = [
+            (one["value"].text(), bool(one["type"] or one["system"])) for one in self._study["identifier"]
+        ]
+        numbers = numbers_in(said for said, _ in listed)
+        nct = next((one for one in numbers if one.startswith("NCT")), "")
+        own = sorted(
+            (is_typed, place) for place, (said, is_typed) in enumerate(listed) if number_of(said) is None
+        )
+        labels = [one for one in self._study["label"] if "official" in _said(one["type"]).casefold()]
+        return {
+            "nctId": nct,
+            "orgStudyIdInfo": {"id": listed[own[0][1]][0] if own else ""},
+            "secondaryIdInfos": [{"id": one, "type": "REGISTRY"} for one in numbers if one != nct],
+            "briefTitle": _text(self._study["title"]),
+            "officialTitle": _text(labels[0]["value"]) if labels else "",
+        }
+
+    def _status(self) -> dict[str, Any]:
+        """How it stands, and when it began. R4 says the state itself; R5 has it among its progress."""
+        study = self._study
+        progress = {_code(one["state"]): one for one in study["progressStatus"]}
+        whole = progress.pop(WHOLE, None)
+        going_on = [name for name, one in progress.items() if name in STATES and not one["period"]["end"]]
+        said = next(iter(going_on), "") if self._is_r5 else study["status"].text()
+        state = STATES.get(said, "")
+        period = study["period"] if whole is None else whole["period"]
+        is_actual = None if whole is None else whole["actual"].truth()
+        kind = "" if is_actual is None else ACTUAL if is_actual else ESTIMATED
+        # One word is said of start and end: a study that has begun has a start.
+        begun = kind if is_actual or state == "NOT_YET_RECRUITING" else ""
+        return {
+            "overallStatus": state,
+            "whyStopped": _said(study["whyStopped"]) or _said(study["reasonStopped"]),
+            "startDateStruct": {"date": _day(period["start"]), "type": begun},
+            "completionDateStruct": {"date": _day(period["end"]), "type": kind},
+            "lastUpdateSubmitDate": _day(study["date"]) or _day(study["meta"]["lastUpdated"]),
+        }
+
+    def _sponsor(self) -> str:
+        """Who answers for it: R4 refers to an organization, R5 names all parties."""
+        parties = {_code(one["role"]): one for one in self._study["associatedParty"]}
+        for role in SPONSORS:
+            if role in parties:
+                return _text(parties[role]["name"]) or self._named(parties[role]["party"])
+        return self._named(self._study["sponsor"])
+
+    def _named(self, reference: Member) -> str:
+        target = self._follow(reference)
+        return _text(reference["display"]) or (_text(target["name"]) if target is not None else "")
+
+    def _follow(self, reference: Member) -> Member | None:
+        found = self._document.follow(reference.value, self._found)
+        return None if found is None else Member(found.value, found.kind, BAD_MEMBER)
+
+    def _type(self) -> str:
+        study = self._study
+        said = " ".join(
+            _said(one) for name in ("studyDesign", "category", "classifier") for one in study[name]
+        ).upper()
+        return next((one for one in ("INTERVENTIONAL", "OBSERVATIONAL") if one in said), "")
+
+    def _enrolled(self) -> dict[str, Any]:
+        """R5 has numbers; R4 refers to a group, which has one."""
+        recruitment = self._study["recruitment"]
+        for name, kind in (("actualNumber", ACTUAL), ("targetNumber", ESTIMATED)):
+            if recruitment[name]:
+                return {"count": recruitment[name].whole(PEOPLE_MAX), "type": kind}
+        groups = [self._follow(one) for one in self._study["enrollment"]]
+        group = groups[0] if groups else None
+        if group is None or not group["quantity"]:
+            return {}
+        return {
+            "count": group["quantity"].whole(PEOPLE_MAX),
+            "type": ACTUAL if group["actual"].truth() else "",
+        }
+
+    def _arms(self) -> Iterator[dict[str, str]]:
+        for one in (*self._study["comparisonGroup"], *self._study["arm"]):
+            kind = code(_said(one["type"]).replace("-", " "))
+            yield {"label": _text(one["name"]), "type": kind, "description": _text(one["description"])}
+
+    def _outcomes(self) -> dict[str, list[dict[str, str]]]:
+        found: dict[str, list[dict[str, str]]] = {}
+        for one in [*self._study["outcomeMeasure"]] or [*self._study["objective"]]:
+            kinds = [OUTCOMES[kind] for each in one["type"] if (kind := _code(each)) in OUTCOMES]
+            name = _text(one["name"])
+            timed = _TIMED.fullmatch(name)
+            said = {
+                "measure": timed[1] if timed else name,
+                "timeFrame": timed[2] if timed else "",
+                "description": _text(one["description"]),
+            }
+            found.setdefault(kinds[0] if kinds else "otherOutcomes", []).append(said)
+        return found
+
+
+def _text(member: Member) -> str:
+    """All of a text. Raises Refused `register.bad_member` where it is none."""
+    if member.value is not None and not isinstance(member.value, str):
+        raise member.refuse("no text")
+    return (member.value or "").strip()
+
+
+def _said(concept: Member) -> str:
+    """What a CodeableConcept says: its text, else how its first code is called."""
+    coding = concept["coding"]
+    return concept["text"].text() or coding["display"].text() or coding["code"].text()
+
+
+def _code(concept: Member) -> str:
+    """The code of a CodeableConcept, or its text in the form of one."""
+    return concept["coding"]["code"].text() or concept["text"].text().casefold().replace(" ", "-")
+
+
+def _day(member: Member) -> str:
+    """A date, or the day of a time."""
+    return _text(member).partition("T")[0]

@@ -1,0 +1,429 @@
+"""Registrations in the XML that ClinicalTrials.gov gave until 2024, of which histories are made.
+
+People stand in it with name, telephone and address. They are left out, as is all that a registration has no place for.
+One table says which element is which member, for reading and for writing.
+
+Source: https://clinicaltrials.gov/ct2/html/images/info/public.xsd, as archived, and records in both forms.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple
+from xml.sax.saxutils import escape, quoteattr
+
+import msgspec
+
+from consilium.applications.register.errors import BAD_FILE
+from consilium.applications.register.formats.registry_codes import code, text
+from consilium.applications.register.model import registration
+from consilium.applications.register.model.dates import in_words, iso
+from consilium.applications.register.model.registration import Registration
+from consilium.formats.fhir.xml import parse, parser_for
+from consilium.ledger.errors import Refused
+
+ROOT: Final = "clinical_study"
+ELEMENTS_MAX: Final = 200_000
+DEPTH_MAX: Final = 32
+PROCESSED: Final = "ClinicalTrials.gov processed this data on "
+
+BLIND: Final = ("NONE", "SINGLE", "DOUBLE", "TRIPLE", "QUADRUPLE")
+MASKED: Final = ("PARTICIPANT", "CARE_PROVIDER", "INVESTIGATOR", "OUTCOMES_ASSESSOR")
+"""Who may not know which treatment somebody gets."""
+
+_BLINDED: Final = re.compile(r"([^()]+?)\s*(?:\(([^()]*)\))?")
+_OPEN: Final = "NONE"
+
+
+@dataclass(slots=True)
+class Element:
+    """An element of XML."""
+
+    name: str
+    attributes: dict[str, str] = field(default_factory=dict)
+    children: list[Element] = field(default_factory=list)
+    parts: list[str] = field(default_factory=list)
+
+    @property
+    def line(self) -> str:
+        """Its text, in one line."""
+        return " ".join("".join(self.parts).split())
+
+    def all(self, path: str) -> list[Element]:
+        """Every element at a path below this one: `location/facility/name`."""
+        found = [self]
+        for name in path.split("/"):
+            found = [one for element in found for one in element.children if one.name == name]
+        return found
+
+    def add(self, path: str, made: Element) -> None:
+        """Put one at the end of a path, whose elements are made where they are missing."""
+        parents, _, made.name = path.rpartition("/")
+        place = self
+        for name in parents.split("/") if parents else ():
+            if not place.children or place.children[-1].name != name:
+                place.children.append(Element(name))
+            place = place.children[-1]
+        place.children.append(made)
+
+
+# --- what a member looks like -----------------------------------------------------------------------------------------
+
+
+class Kind(NamedTuple):
+    """How elements are read as the value of a member, and how it is written as elements."""
+
+    read: Callable[[list[Element]], Any]
+    write: Callable[[Any], list[Element]]
+
+
+def _said(words: str, **attributes: str) -> Element:
+    return Element("", {name: one for name, one in attributes.items() if one}, [], [words])
+
+
+def _first(found: list[Element]) -> str:
+    return found[0].line if found else ""
+
+
+def _dated(found: list[Element]) -> dict[str, str]:
+    kind = code(found[0].attributes.get("type", "")) if found else ""
+    return {"date": iso(_first(found)), "type": kind}
+
+
+def _block(found: list[Element]) -> str:
+    lines = "".join(found[0].parts).strip().splitlines() if found else []
+    return "\n".join(line.strip() for line in lines)
+
+
+def _count(found: list[Element]) -> dict[str, Any]:
+    said = _first(found)
+    kind = code(found[0].attributes.get("type", "")) if found else ""
+    return {"count": int(said) if said.isdecimal() else None, "type": kind}
+
+
+def _masking(found: list[Element]) -> dict[str, Any]:
+    """`Double (Participant, Investigator)`, or who does not know alone. It was double-blind once, however many did not
+    know."""
+    said = _BLINDED.fullmatch(_first(found))
+    if said is None or code(said[0]) == _OPEN:
+        return {"masking": _OPEN if said else ""}
+    people = [code(one) for one in (said[2] or said[1]).split(",") if code(one) in MASKED]
+    return {"masking": BLIND[len(people)] if people else code(said[1]), "whoMasked": people}
+
+
+def _masked(value: dict[str, Any]) -> list[Element]:
+    who = ", ".join(map(text, value.get("whoMasked", ())))
+    return [_said(text(value["masking"]) + (f" ({who})" if who else ""))] if value.get("masking") else []
+
+
+def _phases(found: list[Element]) -> list[str]:
+    said = _first(found)
+    return [code(said)] if said == "N/A" else [code(one) for one in said.split("/") if one]
+
+
+def _type_of(value: dict[str, str]) -> str:
+    """As the registry wrote it in this form."""
+    return {"ACTUAL": "Actual", "ESTIMATED": "Anticipated"}.get(value.get("type", ""), "")
+
+
+TEXT: Final = Kind(_first, lambda value: [_said(value)])
+TEXTS: Final = Kind(lambda found: [one.line for one in found], lambda value: list(map(_said, value)))
+CODE: Final = Kind(lambda found: code(_first(found)), lambda value: [_said(text(value))])
+TRUTH: Final = Kind(
+    lambda found: {"YES": True, "NO": False}.get(code(_first(found))),
+    lambda value: [_said("Yes" if value else "No")],
+)
+DAY: Final = Kind(lambda found: iso(_first(found)), lambda value: [_said(in_words(value))])
+DATED: Final = Kind(
+    _dated, lambda value: [_said(in_words(value["date"]), type=_type_of(value))] if value.get("date") else []
+)
+BLOCK: Final = Kind(_block, lambda value: [_said(value)])
+AGE: Final = Kind(lambda found: "" if _first(found) == "N/A" else _first(found), lambda value: [_said(value)])
+COUNT: Final = Kind(
+    _count,
+    lambda value: (
+        [_said(str(value["count"]), type=_type_of(value))] if value.get("count") is not None else []
+    ),
+)
+MASKING: Final = Kind(_masking, _masked)
+PHASES: Final = Kind(_phases, lambda value: [_said("/".join(text(one) for one in value))] if value else [])
+NUMBERS: Final = Kind(
+    lambda found: [{"id": one.line} for one in found],
+    lambda value: [_said(one["id"]) for one in value if one.get("id")],
+)
+STATUS: Final = Kind(_first, lambda value: [_said(registration.STATUSES[value])])
+HEADER: Final = Kind(
+    lambda found: iso(_first(found).partition(PROCESSED)[2]),
+    lambda value: [_said(PROCESSED + in_words(value))],
+)
+
+Rows = Sequence[tuple[str, str, "Kind | Rows"]]
+
+
+# --- which is which ---------------------------------------------------------------------------------------------------
+
+
+_FIRM: Final[Rows] = (("agency", "name", TEXT), ("agency_class", "class", CODE))
+_OUTCOME: Final[Rows] = (
+    ("measure", "measure", TEXT),
+    ("time_frame", "timeFrame", TEXT),
+    ("description", "description", TEXT),
+)
+_ARM: Final[Rows] = (
+    ("arm_group_label", "label", TEXT),
+    ("arm_group_type", "type", CODE),
+    ("description", "description", TEXT),
+)
+_INTERVENTION: Final[Rows] = (
+    ("intervention_type", "type", CODE),
+    ("intervention_name", "name", TEXT),
+    ("description", "description", TEXT),
+    ("arm_group_label", "armGroupLabels", TEXTS),
+    ("other_name", "otherNames", TEXTS),
+)
+_LOCATION: Final[Rows] = (
+    ("facility/name", "facility", TEXT),
+    ("facility/address/city", "city", TEXT),
+    ("facility/address/state", "state", TEXT),
+    ("facility/address/zip", "zip", TEXT),
+    ("facility/address/country", "country", TEXT),
+    ("status", "status", CODE),
+)
+_PAPER: Final[Rows] = (
+    ("document_type", "label", TEXT),
+    ("document_has_protocol", "hasProtocol", TRUTH),
+    ("document_has_icf", "hasIcf", TRUTH),
+    ("document_has_sap", "hasSap", TRUTH),
+    ("document_date", "date", DAY),
+    ("document_url", "filename", TEXT),
+)
+
+_IDENTITY: Final = "protocolSection.identificationModule"
+_STATUS: Final = "protocolSection.statusModule"
+_SPONSORS: Final = "protocolSection.sponsorCollaboratorsModule"
+_OVERSIGHT: Final = "protocolSection.oversightModule"
+_DESIGN: Final = "protocolSection.designModule"
+_ARMS: Final = "protocolSection.armsInterventionsModule"
+_OUTCOMES: Final = "protocolSection.outcomesModule"
+_ELIGIBILITY: Final = "protocolSection.eligibilityModule"
+
+ROWS: Final[Rows] = (
+    ("required_header/download_date", "derivedSection.miscInfoModule.versionHolder", HEADER),
+    ("id_info/org_study_id", f"{_IDENTITY}.orgStudyIdInfo.id", TEXT),
+    ("id_info/secondary_id", f"{_IDENTITY}.secondaryIdInfos", NUMBERS),
+    ("id_info/nct_id", f"{_IDENTITY}.nctId", TEXT),
+    ("brief_title", f"{_IDENTITY}.briefTitle", TEXT),
+    ("acronym", f"{_IDENTITY}.acronym", TEXT),
+    ("official_title", f"{_IDENTITY}.officialTitle", TEXT),
+    ("sponsors/lead_sponsor", f"{_SPONSORS}.leadSponsor", _FIRM),
+    ("sponsors/collaborator", f"{_SPONSORS}.collaborators[]", _FIRM),
+    ("source", f"{_IDENTITY}.organization.fullName", TEXT),
+    ("oversight_info/has_dmc", f"{_OVERSIGHT}.oversightHasDmc", TRUTH),
+    ("oversight_info/is_fda_regulated_drug", f"{_OVERSIGHT}.isFdaRegulatedDrug", TRUTH),
+    ("oversight_info/is_fda_regulated_device", f"{_OVERSIGHT}.isFdaRegulatedDevice", TRUTH),
+    ("brief_summary/textblock", "protocolSection.descriptionModule.briefSummary", BLOCK),
+    ("detailed_description/textblock", "protocolSection.descriptionModule.detailedDescription", BLOCK),
+    ("overall_status", f"{_STATUS}.overallStatus", STATUS),
+    ("last_known_status", f"{_STATUS}.lastKnownStatus", CODE),
+    ("why_stopped", f"{_STATUS}.whyStopped", TEXT),
+    ("start_date", f"{_STATUS}.startDateStruct", DATED),
+    ("completion_date", f"{_STATUS}.completionDateStruct", DATED),
+    ("primary_completion_date", f"{_STATUS}.primaryCompletionDateStruct", DATED),
+    ("phase", f"{_DESIGN}.phases", PHASES),
+    ("study_type", f"{_DESIGN}.studyType", CODE),
+    ("study_design_info/allocation", f"{_DESIGN}.designInfo.allocation", CODE),
+    ("study_design_info/intervention_model", f"{_DESIGN}.designInfo.interventionModel", CODE),
+    (
+        "study_design_info/intervention_model_description",
+        f"{_DESIGN}.designInfo.interventionModelDescription",
+        TEXT,
+    ),
+    ("study_design_info/primary_purpose", f"{_DESIGN}.designInfo.primaryPurpose", CODE),
+    ("study_design_info/observational_model", f"{_DESIGN}.designInfo.observationalModel", CODE),
+    ("study_design_info/time_perspective", f"{_DESIGN}.designInfo.timePerspective", CODE),
+    ("study_design_info/masking", f"{_DESIGN}.designInfo.maskingInfo", MASKING),
+    (
+        "study_design_info/masking_description",
+        f"{_DESIGN}.designInfo.maskingInfo.maskingDescription",
+        TEXT,
+    ),
+    ("primary_outcome", f"{_OUTCOMES}.primaryOutcomes[]", _OUTCOME),
+    ("secondary_outcome", f"{_OUTCOMES}.secondaryOutcomes[]", _OUTCOME),
+    ("other_outcome", f"{_OUTCOMES}.otherOutcomes[]", _OUTCOME),
+    ("enrollment", f"{_DESIGN}.enrollmentInfo", COUNT),
+    ("condition", "protocolSection.conditionsModule.conditions", TEXTS),
+    ("arm_group", f"{_ARMS}.armGroups[]", _ARM),
+    ("intervention", f"{_ARMS}.interventions[]", _INTERVENTION),
+    ("eligibility/study_pop/textblock", f"{_ELIGIBILITY}.studyPopulation", BLOCK),
+    ("eligibility/sampling_method", f"{_ELIGIBILITY}.samplingMethod", CODE),
+    ("eligibility/criteria/textblock", f"{_ELIGIBILITY}.eligibilityCriteria", BLOCK),
+    ("eligibility/gender", f"{_ELIGIBILITY}.sex", CODE),
+    ("eligibility/minimum_age", f"{_ELIGIBILITY}.minimumAge", AGE),
+    ("eligibility/maximum_age", f"{_ELIGIBILITY}.maximumAge", AGE),
+    ("eligibility/healthy_volunteers", f"{_ELIGIBILITY}.healthyVolunteers", TRUTH),
+    ("location", "protocolSection.contactsLocationsModule.locations[]", _LOCATION),
+    ("verification_date", f"{_STATUS}.statusVerifiedDate", DAY),
+    ("study_first_submitted", f"{_STATUS}.studyFirstSubmitDate", DAY),
+    ("study_first_posted", f"{_STATUS}.studyFirstPostDateStruct", DATED),
+    ("results_first_submitted", f"{_STATUS}.resultsFirstSubmitDate", DAY),
+    ("results_first_posted", f"{_STATUS}.resultsFirstPostDateStruct", DATED),
+    ("last_update_submitted", f"{_STATUS}.lastUpdateSubmitDate", DAY),
+    ("last_update_posted", f"{_STATUS}.lastUpdatePostDateStruct", DATED),
+    ("responsible_party/responsible_party_type", f"{_SPONSORS}.responsibleParty.type", CODE),
+    ("keyword", "protocolSection.conditionsModule.keywords", TEXTS),
+    ("patient_data/sharing_ipd", "protocolSection.ipdSharingStatementModule.ipdSharing", CODE),
+    ("patient_data/ipd_description", "protocolSection.ipdSharingStatementModule.description", TEXT),
+    (
+        "provided_document_section/provided_document",
+        "documentSection.largeDocumentModule.largeDocs[]",
+        _PAPER,
+    ),
+)
+"""The path of an element, the member that it is, and how: in the order of the schema. `[]` marks a list."""
+RENAMED: Final = {
+    "study_first_submitted": "firstreceived_date",
+    "results_first_submitted": "firstreceived_results_date",
+    "last_update_submitted": "lastchanged_date",
+}
+"""What files had until 2018."""
+PEOPLE: Final = (
+    *("overall_official/last_name", "overall_contact/last_name", "overall_contact_backup/last_name"),
+    *("location/contact/last_name", "location/investigator/last_name"),
+    *("responsible_party/investigator_full_name", "responsible_party/name_title"),
+)
+"""Where people are named."""
+IN_A_LINE: Final = {
+    "allocation": "Allocation",
+    "intervention_model": "Intervention Model",
+    "masking": "Masking",
+    "observational_model": "Observational Model",
+    "primary_purpose": "Primary Purpose",
+    "time_perspective": "Time Perspective",
+}
+"""The parts of a design, which files had in one line until 2016: `Allocation: Randomized, Masking: Double-Blind`."""
+
+
+# --- reading ----------------------------------------------------------------------------------------------------------
+
+
+def read(raw: bytes) -> Registration:
+    """The registration in a document in UTF-8. Raises Refused `register.bad_file`, `register.bad_member`,
+    `bundle.*`."""
+    root = _Tree().root(raw)
+    if root.name != ROOT:
+        raise BAD_FILE(f"its first element is {root.name:.40}, and not {ROOT}")
+    _modernise(root)
+    found = _members(root, ROWS)
+    found["hasResults"] = bool(root.all("clinical_results"))
+    return registration.made(found, people=[one.line for path in PEOPLE for one in root.all(path)])
+
+
+def _modernise(root: Element) -> None:
+    """Older names and forms as the newest schema has them."""
+    for name, old in RENAMED.items():
+        if not root.all(name):
+            for one in root.all(old):
+                one.name = name
+    if code(_first(root.all("study_type"))) != "INTERVENTIONAL":
+        root.children = [
+            one for one in root.children if one.name != "phase"
+        ]  # it was N/A once, and is left out now
+    (line,) = root.all("study_design")[:1] or [Element("")]
+    for name, called in IN_A_LINE.items():
+        said = re.search(rf"\b{called}: (.+?)(?=, [A-Z][A-Za-z ]+: |$)", line.line)
+        if said is not None:
+            root.add(f"study_design_info/{name}", _said(said[1]))
+
+
+def _members(element: Element, rows: Rows) -> dict[str, Any]:
+    found: dict[str, Any] = {}
+    for path, name, kind in rows:
+        elements = element.all(path)
+        if not elements:
+            continue
+        *parents, last = name.removesuffix("[]").split(".")
+        place = found
+        for parent in parents:
+            place = place.setdefault(parent, {})
+        if isinstance(kind, Kind):
+            value = kind.read(elements)
+            place[last] = {**place[last], **value} if isinstance(place.get(last), dict) else value
+        else:
+            inner = [_members(one, kind) for one in elements]
+            place[last] = inner if name.endswith("[]") else inner[0]
+    return found
+
+
+class _Tree:
+    """Reads the elements of a document, within limits."""
+
+    def __init__(self) -> None:
+        self._count = 0
+        self._open: list[Element] = []
+        self._root: Element | None = None
+
+    def root(self, raw: bytes) -> Element:
+        """The first element. Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`."""
+        parser = parser_for(self._begin, self._end)
+        parser.buffer_text = True
+        parser.CharacterDataHandler = self._heard
+        parse(parser, raw)
+        if self._root is None:
+            raise Refused("bundle.not_xml", "it has no element")
+        return self._root
+
+    def _begin(self, name: str, attributes: dict[str, str]) -> None:
+        self._count += 1
+        if self._count > ELEMENTS_MAX:
+            raise Refused("bundle.oversized", f"the document has more than {ELEMENTS_MAX} elements")
+        if len(self._open) >= DEPTH_MAX:
+            raise Refused("bundle.too_deep", f"the document nests more than {DEPTH_MAX} levels deep")
+        element = Element(name.rpartition("|")[2], attributes)
+        if self._open:
+            self._open[-1].children.append(element)
+        else:
+            self._root = element
+        self._open.append(element)
+
+    def _end(self, name: str) -> None:
+        self._open.pop()
+
+    def _heard(self, said: str) -> None:
+        self._open[-1].parts.append(said)
+
+
+# --- writing ----------------------------------------------------------------------------------------------------------
+
+
+def written(found: Registration) -> bytes:
+    """A registration in this form. Reading it gives the same again, but for what the form has no place for."""
+    root = Element(ROOT)
+    _add_members(root, msgspec.to_builtins(found), ROWS)
+    return f'<?xml version="1.0" encoding="UTF-8"?>\n{_xml(root, "")}\n'.encode()
+
+
+def _add_members(element: Element, value: dict[str, Any], rows: Rows) -> None:
+    for path, name, kind in rows:
+        said: Any = value
+        for part in name.removesuffix("[]").split("."):
+            said = said.get(part) if isinstance(said, dict) else None
+        if said in (None, "", [], {}):
+            continue
+        if isinstance(kind, Kind):
+            for one in kind.write(said):
+                element.add(path, one)
+            continue
+        for one in said if name.endswith("[]") else [said]:
+            inner = Element("")
+            _add_members(inner, one, kind)
+            element.add(path, inner)
+
+
+def _xml(element: Element, indent: str) -> str:
+    opening = element.name + "".join(f" {name}={quoteattr(one)}" for name, one in element.attributes.items())
+    if not element.children:
+        return f"{indent}<{opening}>{escape(''.join(element.parts))}</{element.name}>"
+    inner = "\n".join(_xml(one, indent + "  ") for one in element.children)
+    return f"{indent}<{opening}>\n{inner}\n{indent}</{element.name}>"

@@ -1,0 +1,98 @@
+"""Days as registries write them: `2019-02-22`, or `2019-02` where nobody says the day.
+
+A month stands for any of its days. So what is compared with it has an answer only where that is the same for all of
+them: nobody guesses the middle of a month.
+"""
+
+from __future__ import annotations
+
+import calendar
+import re
+from datetime import date, datetime
+from typing import Final, Literal, NamedTuple
+
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.formats.fhir.dates import readings
+
+YEARS: Final = range(1900, 2201)
+"""Others are slips of the pen."""
+EPOCH: Final = date(1970, 1, 1)
+
+_DAY: Final = re.compile(r"([0-9]{4})(?:-([0-9]{2})(?:-([0-9]{2}))?)?(?:T[0-9:.Z+-]*)?")
+_WRITTEN: Final = ("%B %d, %Y", "%B %Y")
+_MONTHS: Final = (_WRITTEN[1], "%b %Y", "%Y/%m")
+
+Order = Literal["after", "before", "cannot tell"]
+
+
+class Span(NamedTuple):
+    """The days that a date may mean, the first and the last."""
+
+    first: date
+    last: date
+
+
+class Compared(NamedTuple):
+    """Whether one day is before another or after it, and by how many days at least: below zero where it is before. The
+    same day is `before`, by none."""
+
+    order: Order
+    days: int | None = None
+
+
+def span(text: str) -> Span | None:
+    """What a date means, or a time; None where it is neither, or of no such century."""
+    parts = _DAY.fullmatch(text)
+    if parts is None or int(parts[1]) not in YEARS:
+        return None
+    year, month, day = int(parts[1]), int(parts[2] or 0), int(parts[3] or 0)
+    try:
+        if day:
+            return Span(date(year, month, day), date(year, month, day))
+        if parts[2]:
+            return Span(date(year, month, 1), date(year, month, calendar.monthrange(year, month)[1]))
+    except ValueError:  # calendar's own error for a month is one too
+        return None
+    return Span(date(year, 1, 1), date(year, 12, 31))
+
+
+def compare(one: Span | None, other: Span | None) -> Compared:
+    """Where a month stands on either side, the answer must hold for each of its days."""
+    if one is None or other is None:
+        return Compared("cannot tell")
+    if one.last <= other.first:
+        return Compared("before", (one.last - other.first).days)
+    if one.first > other.last:
+        return Compared("after", (one.first - other.last).days)
+    return Compared("cannot tell")
+
+
+def iso(text: str) -> str:
+    """`July 29, 2008` and `July 2008`, as the registry wrote once, and `29 Jul 2008` or `2008/07/29`, as others do, in
+    today's form. Others are as they are, also what may be two days: `05/12/2008`."""
+    for form in _MONTHS:
+        try:
+            return datetime.strptime(text, form).date().isoformat()[:7]
+        except ValueError:
+            continue
+    found = readings(text)
+    return found.pop() if len(found) == 1 else text
+
+
+def in_words(text: str) -> str:
+    """What `iso` reads, of a date."""
+    meant = span(text)
+    if meant is None or len(text) < 7:
+        return text
+    first = meant.first
+    return f"{first:%B} {first.day}, {first.year}" if len(text) >= 10 else first.strftime(_WRITTEN[1])
+
+
+def day_of(time_ms: int) -> date:
+    """The day of a block time, in UTC."""
+    return date.fromordinal(EPOCH.toordinal() + time_ms // DAY_MS)
+
+
+def number_of(day: date) -> int:
+    """Days since 1970."""
+    return day.toordinal() - EPOCH.toordinal()

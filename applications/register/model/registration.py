@@ -1,0 +1,463 @@
+"""A registration: what a registry has on record of a trial, in the form of ClinicalTrials.gov's API v2.
+
+What is published is this form, whichever form came in, so that everybody compares the same thing. The types are a list
+of what may pass: names, numbers and addresses of people have no place here, and are left out.
+
+Source: ClinicalTrials.gov API v2, https://clinicaltrials.gov/data-api/about-api/study-data-structure.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator
+from typing import Any, Final
+
+import msgspec
+
+from consilium.applications.register.errors import BAD_FILE, BAD_MEMBER, INCOMPLETE
+from consilium.applications.register.model import dates
+from consilium.applications.register.model.dates import Span
+from consilium.applications.register.model.registry_numbers import numbers_in
+
+REGISTRATION_BYTES_MAX: Final = 1_000_000
+
+STATUSES: Final = {
+    "ACTIVE_NOT_RECRUITING": "Active, not recruiting",
+    "APPROVED_FOR_MARKETING": "Approved for marketing",
+    "AVAILABLE": "Available",
+    "COMPLETED": "Completed",
+    "ENROLLING_BY_INVITATION": "Enrolling by invitation",
+    "NOT_YET_RECRUITING": "Not yet recruiting",
+    "NO_LONGER_AVAILABLE": "No longer available",
+    "RECRUITING": "Recruiting",
+    "SUSPENDED": "Suspended",
+    "TEMPORARILY_NOT_AVAILABLE": "Temporarily not available",
+    "TERMINATED": "Terminated",
+    "UNKNOWN": "Unknown status",
+    "WITHDRAWN": "Withdrawn",
+    "WITHHELD": "Withheld",
+}
+"""How a trial stands, in the registry's codes and its words."""
+ESTIMATED: Final = "ESTIMATED"
+ACTUAL: Final = "ACTUAL"
+INDIVIDUAL: Final = "INDIV"
+SOMEBODY: Final = "A person"
+"""Stands for the name of a sponsor that is no institution."""
+
+_ON_RECORD: Final = re.compile(r"NCT[0-9]{8}")
+_NOTHING: Final[tuple[Any, ...]] = (None, "", [], {})
+
+
+class _Part(
+    msgspec.Struct, frozen=True, omit_defaults=True, rename="camel", repr_omit_defaults=True, kw_only=True
+):
+    """Members are named as the registry names them, and those that say nothing are left out."""
+
+
+# --- its parts --------------------------------------------------------------------------------------------------------
+
+
+class Dated(_Part, frozen=True):
+    """A date, and whether it is `ACTUAL` or `ESTIMATED`."""
+
+    date: str = ""
+    type: str = ""
+
+
+class Number(_Part, frozen=True):
+    """A number under which somebody has the trial."""
+
+    id: str = ""
+    type: str = ""
+    domain: str = ""
+    link: str = ""
+
+
+class Organization(_Part, frozen=True):
+    full_name: str = ""
+    kind: str = msgspec.field(default="", name="class")
+
+
+class Identification(_Part, frozen=True):
+    nct_id: str = ""
+    org_study_id_info: Number = Number()
+    secondary_id_infos: tuple[Number, ...] = ()
+    organization: Organization = Organization()
+    brief_title: str = ""
+    official_title: str = ""
+    acronym: str = ""
+
+
+class Status(_Part, frozen=True):
+    status_verified_date: str = ""
+    overall_status: str = ""
+    last_known_status: str = ""
+    why_stopped: str = ""
+    start_date_struct: Dated = Dated()
+    primary_completion_date_struct: Dated = Dated()
+    completion_date_struct: Dated = Dated()
+    study_first_submit_date: str = ""
+    study_first_post_date_struct: Dated = Dated()
+    results_first_submit_date: str = ""
+    results_first_post_date_struct: Dated = Dated()
+    last_update_submit_date: str = ""
+    last_update_post_date_struct: Dated = Dated()
+
+
+class Firm(_Part, frozen=True):
+    name: str = ""
+    kind: str = msgspec.field(default="", name="class")
+
+
+class Responsible(_Part, frozen=True):
+    type: str = ""
+
+
+class Sponsors(_Part, frozen=True):
+    responsible_party: Responsible = Responsible()
+    lead_sponsor: Firm = Firm()
+    collaborators: tuple[Firm, ...] = ()
+
+
+class Oversight(_Part, frozen=True):
+    oversight_has_dmc: bool | None = None
+    is_fda_regulated_drug: bool | None = None
+    is_fda_regulated_device: bool | None = None
+
+
+class Description(_Part, frozen=True):
+    brief_summary: str = ""
+    detailed_description: str = ""
+
+
+class Conditions(_Part, frozen=True):
+    conditions: tuple[str, ...] = ()
+    keywords: tuple[str, ...] = ()
+
+
+class Masking(_Part, frozen=True):
+    masking: str = ""
+    masking_description: str = ""
+    who_masked: tuple[str, ...] = ()
+
+
+class DesignInfo(_Part, frozen=True):
+    allocation: str = ""
+    intervention_model: str = ""
+    intervention_model_description: str = ""
+    primary_purpose: str = ""
+    observational_model: str = ""
+    time_perspective: str = ""
+    masking_info: Masking = Masking()
+
+
+class Enrolment(_Part, frozen=True):
+    count: int | None = None
+    type: str = ""
+
+
+class Design(_Part, frozen=True):
+    study_type: str = ""
+    phases: tuple[str, ...] = ()
+    design_info: DesignInfo = DesignInfo()
+    enrollment_info: Enrolment = Enrolment()
+
+
+class Arm(_Part, frozen=True):
+    label: str = ""
+    type: str = ""
+    description: str = ""
+    intervention_names: tuple[str, ...] = ()
+
+
+class Intervention(_Part, frozen=True):
+    type: str = ""
+    name: str = ""
+    description: str = ""
+    arm_group_labels: tuple[str, ...] = ()
+    other_names: tuple[str, ...] = ()
+
+
+class Arms(_Part, frozen=True):
+    arm_groups: tuple[Arm, ...] = ()
+    interventions: tuple[Intervention, ...] = ()
+
+
+class Outcome(_Part, frozen=True):
+    """What is measured, and when."""
+
+    measure: str = ""
+    description: str = ""
+    time_frame: str = ""
+
+
+class Outcomes(_Part, frozen=True):
+    primary_outcomes: tuple[Outcome, ...] = ()
+    secondary_outcomes: tuple[Outcome, ...] = ()
+    other_outcomes: tuple[Outcome, ...] = ()
+
+
+class Eligibility(_Part, frozen=True):
+    eligibility_criteria: str = ""
+    healthy_volunteers: bool | None = None
+    sex: str = ""
+    minimum_age: str = ""
+    maximum_age: str = ""
+    study_population: str = ""
+    sampling_method: str = ""
+
+
+class Location(_Part, frozen=True):
+    facility: str = ""
+    status: str = ""
+    city: str = ""
+    state: str = ""
+    zip: str = ""
+    country: str = ""
+
+
+class Locations(_Part, frozen=True):
+    locations: tuple[Location, ...] = ()
+
+
+class Sharing(_Part, frozen=True):
+    ipd_sharing: str = ""
+    description: str = ""
+    info_types: tuple[str, ...] = ()
+    time_frame: str = ""
+    access_criteria: str = ""
+    url: str = ""
+
+
+class Protocol(_Part, frozen=True):
+    """The modules of `protocolSection` that are no people's."""
+
+    identification_module: Identification = Identification()
+    status_module: Status = Status()
+    sponsor_collaborators_module: Sponsors = Sponsors()
+    oversight_module: Oversight = Oversight()
+    description_module: Description = Description()
+    conditions_module: Conditions = Conditions()
+    design_module: Design = Design()
+    arms_interventions_module: Arms = Arms()
+    outcomes_module: Outcomes = Outcomes()
+    eligibility_module: Eligibility = Eligibility()
+    contacts_locations_module: Locations = Locations()
+    ipd_sharing_statement_module: Sharing = Sharing()
+
+
+class Paper(_Part, frozen=True):
+    """A protocol, an analysis plan or a consent form that the registry published, and the day of that version."""
+
+    type_abbrev: str = ""
+    has_protocol: bool = False
+    has_sap: bool = False
+    has_icf: bool = False
+    label: str = ""
+    date: str = ""
+    upload_date: str = ""
+    filename: str = ""
+
+
+class Papers(_Part, frozen=True):
+    large_docs: tuple[Paper, ...] = ()
+
+
+class DocumentSection(_Part, frozen=True):
+    large_document_module: Papers = Papers()
+
+
+class Misc(_Part, frozen=True):
+    """`version_holder` is the day on which the registry processed the data."""
+
+    version_holder: str = ""
+
+
+class Derived(_Part, frozen=True):
+    misc_info_module: Misc = Misc()
+
+
+class Registration(_Part, frozen=True):
+    """See the module. `source` says whose data it is, of which day, and what was left out: the registry's terms want it
+    in every copy."""
+
+    source: str = ""
+    protocol_section: Protocol = Protocol()
+    document_section: DocumentSection = DocumentSection()
+    derived_section: Derived = Derived()
+    has_results: bool = False
+
+    @property
+    def status(self) -> Status:
+        return self.protocol_section.status_module
+
+    @property
+    def outcomes(self) -> Outcomes:
+        return self.protocol_section.outcomes_module
+
+    @property
+    def title(self) -> str:
+        """What it is called, shortly."""
+        named = self.protocol_section.identification_module
+        return named.brief_title or named.official_title
+
+    @property
+    def numbers(self) -> list[str]:
+        """Its numbers at registries, that of ClinicalTrials.gov first."""
+        named = self.protocol_section.identification_module
+        return numbers_in(
+            (named.nct_id, named.org_study_id_info.id, *(one.id for one in named.secondary_id_infos))
+        )
+
+    @property
+    def is_on_record(self) -> bool:
+        """Whether it goes by a number of ClinicalTrials.gov, where everybody checks the days that it names. Without one
+        they are its owner's word."""
+        return _ON_RECORD.fullmatch(self.protocol_section.identification_module.nct_id) is not None
+
+    @property
+    def start(self) -> Span | None:
+        """When it began, or will begin."""
+        return dates.span(self.status.start_date_struct.date)
+
+    @property
+    def day(self) -> Span | None:
+        """Of which day it is: when the registry was told this."""
+        return dates.span(self.status.last_update_submit_date)
+
+    @property
+    def target(self) -> int | None:
+        """How many take part, or shall."""
+        return self.protocol_section.design_module.enrollment_info.count
+
+    def is_same(self, other: Registration) -> bool:
+        """Whether both say the same, wherever and whenever they were fetched."""
+        return self._said() == other._said()
+
+    def _said(self) -> Registration:
+        return msgspec.structs.replace(self, source="", derived_section=Derived())
+
+
+# --- reading and writing ----------------------------------------------------------------------------------------------
+
+
+def made(value: Any, where: str = "", people: Collection[str] = ()) -> Registration:
+    """A registration of its members as JSON values; `where` is where they stand, for people. A sponsor may be one of
+    the `people` whom the original names: then the name is left out too.
+
+    Raises Refused `register.bad_member`.
+    """
+    try:
+        found = msgspec.convert(lean(value), Registration)
+    except msgspec.ValidationError as error:
+        raise BAD_MEMBER(f"{where}{str(error).replace('`$.', '`')}") from None
+    return _without(people, checked(found, where))
+
+
+def checked(registration: Registration, where: str = "") -> Registration:
+    """With its status as one of the registry's codes. Raises Refused `register.bad_member` for what is none, and for
+    dates that do not exist."""
+    for name, text in _dates(registration):
+        if text and dates.span(text) is None:
+            raise BAD_MEMBER(f"{where}{name}: {text[:40]!r} is no date: 2026-03-30, or 2026-03")
+    count = registration.target
+    if count is not None and count < 0:
+        raise BAD_MEMBER(f"{where}enrollmentInfo.count: {count} people")
+    said = registration.status.overall_status
+    code = status_code(said)
+    if code is None:
+        raise BAD_MEMBER(f"{where}overallStatus: {said[:40]!r} is none of {', '.join(STATUSES)}")
+    if code == said:
+        return registration
+    status = msgspec.structs.replace(registration.status, overall_status=code)
+    protocol = msgspec.structs.replace(registration.protocol_section, status_module=status)
+    return msgspec.structs.replace(registration, protocol_section=protocol)
+
+
+def _without(people: Collection[str], found: Registration) -> Registration:
+    """Sponsors that are persons, without their names."""
+    names = {bare_name(one) for one in people} - {""}
+    protocol = found.protocol_section
+    named, sponsors = protocol.identification_module, protocol.sponsor_collaborators_module
+
+    def is_person(name: str, kind: str) -> bool:
+        return kind == INDIVIDUAL or bare_name(name) in names
+
+    def firm(one: Firm) -> Firm:
+        return msgspec.structs.replace(one, name=SOMEBODY) if is_person(one.name, one.kind) else one
+
+    if is_person(named.organization.full_name, named.organization.kind):
+        organization = msgspec.structs.replace(named.organization, full_name=SOMEBODY)
+        named = msgspec.structs.replace(named, organization=organization)
+    sponsors = msgspec.structs.replace(
+        sponsors,
+        lead_sponsor=firm(sponsors.lead_sponsor),
+        collaborators=tuple(map(firm, sponsors.collaborators)),
+    )
+    protocol = msgspec.structs.replace(
+        protocol, identification_module=named, sponsor_collaborators_module=sponsors
+    )
+    return msgspec.structs.replace(found, protocol_section=protocol)
+
+
+def bare_name(name: str) -> str:
+    """A person's name without titles behind it: `Ada Mispel, MD`."""
+    return " ".join(name.partition(",")[0].casefold().split())
+
+
+def status_code(text: str) -> str | None:
+    """The registry's code for a status, which may be written in words; None where there is none."""
+    code = "_".join(text.replace(",", " ").replace("_", " ").upper().split())
+    code = "UNKNOWN" if code == "UNKNOWN_STATUS" else code
+    return code if code in STATUSES or not code else None
+
+
+def written(registration: Registration) -> bytes:
+    """As JSON for people and programs: the same registration gives the same bytes. Raises Refused
+    `register.bad_file`."""
+    raw = msgspec.json.format(msgspec.json.encode(lean(msgspec.to_builtins(registration))), indent=1) + b"\n"
+    if len(raw) > REGISTRATION_BYTES_MAX:
+        raise BAD_FILE(f"it would have {len(raw)} bytes; the limit is {REGISTRATION_BYTES_MAX}")
+    return raw
+
+
+def require_complete(registration: Registration) -> None:
+    """That it says enough to be one by itself. What a registry has on record is taken as it is: the registry answers
+    for what is missing there. Raises Refused `register.incomplete`."""
+    protocol = registration.protocol_section
+    if protocol.identification_module.nct_id:
+        return
+    missing = [
+        f"no {what}"
+        for what, said in (
+            ("title", registration.title),
+            ("primary outcome", any(one.measure for one in registration.outcomes.primary_outcomes)),
+            ("sponsor", protocol.sponsor_collaborators_module.lead_sponsor.name),
+        )
+        if not said
+    ]
+    if missing:
+        raise INCOMPLETE(", ".join(missing))
+
+
+def _dates(registration: Registration) -> Iterator[tuple[str, str]]:
+    """All dates, and how the registry calls them."""
+    for part in (registration.status, *registration.document_section.large_document_module.large_docs):
+        for field in msgspec.structs.fields(part):
+            if field.name.removesuffix("_struct").endswith("date"):
+                value = getattr(part, field.name)
+                yield (
+                    (f"{field.encode_name}.date", value.date)
+                    if isinstance(value, Dated)
+                    else (field.encode_name, value)
+                )
+
+
+def lean(value: Any) -> Any:
+    """Without what says nothing, wherever it stands."""
+    if isinstance(value, dict):
+        kept = {name: lean(one) for name, one in value.items()}
+        return {name: one for name, one in kept.items() if one not in _NOTHING}
+    if isinstance(value, list | tuple):
+        return [one for one in map(lean, value) if one not in _NOTHING]
+    return value

@@ -1,0 +1,125 @@
+"""Which trial of an institution a registration belongs to, and whether it says anything new.
+
+It is found by a registry's number, by the institution's own, or by the title. So the same file may come every night,
+and a whole history in one: each is a version once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from consilium.applications.register import contract
+from consilium.applications.register.model.registration import Registration
+from consilium.applications.register.model.registry_numbers import registry_of
+from consilium.applications.register.operations.queries import Known, Source, entries, look
+from consilium.ledger.crypto import Tag
+
+_TRIAL: Final = Tag("consilium/register-trial/1")
+
+
+class Place(NamedTuple):
+    """Where a registration stands, or will: which version of which trial. `numbers` are those that the trial lacks;
+    None where the ledger knows trial and numbers already."""
+
+    trial: bytes
+    version: int
+    is_new: bool
+    numbers: list[str] | None
+
+
+@dataclass(slots=True)
+class _Own:
+    """A trial of the institution, as it will be once all that was placed has been said."""
+
+    is_entered: bool = False
+    versions: int = 0
+    numbers: list[str] = field(default_factory=list)
+    said: list[tuple[int, Registration]] = field(default_factory=list)
+
+    @property
+    def firsts(self) -> set[str]:
+        """The numbers that registrations of it have gone by."""
+        return {one.numbers[0] for _, one in self.said if one.numbers}
+
+    def has_number_of(self, found: Registration) -> bool:
+        """Whether one goes by a number of the other. To share a third says little: several trials may follow from one
+        protocol."""
+        return not self.firsts.isdisjoint(found.numbers) or not set(found.numbers[:1]).isdisjoint(
+            self.numbers
+        )
+
+    def may_be(self, found: Registration) -> bool:
+        """Whether a registration can be of this trial: two numbers of one registry are two trials."""
+        own, first = self.firsts, found.numbers[:1]
+        return not first or first[0] in own or registry_of(first[0]) not in map(registry_of, own)
+
+
+class Places:
+    """What an institution's trials have said, as far as some registrations may belong to them."""
+
+    def __init__(self, owner: bytes, known: Sequence[Known]) -> None:
+        self._owner = owner
+        self._trials = {
+            one.id: _Own(
+                True,
+                one.trial.versions,
+                list(one.trial.numbers),
+                [(said.number, said.registration) for said in one.versions if said.registration is not None],
+            )
+            for one in known
+        }
+
+    def take(self, found: Registration, trial: bytes | None = None) -> Place:
+        """Its place, which is taken from then on; in a trial that somebody named, or its own."""
+        trial = trial or self._trial(found)
+        own = self._trials.setdefault(trial, _Own())
+        for version, said in own.said:
+            if said.is_same(found):
+                return Place(trial, version, False, None)
+        more = added(own.numbers, found)
+        numbers = more if more or not own.is_entered else None
+        own.is_entered = True
+        own.versions += 1
+        own.numbers += more
+        own.said.append((own.versions, found))
+        return Place(trial, own.versions, True, numbers)
+
+    def _trial(self, found: Registration) -> bytes:
+        """The trial that began with one of its names, or has its number; else a new one."""
+        named = trials_of(self._owner, found)
+        numbered = [trial for trial, own in self._trials.items() if own.has_number_of(found)]
+        fits = (one for one in (*named, *numbered) if one in self._trials and self._trials[one].may_be(found))
+        return next(fits, named[0])
+
+
+def added(numbers: Sequence[str], found: Registration) -> list[str]:
+    """The numbers that a registration adds to those of its trial, as far as there is room."""
+    return [one for one in found.numbers if one not in numbers][: contract.NUMBERS_MAX - len(numbers)]
+
+
+def trials_of(owner: bytes, found: Registration) -> list[bytes]:
+    """The ids that a trial of an institution has by its first number, by the institution's own, and by its title (16
+    bytes each). A new one gets the first of them."""
+    own = found.protocol_section.identification_module.org_study_id_info.id
+    names = [one for one in (*found.numbers[:1], own, found.title) if one] or [""]
+    return [contract.trial_id(owner, _TRIAL.digest(owner, one.encode())) for one in names]
+
+
+async def places(
+    source: Source, owner: bytes, registrations: Sequence[Registration], trial: bytes | None = None
+) -> Places:
+    """What is known of the trials that these may belong to."""
+    numbers = list(dict.fromkeys(number for one in registrations for number in one.numbers))
+    listed = await entries(source, contract.NUMBERS, [(contract.number_key(one),) for one in numbers])
+    candidates = dict.fromkeys(
+        [
+            *(named.trial for one in listed if one for named in one.trials if named.owner == owner),
+            *(trial for one in registrations for trial in trials_of(owner, one)),
+            *([trial] if trial else []),
+        ]
+    )
+    found = await entries(source, contract.TRIALS, [(one,) for one in candidates])
+    mine = [one for one, known in zip(candidates, found, strict=True) if known and known.owner == owner]
+    return Places(owner, await look(source, mine))

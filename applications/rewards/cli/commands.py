@@ -1,0 +1,409 @@
+"""`consilium rewards`: a fund sets up a programme, clinics admit people, and people earn from home."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
+from typing import Annotated, cast
+
+import typer
+
+from consilium import applications
+from consilium.appkit.cli import completion, options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.idempotency import Keep, Once, Retyped
+from consilium.appkit.cli.inputs import duration, identity_id
+from consilium.appkit.cli.nodes import Node, folder_of
+from consilium.appkit.cli.output import Answer, Report, example, reporting
+from consilium.appkit.cli.signing import anybody, committed, signed, unsigned
+from consilium.appkit.hooks import FindCurrency
+from consilium.applications.rewards import client, contract
+from consilium.applications.rewards.cli import output, parsers, printout
+from consilium.applications.rewards.cli.parsers import Reward
+from consilium.applications.rewards.model import codes
+from consilium.applications.rewards.model.codes import Member
+from consilium.client.rpc import Committed
+from consilium.client.session import Session
+from consilium.client.user_files import SECRET_MODE, free_path, write_new
+from consilium.formats.national_identifiers import OfficialNumber
+from consilium.ledger.crypto import SigningKey
+
+FOLDER = "rewards"
+
+app = group()
+
+ProgrammeArgument = Annotated[
+    str, typer.Argument(metavar="PROGRAMME", show_default=False, help="Its name, or its id.")
+]
+Of = Annotated[
+    bytes | None,
+    typer.Option(
+        "--of",
+        metavar="WHO",
+        parser=identity_id,
+        autocompletion=completion.names,
+        show_default="whoever has one of this name",
+        help="Whose programme it is.",
+    ),
+]
+MemberArgument = Annotated[
+    Member,
+    typer.Argument(
+        metavar="MEMBER",
+        parser=parsers.member,
+        show_default=False,
+        help="Your own code, MEMBER-…, or a file in which it stands.",
+    ),
+]
+Print = Annotated[
+    Path | None,
+    typer.Option(
+        "--print",
+        metavar="FILE",
+        parser=free_path,
+        show_default=False,
+        help="Write what there is to hand out, as a page for browsers.",
+    ),
+]
+
+
+def _institutions(option: str, about: str) -> typer.models.OptionInfo:
+    found: typer.models.OptionInfo = typer.Option(
+        option,
+        metavar="WHO",
+        parser=identity_id,
+        autocompletion=completion.names,
+        show_default=False,
+        help=f"{about}; give it again for each.",
+    )
+    return found
+
+
+# --- anybody --------------------------------------------------------------------------------------------------------
+
+
+@app.command("list", epilog=example("consilium rewards list --node demo/node-0"))
+@unsigned
+async def list_(session: Session) -> Answer:
+    """List the programmes that reward something, and what they have left."""
+    return output.programmes(await client.programmes(session))
+
+
+@app.command("show", epilog=example("consilium rewards show 'Kept appointments' --node demo/node-0"))
+@unsigned
+async def show(session: Session, programme: ProgrammeArgument, of: Of = None) -> Answer:
+    """Show what a programme rewards, how often, who admits people, and where they spend it."""
+    return output.programme(await parsers.programme(session, programme, of), await session.tip_ms())
+
+
+# --- the fund -------------------------------------------------------------------------------------------------------
+
+
+@app.command(
+    "open",
+    epilog=example(
+        "consilium rewards open 'Kept appointments' --for rewards.kept=5x20 --year-max 100 --seen-by 'North Hospital' "
+        "--at 'Linden Pharmacy' --until 2027-12-31 --node demo/node-0"
+    ),
+)
+@signed(by=anybody)
+async def open_(
+    session: Session,
+    name: Annotated[str, typer.Argument(metavar="NAME", show_default=False, help="What everybody calls it.")],
+    rewards: Annotated[
+        list[Reward],
+        typer.Option(
+            "--for",
+            metavar="KIND=AMOUNT",
+            parser=parsers.reward,
+            show_default=False,
+            help="So much for what was seen: rewards.kept=5, or at most 20 times a year, rewards.kept=5x20.",
+        ),
+    ],
+    year_max: Annotated[
+        str,
+        typer.Option(
+            "--year-max", metavar="AMOUNT", show_default=False, help="So much a year for one person."
+        ),
+    ],
+    seen_by: Annotated[list[bytes], _institutions("--seen-by", "Whose word counts, as a clinic's")],
+    until: options.Until,
+    at: Annotated[
+        list[bytes] | None, _institutions("--at", "Who takes the vouchers; needed when it begins")
+    ] = None,
+    admitted_by: Annotated[
+        list[bytes] | None, _institutions("--admitted-by", "Who admits people, if not all with --seen-by")
+    ] = None,
+    again: Annotated[
+        int,
+        typer.Option(
+            "--again",
+            metavar="TIME",
+            parser=duration,
+            show_default="at once",
+            help="The same again after so long.",
+        ),
+    ] = 0,
+    lifetime: Annotated[
+        int, typer.Option("--lifetime", metavar="TIME", parser=duration, help="So long a voucher lasts.")
+    ] = "90d",  # type: ignore[assignment]
+    number: Annotated[
+        str | None,
+        typer.Option(
+            "--number",
+            metavar="KIND",
+            parser=parsers.scheme,
+            show_default=False,
+            help="Ask for an official number, so that nobody has two memberships: us-ssn, gb-nhs.",
+        ),
+    ] = None,
+) -> Answer:
+    """Open a programme of your institution, or give one other rules from now on.
+
+    With `--at` its money is for people who earn it: you cannot take it back before its end. Then pay into it:
+    `consilium accounts transfer AMOUNT --to YOURSELF --programme NAME`.
+    """
+    called = await parsers.own_name(session, parsers.programme_name(name))
+    parsers.require_made(rewards)
+    find: FindCurrency = applications.offered("currency")
+    code = parsers.currency_of([year_max, *(one.amount for one in rewards)])
+    money = await find(session, code, session.identity)
+    rules = contract.Open(
+        name=called,
+        currency=money.id,
+        kinds=[one.of(money.digits, again) for one in rewards],
+        year_max=parsers.units(year_max, money.digits),
+        seers=seen_by,
+        admitters=admitted_by or seen_by,
+        scheme=number,
+        until_ms=until,
+    )
+    parsers.require_within(rules.kinds, rules.year_max)
+    done = await client.open(session, rules, client.Places(at, lifetime) if at else None)
+    found = await parsers.programme(session, called, session.identity)
+    answer = output.programme(found, await session.tip_ms())
+    return Answer({**answer.value, **committed(done)}, answer.shown)
+
+
+@app.command("clear", epilog=example("consilium rewards clear 'Kept appointments' --node demo/node-0"))
+@signed(by=anybody)
+async def clear(session: Session, programme: ProgrammeArgument, of: Of = None) -> Answer:
+    """Let go of who the members of a programme were that has ended. Nodes keep no list of them any more."""
+    found = await parsers.programme(session, programme, of)
+    members = await client.members(session, found.id)
+    for start in range(0, len(members), contract.CLEARED_MAX):
+        await client.clear(session, members[start : start + contract.CLEARED_MAX])
+    return Answer(
+        {"programme": found.id.hex(), "members": len(members)}, f"{len(members)} members are cleared"
+    )
+
+
+# --- a clinic -------------------------------------------------------------------------------------------------------
+
+
+@app.command(
+    "admit",
+    epilog=example(
+        "consilium rewards admit 'Kept appointments' JOIN-… --node demo/node-1",
+        "consilium rewards admit 'Kept appointments' JOIN-… --number - --institution https://north.example:7200 "
+        "--node demo/node-1   # then type us-ssn:…",
+        "consilium rewards admit 'Kept appointments' --print ada.html --node demo/node-1",
+    ),
+)
+@signed(by=anybody)
+async def admit(
+    session: Session,
+    chosen: Node,
+    report: Report,
+    programme: ProgrammeArgument,
+    card: Annotated[
+        bytes | None,
+        typer.Argument(
+            metavar="CARD",
+            parser=parsers.card,
+            show_default="a new code is made, to hand out",
+            help="What the person shows, JOIN-…, or a file with it.",
+        ),
+    ] = None,
+    of: Of = None,
+    number: Annotated[
+        OfficialNumber | None,
+        typer.Option(
+            "--number",
+            metavar="FILE|-",
+            parser=parsers.number,
+            show_default=False,
+            help="Their official number, where the programme asks for one: a file, or - to type it.",
+        ),
+    ] = None,
+    institution: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--institution",
+            metavar="DIR|URL",
+            callback=parsers.nodes,
+            show_default="that of --node alone",
+            help="The node of another institution that makes the mark of the number; give it again for each.",
+        ),
+    ] = None,
+    instead: Annotated[
+        bool, typer.Option("--instead", help="They have lost their code: this one takes its place.")
+    ] = False,
+    print_to: Print = None,
+) -> Answer:
+    """Admit somebody to a programme: from then on they earn.
+
+    Whoever shows a card has made a code of their own (`join`). For others one is made here: hand it out, and keep no
+    copy. No institution learns the number, and nobody is admitted twice with it.
+    """
+    found = await parsers.programme(session, programme, of)
+    made = None if card is not None else codes.new_member()
+    mark = None
+    if number is not None:
+        async with parsers.institutions(session, cast(Sequence[Node], institution or ())) as members:
+            mark = await client.mark(session, found.id, number, members)
+
+    async def perform(keep: Keep) -> Committed:
+        member = card if made is None else made.id
+        return await client.admit(session, found.id, member or b"", mark, instead=instead, keep=keep)
+
+    said = ("admit", found.id.hex(), card and card.hex(), mark and mark.hex(), instead)
+    done = await _once(session, chosen, report, said, perform, () if made is None else (made.code,))
+    value = {"programme": found.id.hex(), "is_again": done.is_again, **committed(done.committed)}
+    if not done.beside:
+        return Answer(value, f"admitted to {found.rules.name}: they earn from now on")
+    handed = codes.read_member(done.beside[0])
+    if print_to is not None:
+        printout.write_member(print_to, handed, found.rules.name)
+    answer = output.handed(handed, found.rules.name)
+    return Answer({**value, **answer.value}, answer.shown)
+
+
+@app.command(
+    "confirm", epilog=example("consilium rewards confirm --count 20 --print today.html --node demo/node-1")
+)
+@signed(by=anybody)
+async def confirm(
+    session: Session,
+    chosen: Node,
+    report: Report,
+    count: Annotated[
+        int, typer.Option("--count", metavar="N", min=1, max=client.CONFIRMED_MAX, help="For so many people.")
+    ] = 1,
+    print_to: Print = None,
+) -> Answer:
+    """Make codes for people who came to your desk. Whoever gets one earns by it, once.
+
+    Make them at the end of the day for all together: everybody sees which were made at once.
+    """
+    fresh = [codes.new_kept() for _ in range(count)]
+
+    async def perform(keep: Keep) -> Committed:
+        return await client.confirm(session, [codes.read_kept(one).public for one in fresh], keep=keep)
+
+    done = await _once(session, chosen, report, ("confirm", count), perform, fresh)
+    if print_to is not None:
+        printout.write_kept(print_to, done.beside, session.genesis.network)
+    answer = output.kept(done.beside)
+    return Answer({**answer.value, "is_again": done.is_again, **committed(done.committed)}, answer.shown)
+
+
+async def _once(
+    session: Session,
+    chosen: Node,
+    report: Report,
+    said: Sequence[object],
+    perform: Callable[[Keep], Awaitable[Committed]],
+    beside: Sequence[str],
+) -> Once:
+    """Do it, unless the same was done and nobody was told: then the first codes are shown."""
+    retyped = Retyped((folder_of(chosen) or Path()) / FOLDER, report.when_told)
+    return await retyped.once(session, json.dumps(said), perform, beside, however_late=bool(beside))
+
+
+# --- at home --------------------------------------------------------------------------------------------------------
+
+
+@app.command("join", epilog=example("consilium rewards join --out my.member --card my.card"))
+def join(
+    out: Annotated[
+        Path | None,
+        typer.Option(
+            "--out", metavar="FILE", parser=free_path, show_default=False, help="Keep your code in a file."
+        ),
+    ] = None,
+    card: Annotated[
+        Path | None,
+        typer.Option(
+            "--card",
+            metavar="FILE",
+            parser=free_path,
+            show_default=False,
+            help="Write the card to show, too.",
+        ),
+    ] = None,
+    as_json: options.Json = False,
+) -> None:
+    """Make a code of your own, with which you earn in one programme, and a card to show where you are admitted.
+
+    Nobody else ever has the code. Make another one for each programme: so nobody sees that you are in both.
+    """
+    with reporting(as_json) as report:
+        made = codes.new_member()
+        if out is not None:
+            write_new(out, f"{made.code}\n".encode(), SECRET_MODE)
+        if card is not None:
+            write_new(card, f"{made.card}\n".encode())
+        report.answer(output.member(made))
+
+
+@app.command(
+    "earn",
+    epilog=example(
+        "consilium rewards earn my.member KEPT-… --node https://hospital.example:7200",
+        "consilium rewards earn my.member ada.vaccination --node demo/node-1",
+    ),
+)
+@unsigned
+async def earn(
+    session: Session,
+    member: MemberArgument,
+    thing: Annotated[
+        SigningKey,
+        typer.Argument(
+            metavar="CODE|FILE",
+            parser=parsers.thing,
+            show_default=False,
+            help="What you earn by: the code of an appointment or a visit, a certificate's file.",
+        ),
+    ],
+    carrier: Annotated[
+        bytes | None,
+        typer.Option(
+            "--by",
+            metavar="WHO",
+            parser=identity_id,
+            autocompletion=completion.names,
+            show_default="the one whose node it is",
+            help="Which institution hands it in.",
+        ),
+    ] = None,
+) -> Answer:
+    """Earn something from home. You get a voucher: a code that is money where the programme says.
+
+    Where the line breaks off, type it again: it is the same voucher.
+    """
+    reward = await client.earn(session, member, thing, carrier=carrier)
+    return output.reward(reward)
+
+
+@app.command("mine", epilog=example("consilium rewards mine my.member --node demo/node-1"))
+@unsigned
+async def mine(session: Session, member: MemberArgument) -> Answer:
+    """Show what you earned, with all vouchers: they follow from your code, so you need to keep nothing else."""
+    known = await client.membership(session, member.id)
+    there = await client.programme(session, known.programme)
+    if there is None:
+        raise contract.UNKNOWN(known.programme.hex())
+    return output.earned([one async for one in client.earned(session, member)], known, there)

@@ -1,0 +1,198 @@
+"""What commands of rewards say, to people and to programs."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from typing import Any, Final
+
+from rich.console import Group, RenderableType
+
+from consilium.appkit.cli import naming, qr
+from consilium.appkit.cli.inputs import when
+from consilium.appkit.cli.output import Answer, table
+from consilium.appkit.cli.signing import committed
+from consilium.appkit.hooks import Budget
+from consilium.applications.rewards import contract
+from consilium.applications.rewards.client import NewReward
+from consilium.applications.rewards.model import codes
+from consilium.applications.rewards.model.codes import Member
+from consilium.applications.rewards.operations.queries import Found, Reward
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.formats import money
+
+PICTURES_MAX: Final = 2
+"""So many codes are shown as pictures; more are too long for a screen."""
+
+
+def written(units: int, budget: Budget | None) -> str:
+    """A sum of a programme: `5.00 USD`."""
+    return str(units) if budget is None else f"{money.written(units, budget.currency.digits)} {budget.code}"
+
+
+def programmes(found: Sequence[Found]) -> Answer:
+    """All that run."""
+    rows = [
+        (
+            one.rules.name,
+            one.rules.owner.hex(),
+            ", ".join(f"{written(kind.amount, one.budget)} for {kind.fact}" for kind in one.rules.kinds),
+            "nothing" if one.budget is None else written(one.budget.left, one.budget),
+            when(one.rules.until_ms),
+        )
+        for one in found
+    ]
+    if not found:
+        return Answer([], "Nobody rewards anything yet.")
+    return Answer(
+        [value(one) for one in found], table("Rewards", ("name", "of", "what", "left", "until"), rows)
+    )
+
+
+def value(one: Found) -> dict[str, Any]:
+    """A programme for programs."""
+    rules, budget = one.rules, one.budget
+    digits = 0 if budget is None else budget.currency.digits
+    return {
+        "programme": one.id.hex(),
+        "name": rules.name,
+        "owner": rules.owner.hex(),
+        "rewards": [
+            {
+                "fact": kind.fact,
+                "amount": money.written(kind.amount, digits),
+                "times_a_year": kind.times_max,
+                "again_ms": kind.again_ms,
+            }
+            for kind in rules.kinds
+        ],
+        "year_max": money.written(rules.year_max, digits),
+        "currency": None if budget is None else budget.code,
+        "left": None if budget is None else money.written(budget.left, digits),
+        "seen_by": [who.hex() for who in rules.seers],
+        "admitted_by": [who.hex() for who in rules.admitters],
+        "places": [] if budget is None else [who.hex() for who in budget.places],
+        "number": rules.scheme,
+        "until_ms": rules.until_ms,
+    }
+
+
+def programme(one: Found, time_ms: int) -> Answer:
+    """All of its rules, in sentences."""
+    rules, budget = one.rules, one.budget
+    lines = [f"{rules.name}, of {rules.owner.hex()}", ""]
+    for kind in rules.kinds:
+        pause = f", again after {kind.again_ms / DAY_MS:g} days" if kind.again_ms else ""
+        often = (
+            "" if kind.times_max == contract.TIMES_MAX else f", {kind.times_max} times a year at most{pause}"
+        )
+        lines.append(f"{written(kind.amount, budget)} for {kind.fact}{often or pause}")
+    lines += [
+        f"At most {written(rules.year_max, budget)} a year for each member.",
+        f"It counts what these have seen: {_named(rules.seers)}",
+        f"These admit people: {_named(rules.admitters)}",
+        f"Asked for: {rules.scheme or 'no official number'}",
+    ]
+    if budget is None:
+        lines.append("It has no money for people: open it again with --at.")
+    else:
+        lines.append(f"Spent at: {_named(budget.places)}, within {budget.lifetime_ms / DAY_MS:g} days")
+        lines.append(f"Left: {written(budget.left, budget)}")
+    is_over = time_ms >= rules.until_ms
+    lines.append(f"{'It ended' if is_over else 'Until'} {when(rules.until_ms)}")
+    return Answer({**value(one), "is_over": is_over}, "\n".join(lines))
+
+
+def member(one: Member) -> Answer:
+    """A new member's codes: one to keep, one to show."""
+    parts: list[RenderableType] = [
+        f"Keep this code, and show it to nobody: who has it has what you earn.\n\n  {one.code}\n",
+        f"Show this one where you are admitted:\n\n  {one.card}\n",
+        qr.shown(codes.link(one.card)),
+    ]
+    return Answer({"member": one.code, "card": one.card}, Group(*parts))
+
+
+def handed(one: Member, programme: str) -> Answer:
+    """A code that was made for somebody who had none."""
+    parts: list[RenderableType] = [
+        f"Admitted to {programme}. Hand this code out, and keep no copy: who has it has what they earn.\n",
+        qr.shown(codes.link(one.code)),
+        one.code,
+    ]
+    return Answer({"member": one.code}, Group(*parts))
+
+
+def kept(found: Sequence[str]) -> Answer:
+    """Codes for people who came."""
+    parts: list[RenderableType] = []
+    for one in found[:PICTURES_MAX] if len(found) <= PICTURES_MAX else ():
+        parts.append(qr.shown(codes.link(one)))
+    parts += found
+    parts.append("Give one to each who came: whoever has it earns by it, once.")
+    return Answer({"codes": list(found)}, Group(*parts))
+
+
+def reward(one: NewReward) -> Answer:
+    """A voucher that somebody earned, as its code."""
+    budget = one.programme.budget
+    digits = 0 if budget is None else budget.currency.digits
+    answer = {
+        "code": one.code,
+        "amount": money.written(one.amount, digits),
+        "currency": None if budget is None else budget.code,
+        "places": [] if budget is None else [who.hex() for who in budget.places],
+        "is_again": one.done is None,
+        **({} if one.done is None else committed(one.done)),
+    }
+    begun = "You had earned this" if one.done is None else "You earned"
+    places = "" if budget is None else f"\nShow it at {naming.current().readable(_named(budget.places))}."
+    return Answer(
+        answer, Group(qr.shown(one.link), f"{begun}: {written(one.amount, budget)}\n\n  {one.code}\n{places}")
+    )
+
+
+def earned(found: Sequence[Reward], known: contract.Membership, there: Found) -> Answer:
+    """A member's vouchers, and how much more there can be this year."""
+    budget = there.budget
+    digits = 0 if budget is None else budget.currency.digits
+    rows = [
+        (
+            one.code,
+            "spent" if one.left is None else written(one.left.amount, budget),
+            "" if one.left is None else _day(one.left.until_ms - 1),
+            _day(one.time_ms),
+            one.fact,
+            written(one.amount, budget),
+        )
+        for one in found
+    ]
+    answer = {
+        "programme": there.id.hex(),
+        "name": there.rules.name,
+        "this_year": money.written(known.total, digits),
+        "year_max": money.written(there.rules.year_max, digits),
+        "vouchers": [
+            {
+                "code": one.code,
+                "fact": one.fact,
+                "amount": money.written(one.amount, digits),
+                "left": None if one.left is None else money.written(one.left.amount, digits),
+                "until_ms": None if one.left is None else one.left.until_ms,
+                "time_ms": one.time_ms,
+            }
+            for one in found
+        ],
+    }
+    told = f"This year: {written(known.total, budget)} of {written(there.rules.year_max, budget)}"
+    columns = ("voucher", "left", "last day", "earned", "by", "amount")
+    return Answer(answer, Group(table(there.rules.name, columns, rows), told) if rows else told)
+
+
+def _day(time_ms: int) -> str:
+    """The day in UTC: a voucher lasts to the end of one."""
+    return datetime.fromtimestamp(time_ms / 1000, UTC).date().isoformat()
+
+
+def _named(who: Sequence[bytes]) -> str:
+    return ", ".join(one.hex() for one in who)

@@ -1,0 +1,186 @@
+"""Papers of the US Drug Supply Chain Security Act, from the institution's own book: what goes with a shipment, and the
+answer to who asks where a pack came from and went to.
+
+Names and addresses are not in the book. They come from a table of the institution's: CSV, a line for each product (by
+GTIN) and for each institution (by its id).
+
+    code,name,strength,form,container,address
+    09521001123457,Amoxicillin,500 mg,capsule,20 capsules,
+    5b0c…,Northwind Medicines,,,,"1 Example Street, Springfield"
+
+Source: FD&C Act, sections 581(26), 581(27) and 582.
+"""
+
+from __future__ import annotations
+
+import csv
+import sqlite3
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from io import StringIO
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from consilium.applications.supply.cli.output import day_of, last_day
+from consilium.applications.supply.model import gs1_keys
+from consilium.applications.supply.store import trades
+from consilium.applications.supply.store.database import Book, lots_of
+from consilium.applications.supply.store.trades import COUNTED, Trade
+from consilium.client.user_files import read_given
+from consilium.ledger.errors import Refused
+from consilium.runtime.encodings import as_utf8
+
+TABLE_BYTES_MAX: Final = 64 * 1024 * 1024
+SEPARATORS: Final = ",;\t"
+OF_PRODUCT: Final = ("name", "strength", "form", "container")
+OF_PARTY: Final = ("name", "address")
+STATEMENT: Final = (
+    "is authorized as required under the Drug Supply Chain Security Act",
+    "received the product from a person that is authorized as required under that Act",
+    "received transaction information and a transaction statement from the prior owner of the product, as the law "
+    "requires",
+    "did not knowingly ship a suspect or illegitimate product",
+    "had systems and processes in place to comply with verification requirements",
+    "did not knowingly provide false transaction information",
+    "did not knowingly alter the transaction history",
+)
+"""What who transfers ownership states, in the order of section 581(27)."""
+_US: Final = "003"
+"""A GTIN that begins so has a National Drug Code in it."""
+
+Table = Mapping[str, Mapping[str, str]]
+
+
+class Paper(NamedTuple):
+    """What is written, and what the law asks for that the table does not have."""
+
+    value: dict[str, Any]
+    missing: Sequence[str]
+
+
+def read_table(path: Path | None) -> Table:
+    """Products and institutions by their codes. Raises Refused `cli.bad_value`, `cli.unreadable`."""
+    if path is None:
+        return {}
+    try:
+        text = as_utf8(read_given(path, TABLE_BYTES_MAX)).decode("utf-8-sig")
+        separator = max(SEPARATORS, key=text.partition("\n")[0].count)
+        rows = list(csv.DictReader(StringIO(text, ""), strict=True, delimiter=separator))
+    except (UnicodeDecodeError, csv.Error) as error:
+        raise Refused("cli.bad_value", f"{path}: {error}") from None
+    if rows and not {"code", "name"} <= rows[0].keys():
+        raise Refused("cli.bad_value", f"{path}: the first line must say code,name and what else is known")
+    return {
+        _code(row["code"] or ""): {name: cell or "" for name, cell in row.items() if name} for row in rows
+    }
+
+
+async def statement(book: Book, me: bytes, shipment: bytes, table: Table) -> Paper:
+    """What goes with a shipment. Raises Refused `cli.bad_value` where it is not one of this institution's."""
+    found = await book.ask(lambda file: _written(file, me, trades.of_shipment(file, shipment), table))
+    if not found or not found[0]["sent"]:
+        raise Refused("cli.bad_value", f"{shipment.hex()}: nothing left from here with such a shipment")
+    said = {"by": found[0]["from"], "states_that_it": list(STATEMENT)}
+    value = {"shipment": shipment.hex(), "transaction_information": found, "transaction_statement": said}
+    return Paper(value, _missing(found))
+
+
+async def traced(book: Book, me: bytes, asked: gs1_keys.Key, table: Table) -> Paper:
+    """All transactions of a pack or a lot that this institution took part in, and whom to tell where it is suspect."""
+
+    def look(file: sqlite3.Connection) -> list[dict[str, Any]]:
+        return _written(file, me, list(_trades(file, asked)), table)
+
+    found = await book.ask(look)
+    partners = {one["from" if not one["sent"] else "to"]["id"] for one in found}
+    value = {
+        "asked_for": str(asked),
+        "transaction_information": found,
+        "partners_to_notify": sorted(partners),
+    }
+    return Paper(value, _missing(found))
+
+
+def _trades(file: sqlite3.Connection, asked: gs1_keys.Key) -> Iterable[Trade]:
+    if isinstance(asked, gs1_keys.Pack):
+        rows = file.execute(
+            "SELECT lot, place FROM packs WHERE gtin = ? AND serial = ?", (asked.gtin, asked.serial)
+        )
+        for lot, place in rows.fetchall():
+            for one in trades.of_lot(file, lot, place):
+                yield one._replace(first=place, packs=1)
+    elif isinstance(asked, gs1_keys.Lot):
+        for known in lots_of(file, "gtin = ? AND lot = ?", asked.gtin, asked.lot):
+            yield from trades.of_lot(file, known.id)
+    else:
+        raise Refused("cli.bad_value", f"{asked}: give the code of a pack, or of a lot")
+
+
+def _written(
+    file: sqlite3.Connection, me: bytes, found: Sequence[Trade], table: Table
+) -> list[dict[str, Any]]:
+    """Transaction information, a shipment's lot at a time."""
+    parts: dict[tuple[bytes, bytes], list[Trade]] = defaultdict(list)
+    for one in found:
+        parts[one.shipment, one.lot].append(one)
+    written = []
+    for (shipment, lot), trades_of_it in parts.items():
+        (known,), first = lots_of(file, "id = ?", lot), trades_of_it[0]
+        mine, partner = _party(me, table), _party(first.partner, table)
+        written.append(
+            {
+                "product": {
+                    "gtin": known.gtin,
+                    "ndc": ndc_of(known.gtin),
+                    **_known(table, known.gtin, OF_PRODUCT),
+                },
+                "lot": known.lot,
+                "expires": last_day(known.until_ms),
+                "containers": sum(one.packs for one in trades_of_it),
+                "serial_numbers": [serial for one in trades_of_it for serial in _serials(file, one)],
+                "date": day_of(first.at_ms),
+                "from": mine if first.is_mine else partner,
+                "to": partner if first.is_mine else mine,
+                "sent": first.is_mine,
+                "is_return": first.is_return,
+                "shipment": shipment.hex(),
+            }
+        )
+    return written
+
+
+def ndc_of(gtin: str) -> str | None:
+    """The ten digits of the National Drug Code in a GTIN; None where it has none."""
+    return gtin[3:13] if gtin.startswith(_US) else None
+
+
+def _serials(file: sqlite3.Connection, one: Trade) -> list[str]:
+    if one.first == COUNTED:
+        return []
+    asked = "SELECT serial FROM packs WHERE lot = ? AND place BETWEEN ? AND ? ORDER BY place"
+    return [row[0] for row in file.execute(asked, (one.lot, one.first, one.first + one.packs - 1))]
+
+
+def _party(who: bytes, table: Table) -> dict[str, str | None]:
+    return {"id": who.hex(), **_known(table, who.hex(), OF_PARTY)}
+
+
+def _known(table: Table, code: str, names: Sequence[str]) -> dict[str, str | None]:
+    row = table.get(_code(code), {})
+    return {name: row.get(name) or None for name in names}
+
+
+def _code(text: str) -> str:
+    """A GTIN or an id as it is compared: spreadsheets lose zeros."""
+    text = text.strip().lower()
+    return text.lstrip("0") if text.isdigit() else text
+
+
+def _missing(found: Sequence[Mapping[str, Any]]) -> list[str]:
+    """What the table should have said, code by code."""
+    absent: dict[str, list[str]] = {}
+    for one in found:
+        for known in (one["product"], one["from"], one["to"]):
+            names = [name for name, value in known.items() if value is None and name != "ndc"]
+            absent[known.get("gtin") or known["id"]] = names
+    return [f"{code}: {', '.join(names)}" for code, names in absent.items() if names]

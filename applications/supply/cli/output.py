@@ -1,0 +1,366 @@
+"""What commands of supply say: first what somebody at a counter needs, then what is known."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, Final
+
+from rich.console import Group, RenderableType
+
+from consilium.appkit.cli import qr
+from consilium.appkit.cli.output import SHEET, Answer, ExitStatus, table
+from consilium.applications.supply import contract
+from consilium.applications.supply.contract.packs import Party
+from consilium.applications.supply.model import gs1_keys
+from consilium.applications.supply.model.events import ErrorDeclaration
+from consilium.applications.supply.model.pack_receipts import Note
+from consilium.applications.supply.store.database import Lot, State
+from consilium.applications.supply.workflows import typed_events
+from consilium.applications.supply.workflows.capture import Outcome
+from consilium.applications.supply.workflows.inventory import Coming, Found, Row
+from consilium.applications.supply.workflows.recalls import Holder, Standing
+from consilium.applications.supply.workflows.verify import Verdict
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.ledger.errors import Refused
+
+SHELF: Final[tuple[State, ...]] = ("held", "aside", "suspect")
+PICTURES_MAX: Final = 3
+"""So many notes are shown as QR codes; more are too long for a screen."""
+_STATES: Final = {
+    "destroyed": "destroyed by",
+    "held": "with",
+    "loose": "in trade, counted and not scanned",
+    "sent": "on its way, with shipment",
+    "sold": "sold by",
+    "stolen": "reported stolen by",
+    "suspect": "held back by",
+    "used": "used up by",
+    "void": "never made, says",
+}
+
+
+def sentence(found: Verdict) -> str:
+    """The answer for who has the pack in hand."""
+    if found.against is None:
+        if found.place is None:
+            return (
+                "Yes: its lot is neither recalled nor past its last day. "
+                "Without a serial number nobody can tell it from a copy."
+            )
+        if found.known is not None and found.known.outside:
+            return (
+                "Yes: nobody in this network sold it before. Its maker is no member, so nobody here can say whether "
+                "it is genuine."
+            )
+        where = "" if found.source == "book" else " Your own book does not have it: its maker's list does."
+        return f"Yes: it is genuine, and was not sold before.{where}"
+    entry = found.against.entry
+    return f"No. {entry.cause} {entry.remedy}"
+
+
+def unreadable(code: str, refusal: Refused) -> Answer:
+    """A code that says nothing, among others."""
+    says = f"This code cannot be read: {refusal.words.rstrip('.')}. {refusal.entry.remedy}"
+    told = {"code": code, "may_be_handed_out": False, "because": refusal.code, "says": says}
+    return Answer(told, says, ExitStatus.REFUSED)
+
+
+def value(code: str, found: Verdict) -> dict[str, Any]:
+    """A verdict for programs."""
+    against, party, known = found.against, found.party, found.known
+    return {
+        "code": code,
+        "pack": str(found.key),
+        "may_be_handed_out": against is None,
+        "because": None if against is None else against.code,
+        "says": sentence(found),
+        "known_from": found.source,
+        "lot": found.number or None,
+        "lot_id": found.lot.hex() or None,
+        "last_day": None if found.last_day is None else found.last_day.isoformat(),
+        "maker": None if known is None else known.maker.hex(),
+        "from": None if found.sender is None else found.sender.hex(),
+        "state": None if party is None else party.state,
+        "with": None if party is None or party.state in ("loose", "sent") else party.who.hex(),
+        "sold_on": _sold_on(party),
+    }
+
+
+def shown(found: Verdict, reader: bytes = b"") -> RenderableType:
+    """The sentence, and what is behind it. `reader` is the institution that asks."""
+    rows: list[tuple[str, object]] = [("pack", _printed(found.key))]
+    if found.number:
+        rows.append(("lot", found.number))
+    if found.last_day is not None and not (found.known and found.known.outside):  # nobody said it
+        rows.append(("last day", found.last_day))
+    if found.known is not None:
+        made = "brought in by" if found.known.outside else "made by"
+        rows.append((made, found.known.maker.hex()))
+    if found.sender is not None:
+        rows.append(("came from", found.sender.hex()))
+    if found.party is not None:
+        party = found.party
+        who = "" if party.state == "loose" else f" {party.who.hex()}"
+        if reader == party.who:
+            who = " you"
+        day = _sold_on(party)
+        rows.append(("now", f"{_STATES[party.state]}{who}{f', last on {day}' if day else ''}"))
+    if found.against is not None and " " in found.against.detail:  # an id alone is above
+        rows.append(("detail", found.against.detail))
+    return table(sentence(found), SHEET, rows)
+
+
+def sold(goods: typed_events.Named, notes: Sequence[Note]) -> Answer:
+    """What whoever gets the goods is told."""
+    parts: list[RenderableType] = [f"Sold: {called(goods)}. Whoever gets them keeps this, for recalls:"]
+    for one in notes:
+        parts += [qr.shown(str(one)), str(one)] if len(notes) <= PICTURES_MAX else [str(one)]
+    return Answer({**goods_value(goods), "notes": [str(one) for one in notes]}, Group(*parts))
+
+
+def called(goods: typed_events.Named) -> str:
+    """So many packs and cases."""
+    cases = sum(not isinstance(one, gs1_keys.Pack) for one in goods.items)
+    packs = len(goods.items) - cases + sum(one.count or 0 for one in goods.amounts)
+    return " and ".join(counted(n, thing) for n, thing in ((packs, "pack"), (cases, "case")) if n)
+
+
+def counted(count: int, thing: str) -> str:
+    """So many of a thing."""
+    return f"{count} {thing}{'s' * (count != 1)}"
+
+
+def goods_value(goods: typed_events.Named) -> dict[str, Any]:
+    """For programs."""
+    return {
+        "items": [str(one) for one in goods.items],
+        "amounts": [{"of": str(one.of), "count": one.count} for one in goods.amounts],
+    }
+
+
+def day_of(time_ms: int) -> str:
+    """A day as people and programs write it."""
+    return datetime.fromtimestamp(time_ms / 1000, UTC).date().isoformat()
+
+
+def _sold_on(party: Party | None) -> str | None:
+    return day_of(party.day * DAY_MS) if party is not None and party.day else None
+
+
+def _printed(key: gs1_keys.Key) -> str:
+    return f"(01){key.gtin}(21){key.serial}" if isinstance(key, gs1_keys.Pack) else str(key)
+
+
+def mine(own: Sequence[Note], found: Sequence[tuple[Note, contract.Recalled]]) -> Answer:
+    """What a patient is told of their packs."""
+    value = [
+        {
+            "pack": one.code,
+            "handed_out": one.day.isoformat(),
+            "recalled_on": day_of(recalled.since_ms),
+            "reach": recalled.reach,
+            "notice": None if recalled.notice is None else recalled.notice.hex(),
+        }
+        for one, recalled in found
+    ]
+    if not found:
+        return Answer(
+            {"packs": len(own), "recalled": []}, f"Not recalled: {counted(len(own), 'pack')} of yours"
+        )
+    rows = [
+        (
+            one.code,
+            one.day,
+            day_of(recalled.since_ms),
+            "bring it back" if recalled.reach == "patients" else "keep it; ask your pharmacy",
+            "" if recalled.notice is None else f"/documents/{recalled.notice.hex()}",
+        )
+        for one, recalled in found
+    ]
+    columns = ("pack", "you got it on", "recalled on", "what to do", "why")
+    told = f"Recalled: {len(found)} of {counted(len(own), 'pack')} of yours"
+    return Answer({"packs": len(own), "recalled": value}, table(told, columns, rows))
+
+
+def stock(found: Sequence[Row]) -> Answer:
+    """What is in the book."""
+    value = [{"lot_id": one.lot.id.hex(), **_lot(one.lot), **one.packs} for one in found]
+    named: tuple[State, ...] = ("held", "coming", "sent", "sold")
+    rows = [
+        (
+            one.lot.gtin,
+            one.lot.lot,
+            last_day(one.lot.until_ms),
+            *(one.packs.get(state, "") for state in named),
+            ", ".join(f"{n} {state}" for state, n in one.packs.items() if state not in named),
+        )
+        for one in found
+    ]
+    columns = ("product", "lot", "last day", "here", "coming", "sent", "sold", "else")
+    return Answer(value, table(counted(len(found), "lot"), columns, rows))
+
+
+def incoming(found: Sequence[Coming]) -> Answer:
+    """What is on its way to here."""
+    value = [
+        {
+            "shipment": one.id.hex(),
+            "from": one.sender.hex(),
+            "is_return": one.is_return,
+            "packs": one.packs,
+            **goods_value(one.goods),
+        }
+        for one in found
+    ]
+    rows = [
+        (
+            one.sender.hex(),
+            called(one.goods) or "its list cannot be read",
+            one.packs,
+            "yes" if one.is_return else "",
+        )
+        for one in found
+    ]
+    columns = ("from", "what arrives", "packs in all", "returned")
+    return Answer(value, table(f"{counted(len(found), 'shipment')} on the way to here", columns, rows))
+
+
+def captured(found: Mapping[Path, Sequence[Outcome]]) -> Answer:
+    """What became of the events of documents. One that was refused ends the command with its status."""
+    value = [
+        {
+            "file": str(path),
+            "event": one.event.number,
+            "kind": _kind(one),
+            "recorded": one.refusal is None,
+            "is_known": one.is_known,
+            **({} if one.refusal is None else {"because": one.refusal.code, "detail": one.refusal.words}),
+        }
+        for path, outcomes in found.items()
+        for one in outcomes
+    ]
+    bad = [
+        (path, one.event.number, _kind(one), f"{one.refusal.code}: {one.refusal.words}")
+        for path, outcomes in found.items()
+        for one in outcomes
+        if one.refusal is not None
+    ]
+    known = sum(one.is_known for outcomes in found.values() for one in outcomes)
+    told = f"{counted(len(value) - len(bad), 'event')} recorded" + (
+        f", {known} of them known before" if known else ""
+    )
+    if not bad:
+        return Answer(value, told)
+    shown = table(f"{told}; {len(bad)} refused", ("file", "event", "kind", "why"), bad)
+    return Answer(value, shown, ExitStatus.REFUSED)
+
+
+def _kind(one: Outcome) -> str:
+    event = one.event
+    return (
+        f"wrong {type(event.event).__name__}" if isinstance(event, ErrorDeclaration) else type(event).__name__
+    )
+
+
+def recalls(found: Sequence[Found]) -> Answer:
+    """Recalled lots that are or were here."""
+    value = [
+        {
+            "lot_id": one.row.lot.id.hex(),
+            **_lot(one.row.lot),
+            "recalled_on": day_of(one.recalled.since_ms),
+            "reach": one.recalled.reach,
+            "here": aside_of(one.row),
+            "sold": one.row.packs.get("sold", 0),
+        }
+        for one in found
+    ]
+    rows = [
+        (
+            one.row.lot.gtin,
+            one.row.lot.lot,
+            day_of(one.recalled.since_ms),
+            aside_of(one.row),
+            one.row.packs.get("sold", 0),
+            one.recalled.reach,
+        )
+        for one in found
+    ]
+    columns = ("product", "lot", "recalled on", "take off the shelf", "sold here", "reaches")
+    return Answer(
+        value, table(f"Recalled, and here or sold here: {counted(len(found), 'lot')}", columns, rows)
+    )
+
+
+def standing(found: Sequence[Standing]) -> Answer:
+    """How far recalls have come."""
+    value = [
+        {
+            "lot_id": one.lot.hex(),
+            "recalled_on": None if one.known.recalled is None else day_of(one.known.recalled.since_ms),
+            "silent": len(one.silent),
+            "holders": [
+                {
+                    "who": holder.who.hex(),
+                    "here": holder.here,
+                    "sold": holder.sold,
+                    "answered": holder.answered is not None,
+                    "aside": None if holder.answered is None else holder.answered.aside,
+                    "heard": None if holder.answered is None else holder.answered.heard,
+                }
+                for holder in one.holders
+            ],
+        }
+        for one in found
+    ]
+    rows = [
+        (
+            holder.who.hex(),
+            holder.here,
+            holder.sold,
+            "" if holder.answered is None else holder.answered.aside,
+            "" if holder.answered is None else holder.answered.heard,
+            _answered(one, holder),
+        )
+        for one in found
+        for holder in one.holders
+    ]
+    silent = sum(len(one.silent) for one in found)
+    columns = ("who", "has", "sold", "set aside", "heard of", "answered")
+    told = f"{silent} of {len(rows)} have not answered" if silent else "Nobody is left to answer"
+    return Answer(value, table(told, columns, rows))
+
+
+def _answered(recall: Standing, holder: Holder) -> str:
+    if holder.answered is not None:
+        return day_of(holder.answered.at_ms)
+    return "not yet" if holder in recall.silent else ""
+
+
+def answered(said: Sequence[tuple[Lot, int, int]]) -> Answer:
+    """What this institution answered."""
+    value = [
+        {"lot_id": lot.id.hex(), **_lot(lot), "aside": aside, "heard": heard} for lot, aside, heard in said
+    ]
+    if not said:
+        return Answer(value, "No recalled lot is or was here.")
+    lines = [
+        f"lot {lot.lot} of {lot.gtin}: {aside} set aside, {heard} heard of" for lot, aside, heard in said
+    ]
+    return Answer(value, "\n".join(lines))
+
+
+def aside_of(row: Row) -> int:
+    """So many packs are to be taken off the shelf."""
+    return sum(row.packs.get(state, 0) for state in SHELF)
+
+
+def last_day(until_ms: int) -> str:
+    """The day that ends then."""
+    return day_of(until_ms - 1)
+
+
+def _lot(lot: Lot) -> dict[str, Any]:
+    return {"gtin": lot.gtin, "lot": lot.lot, "last_day": last_day(lot.until_ms)}

@@ -1,0 +1,63 @@
+"""Verifying scan after scan: each is answered at once, whatever was wrong with the one before it."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import time
+from collections.abc import AsyncIterator, Sequence
+from typing import Any
+
+import typer
+
+from consilium.appkit.cli.output import Answer, ExitStatus, Report
+from consilium.applications.supply.cli import output
+from consilium.applications.supply.formats.codes import scanned
+from consilium.applications.supply.store.database import Book
+from consilium.applications.supply.workflows.verify import verify
+from consilium.client.session import Session
+from consilium.ledger.errors import Refused
+
+
+async def one(session: Session, book: Book | None, code: str) -> Answer:
+    """What is so with a pack, and all that is known of it. Raises Refused `supply.*` where the code cannot be read."""
+    began_s = time.perf_counter()
+    found = await verify(session, book, scanned(code))
+    value = {**output.value(code, found), "took_ms": round(1000 * (time.perf_counter() - began_s), 1)}
+    return Answer(value, output.shown(found, session.identity), _status(found.against is None))
+
+
+async def many(session: Session, book: Book | None, report: Report, codes: Sequence[str] | None) -> Answer:
+    """The same of several, or of each scan until an empty line. People see a sentence for each, and more where it says
+    no."""
+    values: list[dict[str, Any]] = []
+    async for code in _scans(codes):
+        try:
+            answer = await one(session, book, code)
+        except Refused as refusal:
+            if not refusal.code.startswith("supply."):
+                raise
+            answer = output.unreadable(code, refusal)
+        values.append(answer.value)
+        if not report.as_json:
+            is_fine = answer.status is ExitStatus.OK
+            report.console.print(answer.value["says"] if is_fine else answer.shown, markup=False)
+    bad = sum(not value["may_be_handed_out"] for value in values)
+    told = f"{output.counted(len(values), 'pack')}, {bad or 'none'} of which must not be handed out"
+    return Answer(values, told, _status(not bad))
+
+
+def _status(is_fine: bool) -> ExitStatus:
+    return ExitStatus.OK if is_fine else ExitStatus.REFUSED
+
+
+async def _scans(codes: Sequence[str] | None) -> AsyncIterator[str]:
+    """The codes that were given, or a line for each scan until an empty one."""
+    if codes:
+        for code in codes:
+            yield code
+        return
+    if sys.stdin.isatty():
+        typer.echo("Scan a pack; an empty line ends it.", err=True)
+    while (line := await asyncio.to_thread(sys.stdin.readline)).strip():
+        yield line.rstrip("\r\n")

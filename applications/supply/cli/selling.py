@@ -1,0 +1,59 @@
+"""Handing packs out: what whoever gets them keeps, and the sale itself, by itself or beside another act."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+from consilium.applications.supply import contract
+from consilium.applications.supply.cli import context
+from consilium.applications.supply.model import gs1_keys, serial_lookup
+from consilium.applications.supply.model.events import Dispensing
+from consilium.applications.supply.model.pack_receipts import Note
+from consilium.applications.supply.store.database import Book
+from consilium.applications.supply.workflows.typed_events import Named, as_listed, told
+from consilium.client.session import Session
+
+
+@dataclass(frozen=True, slots=True)
+class Sale:
+    """Packs that are about to be handed out, and the notes of them."""
+
+    book: Book
+    goods: Named
+    notes: list[Note]
+
+    async def sell(self, session: Session) -> None:
+        """Record it. Raises Refused `supply.*` where one of them must not be handed out: then none is sold."""
+        await context.record(session, self.book, told(Dispensing, self.goods, session.clock_ms))
+
+
+async def prepared(session: Session, book: Book, goods: Named) -> Sale:
+    """What whoever gets these goods is to keep. Nothing is sold yet. Raises Refused `supply.expired` where a code says
+    so: of packs from outside, the ledger does not know their last day."""
+    day = datetime.fromtimestamp(await session.tip_ms() / 1000, UTC).date()
+    if goods.first_over is not None and goods.first_over < day:
+        raise contract.EXPIRED(f"its code says {goods.first_over}")
+    goods = goods._replace(items=await as_listed(session, book, goods.items))
+    found: list[tuple[str, str, bytes]] = []
+    for item in goods.items:
+        if isinstance(item, gs1_keys.Pack):
+            pack = await book.pack(item)
+            lot = pack.lot if pack else await _listed(session, item)
+            if lot is not None:
+                found.append((item.gtin, item.serial, lot))
+    for amount in goods.amounts:
+        if isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product):
+            number = amount.of.lot if isinstance(amount.of, gs1_keys.Lot) else None
+            found += [(one.gtin, "", one.id) for one in await book.lots(amount.of.gtin, number)]
+    known = await session.states(contract.LOTS, [lot for _, _, lot in found])
+    notes = [
+        Note(day, (lot, *(one.made_of if one else ())), gtin, serial)
+        for (gtin, serial, lot), one in zip(found, known, strict=True)
+    ]
+    return Sale(book, goods, notes)
+
+
+async def _listed(session: Session, item: gs1_keys.Pack) -> bytes | None:
+    listed = await serial_lookup.find(session, item)
+    return None if listed is None else listed.lot

@@ -1,0 +1,183 @@
+"""Any code of a package, a case or a place, however it was written: what it names, in one form.
+
+    read("urn:epc:id:sgtin:9521001.012345.1001")                    Pack("09521001123457", "1001")
+    read("HTTPS://Packs.example.com/de/01/9521001123457/21/1001")   the same
+    scanned("0109521001123457211001<GS>1728022910LA26")             the same, with its lot and last day
+
+What cannot be read for certain is refused by name. `keys.py` has the form.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from datetime import UTC, date, datetime
+from functools import lru_cache
+from typing import Final
+
+import msgspec
+
+from consilium.applications.supply.errors import (
+    BAD_CODE,
+    COMPRESSED_LINK,
+    NO_KEY,
+    ROUNDED_NUMBER,
+    TOO_LONG,
+    TOO_SHORT,
+)
+from consilium.applications.supply.formats.digital_links import link_fields
+from consilium.applications.supply.formats.gs1_fields import key_of
+from consilium.applications.supply.formats.scans import day_of, fields_of, gtin_of, pzn_of
+from consilium.applications.supply.formats.urns import of_urn
+from consilium.applications.supply.model.gs1_keys import GTIN_DIGITS, SSCC_DIGITS, Key, Other, gtin, number
+from consilium.applications.supply.model.vocabulary import is_uri
+from consilium.ledger.errors import Refused
+
+GTIN_DIGITS_MIN: Final = 7
+"""Of 8, of which the first may be a zero."""
+CODE_CHARS_MAX: Final = 2_048
+"""What GS1 defines is much shorter, but for web addresses."""
+
+_WEB: Final = ("http://", "https://")
+_WITHOUT_SCHEME: Final = re.compile(r"[A-Za-z0-9-]+(?:\.[A-Za-z0-9-]+)*\.[A-Za-z]{2,}(?::[0-9]+)?/")
+"""A web address as browsers show it."""
+_ROUNDED: Final = re.compile(r"[0-9][.,][0-9]+[eE]\+?[0-9]{1,2}")
+_IN_CELL: Final = re.compile(r"""=?"(.*)"|'(.*)""", re.DOTALL)
+"""Quotes and an equals sign, which keep spreadsheets from taking a code for a number."""
+_NUMBER: Final = re.compile(r"[0-9](?:[0-9 \u00a0-]*[0-9])?(?:\.0)?")
+
+
+KEYS_KEPT: Final = 32_768
+"""Events name the same packs again and again, on their way from maker to patient."""
+
+
+class Scan(msgspec.Struct, frozen=True, kw_only=True):
+    """What a code says. What it does not say is empty."""
+
+    key: Key
+    gtin: str = ""
+    serial: str = ""
+    lot: str = ""
+    expiry: date | None = None
+    """The last day on which it may be used."""
+    made: date | None = None
+    sscc: str = ""
+    ppn: str = ""
+    pzn: str = ""
+
+
+def read(text: str) -> Key:
+    """What a code names. Raises as `scanned`."""
+    beginning = text[:8].lower()
+    if len(text) <= CODE_CHARS_MAX and beginning == "urn:epc:":
+        return of_urn(text)
+    return scanned(text).key
+
+
+@lru_cache(maxsize=KEYS_KEPT)
+def identified(uri: str) -> Key:
+    """What an event names: a thing with a key of GS1, or with another name that is a URI.
+
+    Raises Refused `supply.bad_code`, `supply.bad_check_digit`, `supply.too_long`, `supply.too_short` where it has a
+    key of GS1 that is wrong.
+    """
+    uri = uri.strip()
+    beginning = uri[:8].lower()
+    if len(uri) > CODE_CHARS_MAX:
+        raise TOO_LONG(f"{len(uri)} characters; the limit is {CODE_CHARS_MAX}")
+    if beginning == "urn:epc:":
+        return of_urn(uri)
+    if beginning.startswith(_WEB):
+        try:
+            return key_of(link_fields(uri))
+        except Refused as refusal:
+            if refusal.code not in (NO_KEY.code, COMPRESSED_LINK.code):
+                raise
+            return Other(uri)
+    if is_uri(uri):
+        return Other(uri)
+    raise BAD_CODE(f"{uri[:80]!r} is no URI")
+
+
+@lru_cache(maxsize=KEYS_KEPT)
+def link_of(uri: str) -> str | None:
+    """A key of GS1 as a web address on GS1's own site, which is one for all its forms; None for anything else."""
+    if not uri[:8].lower().startswith(("urn:epc:", *_WEB)):
+        return None
+    try:
+        key = identified(uri)
+    except Refused:
+        return None
+    return uri if isinstance(key, Other) and is_uri(key.path) else key.link
+
+
+def scanned(text: str, today: date | None = None) -> Scan:
+    """All that a code says: a scan, a GS1 Digital Link, an EPC URN, or a number that somebody typed.
+
+    Raises Refused `supply.bad_code`, `supply.bad_check_digit`, `supply.bad_date`, `supply.no_key`, `supply.too_long`,
+    `supply.too_short`, `supply.compressed_link`, `supply.lost_separator`, `supply.rounded_number`.
+    """
+    if len(text) > CODE_CHARS_MAX:
+        raise TOO_LONG(f"{len(text)} characters; the limit is {CODE_CHARS_MAX}")
+    text = text.strip("\ufeff \t\r\n")
+    cell = _IN_CELL.fullmatch(text)
+    text = (cell[1] or cell[2] or "") if cell else text
+    if not text.strip():
+        raise BAD_CODE("it is empty")
+    if _WITHOUT_SCHEME.match(text):
+        text = "https://" + text
+    beginning = text[:8].lower()
+    if beginning == "urn:epc:":
+        return _scan(of_urn(text), {}, today)
+    if beginning.startswith(_WEB):
+        fields = link_fields(text)
+    elif _ROUNDED.fullmatch(text):
+        raise ROUNDED_NUMBER(text)
+    elif _NUMBER.fullmatch(text):
+        fields = _of_number(re.sub("[^0-9]", "", text.removesuffix(".0")))
+    else:
+        fields = fields_of(text)
+    if "PPN" in fields:
+        fields = {"01": gtin_of(pzn_of(fields["PPN"])), **fields}
+    return _scan(key_of(fields), fields, today)
+
+
+def _scan(key: Key, fields: dict[str, str], today: date | None) -> Scan:
+    now = today or datetime.now(UTC).date()
+    ppn = fields.get("PPN", "")
+    return Scan(
+        key=key,
+        gtin="" if ppn else getattr(key, "gtin", ""),
+        serial=getattr(key, "serial", ""),
+        lot=fields.get("10", getattr(key, "lot", "")),
+        expiry=day_of(fields["17"], now) if "17" in fields else None,
+        made=day_of(fields["11"], now) if "11" in fields else None,
+        sscc=getattr(key, "sscc", ""),
+        ppn=ppn,
+        pzn=pzn_of(ppn) if ppn else "",
+    )
+
+
+def _of_number(digits: str) -> dict[str, str]:
+    """Digits alone: a GTIN, an SSCC or a scan, each with the leading zeros that a spreadsheet took away."""
+    if len(digits) <= GTIN_DIGITS:
+        if len(digits) < GTIN_DIGITS_MIN:
+            raise TOO_SHORT(f"{digits} has {len(digits)} digits; the shortest product number has 8")
+        return {"01": gtin(digits)}
+    first: Refused | None = None
+    ways: list[tuple[Callable[[str], dict[str, str]], str]] = [(fields_of, digits), (fields_of, "0" + digits)]
+    if len(digits) in (SSCC_DIGITS - 1, SSCC_DIGITS):
+        ways.insert(1 if digits.startswith("01") else 0, (_sscc, digits))
+    for way, text in ways:
+        try:
+            fields = way(text)
+            key_of(fields)
+        except Refused as refusal:
+            first = first or refusal
+        else:
+            return fields
+    raise first or BAD_CODE(digits)
+
+
+def _sscc(digits: str) -> dict[str, str]:
+    return {"00": number(digits, SSCC_DIGITS, "SSCC")}

@@ -1,0 +1,64 @@
+"""GS1 Digital Links: web addresses that hold a code, on GS1's own site or any other.
+
+Source: GS1 Digital Link URI Syntax 1.4.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+from urllib.parse import unquote
+
+from consilium.applications.supply.errors import BAD_CODE, COMPRESSED_LINK, NO_KEY
+from consilium.applications.supply.formats.gs1_fields import PRIMARY, joined
+
+_WORDS: Final = {
+    "gtin": "01",
+    "sscc": "00",
+    "gln": "414",
+    "party": "417",
+    "itip": "8006",
+    "cpid": "8010",
+    "gsrnp": "8017",
+    "gsrn": "8018",
+    "gcn": "255",
+    "gdti": "253",
+    "ginc": "401",
+    "gsin": "402",
+    "grai": "8003",
+    "giai": "8004",
+    "cpv": "22",
+    "lot": "10",
+    "ser": "21",
+    "glnx": "254",
+    "cpsn": "8011",
+    "tpx": "235",
+}
+"""What links of the first edition have in place of application identifiers."""
+_LINK: Final = re.compile(r"https?://[^/?#\s]+(/[^?#]*)?(?:\?([^#]*))?(?:#.*)?", re.IGNORECASE | re.DOTALL)
+_COMPRESSED: Final = re.compile(r"(?=.*[a-z])(?=.*[A-Z])(?=.*[0-9])[A-Za-z0-9_-]{10,}")
+
+
+def link_fields(text: str) -> dict[str, str]:
+    """A GS1 Digital Link on any site, as its fields by application identifier.
+
+    Raises Refused `supply.no_key`, `supply.compressed_link`, `supply.bad_code`.
+    """
+    link = _LINK.fullmatch(text)
+    if link is None:
+        raise BAD_CODE(f"{text[:80]!r} is no web address")
+    parts = [one for one in (link[1] or "").split("/") if one]
+    coded = [_WORDS.get(one.lower(), one) for one in parts]
+    first = next((i for i, one in enumerate(coded) if one in PRIMARY and (len(parts) - i) % 2 == 0), None)
+    if first is None:
+        if parts and _COMPRESSED.fullmatch(parts[-1]):
+            raise COMPRESSED_LINK(text[:200])
+        raise NO_KEY(f"{text[:200]} is no GS1 Digital Link")
+    pairs = list(zip(coded[first::2], parts[first + 1 :: 2], strict=True))
+    if any(not one.isdigit() for one, _ in pairs):
+        raise BAD_CODE(f"{text[:200]}: after the key come application identifiers and their values, in pairs")
+    for one in re.split("[&;]", link[2] or ""):
+        name, _, value = one.partition("=")
+        if name.isdigit() and value:
+            pairs.append((name, value))
+    return joined((name, unquote(value)) for name, value in pairs)

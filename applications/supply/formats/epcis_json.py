@@ -1,0 +1,140 @@
+"""EPCIS 2.0 in JSON and JSON-LD: documents to capture, answers to queries, and single events.
+
+Each event becomes an object with the members of the standard. What a firm adds is named by its namespace,
+`{https://example.com/}colour`, so that it is the same under another prefix and in XML.
+
+Source: EPCIS 2.0, section 10; its JSON schema.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from consilium.applications.supply.formats.problems import Faults, said
+from consilium.applications.supply.model.timestamps import ms_of
+
+Json = dict[str, Any]
+
+_PREFIXES: Final = {
+    "cbv": "https://ref.gs1.org/cbv/",
+    "cbvmda": "urn:epcglobal:cbv:mda",
+    "epcis": "https://ref.gs1.org/epcis/",
+    "gs1": "https://gs1.org/voc/",
+    "rdfs": "http://www.w3.org/2000/01/rdf-schema#",
+}
+"""Those that the context of EPCIS itself declares."""
+_EPCIS: Final = ("epcis:", "https://ref.gs1.org/epcis/", "https://ns.gs1.org/epcis/")
+_REMARKS: Final = frozenset({"rdfs:comment", "comment"})
+
+
+def events_in(value: Any, faults: Faults) -> list[tuple[str, Json]]:
+    """The events of a document, each with its place in it."""
+    if not isinstance(value, dict):
+        faults.add("", "the document is no object")
+        return []
+    if not value.get("@context"):
+        faults.add("@context", "it is missing; EPCIS in JSON begins with it")
+    kind = _kind(value)
+    prefixes = _declared(value.get("@context"), _PREFIXES, "@context", faults)
+    if kind not in ("EPCISDocument", "EPCISQueryDocument"):
+        if "epcisBody" in value or not kind:
+            faults.add("type", f"{said(kind)} is no document of EPCIS")
+            return []
+        return [("event", _event(value, prefixes, "event", faults))]
+    body, place = _body(value, kind, faults)
+    found = []
+    for number, one in enumerate(body):
+        here = f"{place}[{number}]"
+        if isinstance(one, dict):
+            inner = _declared(one.get("@context"), prefixes, f"{here}.@context", faults)
+            found.append((here, _event(one, inner, here, faults)))
+        else:
+            faults.add(here, "it is no object")
+    return found
+
+
+def _kind(value: Json) -> str:
+    kind = value.get("type", value.get("@type"))
+    if not isinstance(kind, str):
+        return ""
+    kind = kind.strip()
+    return next((kind[len(one) :] for one in _EPCIS if kind.startswith(one)), kind)
+
+
+def _body(value: Json, kind: str, faults: Faults) -> tuple[list[Any], str]:
+    if kind == "EPCISDocument":
+        if not isinstance(value.get("schemaVersion"), str):
+            faults.add("schemaVersion", "it is missing")
+        require_created(value.get("creationDate"), faults)
+    body = value.get("epcisBody")
+    if kind == "EPCISQueryDocument" and isinstance(body, dict):
+        results = body.get("queryResults")
+        body = results.get("resultsBody") if isinstance(results, dict) else None
+    if not isinstance(body, dict):
+        faults.add("epcisBody", "it is missing: the document has no events")
+        return [], ""
+    if "event" in body and "eventList" not in body:
+        return [body["event"]], "event"
+    if not isinstance(body.get("eventList"), list):
+        faults.add("eventList", "it is missing, or no list")
+        return [], ""
+    return body["eventList"], "eventList"
+
+
+def require_created(text: Any, faults: Faults) -> None:
+    """A document says when it was made."""
+    if text is None:
+        faults.add("creationDate", "it is missing")
+    elif not isinstance(text, str) or ms_of(text) is None:
+        faults.add("creationDate", f"{said(text)} is no date with a time and an offset")
+
+
+def _declared(context: Any, known: Mapping[str, str], place: str, faults: Faults) -> Mapping[str, str]:
+    """The prefixes of namespaces that hold within a context."""
+    found = dict(known)
+    for one in context if isinstance(context, list) else [context]:
+        if isinstance(one, dict):
+            for name, target in one.items():
+                address = target.get("@id") if isinstance(target, dict) else target
+                if isinstance(address, str) and name not in _PREFIXES:
+                    found[name] = address
+        elif one is not None and not isinstance(one, str):
+            faults.add(place, "it has what is neither a web address nor an object")
+    return found
+
+
+def _event(value: Json, prefixes: Mapping[str, str], place: str, faults: Faults) -> Json:
+    event: Json = _named(value, prefixes, place, faults)
+    event.pop("@context", None)
+    event["type"] = _kind(value)
+    event.pop("@type", None)
+    return event
+
+
+def _named(value: Any, prefixes: Mapping[str, str], place: str, faults: Faults) -> Any:
+    """The same with full names in place of those with a prefix."""
+    if isinstance(value, list):
+        if value and isinstance(value[0], str) and all(isinstance(one, str) for one in value):
+            return value
+        return [_named(one, prefixes, f"{place}[{number}]", faults) for number, one in enumerate(value)]
+    if not isinstance(value, dict):
+        return value
+    found = {}
+    for name, one in value.items():
+        if name in _REMARKS:
+            continue
+        if ":" in name:
+            prefix, _, local = name.partition(":")
+            if local.startswith("//"):
+                space, _, local = name.rpartition("/")
+                full = f"{{{space}/}}{local}"
+            elif prefix in prefixes:
+                full = f"{{{prefixes[prefix]}}}{local}"
+            else:
+                faults.add(f"{place}.{name:.80}", f"the context declares no {prefix[:40]!r}")
+                continue
+            found[full] = _named(one, prefixes, f"{place}.{name:.80}", faults)
+        else:
+            found["id" if name == "@id" else name] = _named(one, prefixes, f"{place}.{name:.80}", faults)
+    return found

@@ -1,0 +1,215 @@
+"""EPCIS 1.2 and 2.0 in XML, as the objects that `epcis_json.py` makes of the same events.
+
+What later editions added stands in 1.2 within `extension` and `baseExtension`, one in another; here it stands where it
+belongs. A document type is refused, so no entity can reach for another file, or unfold into gigabytes.
+
+Source: EPCIS 1.2 and 2.0, section 9, and their XML schemas.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from decimal import Decimal
+from typing import Any, Final
+
+from consilium.applications.supply.formats.epcis_json import Json, require_created
+from consilium.applications.supply.formats.problems import Faults, said
+from consilium.formats.fhir.xml import parse, parser_for
+from consilium.ledger.errors import Refused
+
+DOCUMENTS: Final = {
+    "EPCISDocument": "urn:epcglobal:epcis:xsd:",
+    "EPCISQueryDocument": "urn:epcglobal:epcis-query:xsd:",
+}
+"""The first elements that are read, and how their namespaces begin."""
+
+_WRAPPERS: Final = frozenset({"extension", "baseExtension"})
+_LISTS_OF_KEYS: Final = frozenset({"epcList", "inputEPCList", "outputEPCList", "childEPCs"})
+_QUANTITIES: Final = frozenset(
+    {"quantityList", "childQuantityList", "inputQuantityList", "outputQuantityList"}
+)
+_TYPED: Final = {
+    "bizTransactionList": "bizTransaction",
+    "sourceList": "source",
+    "destinationList": "destination",
+}
+_DECIMAL: Final = re.compile(r"[+-]?(?:[0-9]{1,40}(?:\.[0-9]{0,40})?|\.[0-9]{1,40})")
+_INSTANCE: Final = "http://www.w3.org/2001/XMLSchema-instance|"
+
+
+@dataclass(slots=True)
+class _Element:
+    name: str
+    """As in `{namespace}name`. What EPCIS defines has no namespace below the root; where a system gives it the root's,
+    that is left out."""
+    attributes: dict[str, str]
+    children: list[_Element] = field(default_factory=list)
+    parts: list[str] = field(default_factory=list)
+
+    @property
+    def text(self) -> str:
+        return "".join(self.parts).strip()
+
+    def inner(self) -> Iterator[_Element]:
+        """What is in it, out of the wrappers for later editions."""
+        for one in self.children:
+            if one.name in _WRAPPERS:
+                yield from one.inner()
+            else:
+                yield one
+
+    def first(self, name: str) -> _Element | None:
+        """The first element within it of that name."""
+        return next((one for one in self.inner() if one.name == name), None)
+
+
+def events_in(text: bytes, elements_max: int, depth_max: int, faults: Faults) -> list[tuple[str, Json]]:
+    """The events of a document in UTF-8, each with its place in it.
+
+    Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`.
+    """
+    root = _Tree(elements_max, depth_max).root(text)
+    space, _, kind = root.name.removeprefix("{").rpartition("}")
+    if not space.startswith(DOCUMENTS.get(kind, "?")):
+        faults.add("", f"its first element is {said(kind)}, which is no document of EPCIS")
+        return []
+    if kind == "EPCISDocument":
+        if not root.attributes.get("schemaVersion"):
+            faults.add("schemaVersion", "it is missing")
+        require_created(root.attributes.get("creationDate"), faults)
+    body = root.first("EPCISBody")
+    for name in ("QueryResults", "resultsBody") if kind == "EPCISQueryDocument" else ():
+        body = body and next((one for one in body.inner() if one.name.rpartition("}")[2] == name), None)
+    events = body and body.first("EventList")
+    if events is None:
+        faults.add("EventList", "it is missing: the document has no events")
+        return []
+    found = []
+    for number, one in enumerate(events.inner()):
+        place = f"eventList[{number}]"
+        found.append((place, {**_members(one, place, faults), "type": one.name}))
+    return found
+
+
+def _members(element: _Element, place: str, faults: Faults) -> Json:
+    found: Json = {}
+    for one in element.inner():
+        if one.name.startswith("{"):
+            _add(found, one.name, _added(one))
+        elif one.name in found:
+            faults.add(f"{place}.{one.name}", "it comes twice")
+        else:
+            found[one.name] = _member(one, f"{place}.{one.name}", faults)
+    return found
+
+
+def _member(one: _Element, place: str, faults: Faults) -> Any:
+    name = one.name
+    if name in _LISTS_OF_KEYS:
+        return [inner.text for inner in one.inner()]
+    if name in _QUANTITIES:
+        return [_quantity(_members(inner, place, faults)) for inner in one.inner()]
+    if name in _TYPED:
+        return [_plain(inner.attributes) | {_TYPED[name]: inner.text} for inner in one.inner()]
+    if name == "persistentDisposition":
+        return {
+            kind: [inner.text for inner in one.inner() if inner.name == kind] for kind in ("set", "unset")
+        }
+    if name == "correctiveEventIDs":
+        return [inner.text for inner in one.inner()]
+    if name == "sensorElementList":
+        return [_sensor(inner) for inner in one.inner()]
+    if name == "ilmd":
+        return _added(one) or {}
+    if one.children:
+        return _members(one, place, faults)
+    return one.text
+
+
+def _sensor(element: _Element) -> Json:
+    found: Json = {"sensorReport": []}
+    for one in element.inner():
+        if one.name == "sensorReport":
+            found["sensorReport"].append(_plain(one.attributes))
+        elif one.name == "sensorMetadata":
+            found[one.name] = _plain(one.attributes)
+        else:
+            _add(found, one.name, _added(one))
+    return found
+
+
+def _quantity(found: Json) -> Json:
+    text = found.get("quantity")
+    if isinstance(text, str) and _DECIMAL.fullmatch(text):
+        found["quantity"] = Decimal(text)
+    return found
+
+
+def _added(element: _Element) -> Any:
+    """What a firm or a vocabulary adds: text, or an object."""
+    found: Json = dict(_plain(element.attributes))
+    for one in element.inner():
+        _add(found, one.name, _added(one))
+    return found or element.text
+
+
+def _add(found: Json, name: str, value: Any) -> None:
+    if name not in found:
+        found[name] = value
+    elif isinstance(found[name], list):
+        found[name].append(value)
+    else:
+        found[name] = [found[name], value]
+
+
+def _plain(attributes: dict[str, str]) -> dict[str, str]:
+    return {_full(name): text for name, text in attributes.items() if not name.startswith(_INSTANCE)}
+
+
+def _full(name: str) -> str:
+    space, mark, local = name.rpartition("|")
+    return f"{{{space}}}{local}" if mark else name
+
+
+class _Tree:
+    """Reads the elements of a document, within limits."""
+
+    def __init__(self, elements_max: int, depth_max: int) -> None:
+        self._elements_max = elements_max
+        self._depth_max = depth_max
+        self._count = 0
+        self._open: list[_Element] = []
+        self._root: _Element | None = None
+
+    def root(self, text: bytes) -> _Element:
+        """The first element. Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`."""
+        parser = parser_for(self._begin, self._end)
+        parser.buffer_text = True
+        parser.CharacterDataHandler = self._said
+        parse(parser, text)
+        if self._root is None:
+            raise Refused("bundle.not_xml", "it has no element")
+        return self._root
+
+    def _begin(self, name: str, attributes: dict[str, str]) -> None:
+        self._count += 1
+        if self._count > self._elements_max:
+            raise Refused("bundle.oversized", f"the document has more than {self._elements_max} elements")
+        if len(self._open) >= self._depth_max:
+            raise Refused("bundle.too_deep", f"the document nests more than {self._depth_max} levels deep")
+        space, _, local = name.rpartition("|")
+        is_own = bool(self._open) and space.startswith(tuple(DOCUMENTS.values()))
+        element = _Element(local if is_own else _full(name), attributes)
+        if self._open:
+            self._open[-1].children.append(element)
+        else:
+            self._root = element
+        self._open.append(element)
+
+    def _end(self, name: str) -> None:
+        self._open.pop()
+
+    def _said(self, text: str) -> None:
+        self._open[-1].parts.append(text)

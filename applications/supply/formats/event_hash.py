@@ -1,0 +1,180 @@
+"""The event hash of CBV 2.0: one event has one, in whatever order, form or time zone it is written.
+
+It tells an event that came before from another, where no event id does. An error declaration repeats the event that it
+takes back, so the declaration itself does not count, nor do the event's id and when somebody stored it.
+
+The standard orders the lists of business transactions, sources and destinations otherwise than its reference
+implementation, whose hashes are in use as event ids. Here is the implementation's order.
+
+Sources: CBV 2.0, section 8.9; epcis-event-hash-generator of October 2025.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Iterator, Mapping
+from decimal import Decimal
+from typing import Any, Final
+
+from consilium.applications.supply.formats.codes import link_of
+from consilium.applications.supply.model.timestamps import utc
+from consilium.applications.supply.model.vocabulary import (
+    DISPOSITIONS,
+    PARTIES,
+    STEPS,
+    TRANSACTIONS,
+    Vocabulary,
+    measurement,
+)
+
+_NUMBER: Final = re.compile(r"([+-]?)0*([0-9]+)(?:\.([0-9]*?)0*)?")
+_APART: Final = frozenset({"errorDeclaration", "eventID", "recordTime", "type"})
+
+_FIRST: Final = (
+    "eventTime",
+    "eventTimeZoneOffset",
+    "certificationInfo",
+    "parentID",
+    "epcList",
+    "inputEPCList",
+    "childEPCs",
+    "quantityList",
+    "childQuantityList",
+    "inputQuantityList",
+    "outputEPCList",
+    "outputQuantityList",
+    "action",
+    "transformationID",
+    "bizStep",
+    "disposition",
+    "persistentDisposition",
+    "readPoint",
+    "bizLocation",
+    "sensorElementList",
+)
+"""The members that come first, in this order. The others follow in the order of their text."""
+_INSIDE: Final[Mapping[str, tuple[str, ...]]] = {
+    "quantityElement": ("epcClass", "quantity", "uom"),
+    "persistentDisposition": ("set", "unset"),
+    "readPoint": ("id",),
+    "bizLocation": ("id",),
+    "bizTransaction": ("type", "bizTransaction"),
+    "source": ("type", "source"),
+    "destination": ("type", "destination"),
+    "sensorElement": ("sensorMetadata", "sensorReport"),
+    "sensorMetadata": (
+        "time",
+        "startTime",
+        "endTime",
+        "deviceID",
+        "deviceMetadata",
+        "rawData",
+        "dataProcessingMethod",
+        "bizRules",
+    ),
+    "sensorReport": (
+        "type",
+        "exception",
+        "deviceID",
+        "deviceMetadata",
+        "rawData",
+        "dataProcessingMethod",
+        "time",
+        "microorganism",
+        "chemicalSubstance",
+        "value",
+        "component",
+        "stringValue",
+        "booleanValue",
+        "hexBinaryValue",
+        "uriValue",
+        "minValue",
+        "maxValue",
+        "meanValue",
+        "sDev",
+        "percRank",
+        "percValue",
+        "uom",
+        "coordinateReferenceSystem",
+    ),
+}
+"""The same for what stands within a member."""
+_ITEM: Final = {
+    **dict.fromkeys(("epcList", "inputEPCList", "outputEPCList", "childEPCs"), "epc"),
+    **dict.fromkeys(
+        ("quantityList", "childQuantityList", "inputQuantityList", "outputQuantityList"), "quantityElement"
+    ),
+    "bizTransactionList": "bizTransaction",
+    "sourceList": "source",
+    "destinationList": "destination",
+    "sensorElementList": "sensorElement",
+}
+"""What an item of each list is called."""
+_UNNAMED: Final = frozenset({"bizTransaction", "source", "destination"})
+"""Items that count without their own name, for their value has it."""
+_TIMES: Final = frozenset({"eventTime", "time", "startTime", "endTime"})
+_WORDS: Final[Mapping[tuple[str, str], Vocabulary]] = {
+    ("", "bizStep"): STEPS,
+    ("", "disposition"): DISPOSITIONS,
+    ("persistentDisposition", "set"): DISPOSITIONS,
+    ("persistentDisposition", "unset"): DISPOSITIONS,
+    ("bizTransaction", "type"): TRANSACTIONS,
+    ("source", "type"): PARTIES,
+    ("destination", "type"): PARTIES,
+}
+
+_MEASUREMENTS: Final = frozenset({("sensorReport", "type"), ("sensorReport", "exception")})
+
+
+def event_hash(event: Mapping[str, Any]) -> str:
+    """The hash of an event, in the form in which CBV uses it as an event id."""
+    return f"ni:///sha-256;{hashlib.sha256(hashed_text(event).encode()).hexdigest()}?ver=CBV2.0"
+
+
+def hashed_text(event: Mapping[str, Any]) -> str:
+    """What is hashed: all that the event says, in one order."""
+    first = "".join(_text("", name, event[name]) for name in _FIRST if name in event)
+    others = sorted(
+        _text("", name, event[name]) for name in event if name not in _APART and name not in _FIRST
+    )
+    return f"eventType={event['type']}{first}{''.join(others)}"
+
+
+def _text(around: str, name: str, value: Any) -> str:
+    """A member: its name, and what it says. What says nothing does not count."""
+    if isinstance(value, list):
+        item = _ITEM.get(name)
+        inner = "".join(sorted(_text("" if item else around, item or name, one) for one in value))
+        return f"{name}{inner}" if item and inner else inner
+    if isinstance(value, dict):
+        inner = "".join(_members(name, value))
+        return inner if name in _UNNAMED or not inner else f"{name}{inner}"
+    said = _value(around, name, value)
+    return f"{name}={said}" if said else ""
+
+
+def _members(name: str, value: Mapping[str, Any]) -> Iterator[str]:
+    known = _INSIDE.get(name, ())
+    yield from (_text(name, one, value[one]) for one in known if one in value)
+    yield from sorted(_text(name, one, value[one]) for one in value if one not in known)
+
+
+def _value(around: str, name: str, value: Any) -> str:
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    text = f"{value:f}" if isinstance(value, Decimal) else str(value).strip()
+    if name == "epc":
+        return link_of(text) or text
+    if name in _TIMES:
+        return utc(text)
+    vocabulary = _WORDS.get((around, name))
+    if vocabulary is not None:
+        return vocabulary.address(vocabulary.word(text) or text)
+    if (around, name) in _MEASUREMENTS:
+        return measurement(text)
+    number = _NUMBER.fullmatch(text)
+    if number is not None:
+        sign, whole, part = number.groups("")
+        return ("-" if sign == "-" else "") + whole + (f".{part}" if part else "")
+    return link_of(text) or text

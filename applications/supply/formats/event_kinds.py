@@ -1,0 +1,283 @@
+"""Which kind of event it is that a document tells, from its type, its action, its business step and its disposition.
+
+The action counts before the step: `ADD` brings packs into being and `DELETE` ends them, whatever a firm calls the work.
+A hand-over counts before the state of the goods: recalled packs travel back, and change hands on the way.
+
+Sources: EPCIS 2.0, section 7.4; CBV 2.0, section 7.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from consilium.applications.supply.formats.epcis_json import Json
+from consilium.applications.supply.formats.event_hash import event_hash
+from consilium.applications.supply.formats.event_members import Written, gln_at, key_at
+from consilium.applications.supply.formats.problems import Faults, said
+from consilium.applications.supply.model.events import (
+    Commissioning,
+    Decommissioning,
+    Destroying,
+    Dispensing,
+    ErrorDeclaration,
+    Event,
+    Hold,
+    Observation,
+    Packing,
+    Recall,
+    Receiving,
+    Shipping,
+    Transformation,
+    Unpacking,
+    VoidShipping,
+)
+from consilium.applications.supply.model.gs1_keys import Case, Lot, Pack, Product
+from consilium.applications.supply.model.vocabulary import (
+    DISPOSITIONS,
+    ERRORS,
+    PARTIES,
+    STEPS,
+    TRANSACTIONS,
+    is_uri,
+)
+
+ACTIONS: Final = ("ADD", "OBSERVE", "DELETE")
+BLOCKED: Final = frozenset(
+    (
+        "damaged",
+        "disposed",
+        "expired",
+        "mismatch_class",
+        "mismatch_instance",
+        "no_pedigree_match",
+        "non_conformant",
+        "non_sellable_other",
+        "stolen",
+    )
+)
+"""Dispositions in which nobody may be given a pack."""
+GIVEN: Final = ("dispensing", "retail_selling")
+
+_EVERY: Final = frozenset(
+    (
+        "type",
+        "eventTime",
+        "recordTime",
+        "eventTimeZoneOffset",
+        "eventID",
+        "certificationInfo",
+        "errorDeclaration",
+        "bizStep",
+        "disposition",
+        "persistentDisposition",
+        "readPoint",
+        "bizLocation",
+        "bizTransactionList",
+        "sourceList",
+        "destinationList",
+        "sensorElementList",
+    )
+)
+_AGGREGATION: Final = _EVERY | {"action", "parentID", "childEPCs", "childQuantityList"}
+_MEMBERS: Final = {
+    "ObjectEvent": _EVERY | {"action", "epcList", "quantityList", "ilmd"},
+    "AggregationEvent": _AGGREGATION,
+    "AssociationEvent": _AGGREGATION,
+    "TransactionEvent": _EVERY | {"action", "parentID", "epcList", "quantityList"},
+    "TransformationEvent": _EVERY
+    | {
+        "inputEPCList",
+        "inputQuantityList",
+        "outputEPCList",
+        "outputQuantityList",
+        "transformationID",
+        "ilmd",
+    },
+}
+"""The members that each type of event may have, beside those that a firm adds."""
+
+
+def event_of(event: Json, number: int, place: str, faults: Faults) -> Event | ErrorDeclaration | None:
+    """An event of a document, whose faults are noted; None where its type is none."""
+    written = Written(event, place, faults)
+    kind = event["type"]
+    if kind not in _MEMBERS and not kind.startswith("{") and not is_uri(kind):
+        written.fault("type", f"{said(kind)} is no type of event" if kind else "it is missing")
+        return None
+    for name in event:
+        if not name.startswith("{") and name not in _MEMBERS.get(kind, event):
+            written.fault(name[:80], f"no {kind} has such a member")
+    told = _told(written, number)
+    match kind:
+        case "ObjectEvent":
+            found = _object(written, told)
+        case "AggregationEvent":
+            found = _aggregation(written, told)
+        case "TransformationEvent":
+            found = _transformation(written, told)
+        case _:
+            found = _other(written, told)
+    if not isinstance(found, Observation):
+        _require_levels(written)
+    declaration = written.inner("errorDeclaration")
+    if declaration is None:
+        return found
+    return ErrorDeclaration(
+        event=found,
+        declared_ms=declaration.moment("declarationTime"),
+        reason=declaration.word("reason", ERRORS),
+        instead=declaration.uris("correctiveEventIDs"),
+    )
+
+
+def _require_levels(written: Written) -> None:
+    """What is acted on is one thing, or so much of a kind. Taken for each other, one pack would be its whole lot."""
+    for name in ("epcList", "childEPCs", "inputEPCList", "outputEPCList"):
+        for number, uri in enumerate(_list(written.event, name)):
+            if isinstance(key_at(uri), Lot | Product):
+                written.fault(
+                    f"{name}[{number}]",
+                    f"{said(uri)} is a kind of thing: say it with a quantity",
+                )
+    for name in ("quantityList", "childQuantityList", "inputQuantityList", "outputQuantityList"):
+        for number, one in enumerate(_list(written.event, name)):
+            uri = one.get("epcClass") if isinstance(one, dict) else None
+            if isinstance(key_at(uri), Pack | Case):
+                written.fault(f"{name}[{number}].epcClass", f"{said(uri)} is one thing, and has no quantity")
+
+
+def _list(event: Json, name: str) -> list[Any]:
+    value = event.get(name)
+    return value if isinstance(value, list) else []
+
+
+def _told(written: Written, number: int) -> dict[str, Any]:
+    """What every event says, and what is looked at in each although nothing here depends on it."""
+    if "recordTime" in written.event:
+        written.moment("recordTime")
+    written.require_offset("eventTimeZoneOffset")
+    written.typed("bizTransactionList", "bizTransaction", TRANSACTIONS, needs_type=False)
+    read_point, location = written.point("readPoint"), written.point("bizLocation")
+    digest = event_hash(written.event)
+    return {
+        "number": number,
+        "id": written.uri("eventID") or digest,
+        "hash": digest,
+        "time_ms": written.moment("eventTime"),
+        "place": read_point or location,
+        "step": written.word("bizStep", STEPS),
+        "disposition": written.word("disposition", DISPOSITIONS),
+    }
+
+
+def _object(written: Written, told: dict[str, Any]) -> Event:
+    action = _action(written)
+    items = written.keys("epcList")
+    amounts, measured = written.amounts("quantityList")
+    if not any(name in written.event for name in ("epcList", "quantityList", "sensorElementList")):
+        written.fault("epcList", "it is missing, and quantityList too: the event is about nothing")
+    if action != "ADD" and "ilmd" in written.event:
+        written.fault("ilmd", "only events with action ADD say what a thing is from its beginning on")
+    told |= {"items": items, "amounts": amounts, "measured": measured}
+    if action == "ADD":
+        lot, last_day = written.lot()
+        return Commissioning(**told, lot=lot, last_day=last_day)
+    return _seen(written, told, is_end=action == "DELETE")
+
+
+def _aggregation(written: Written, told: dict[str, Any]) -> Event:
+    action = _action(written)
+    case = written.key("parentID")
+    items = written.keys("childEPCs")
+    amounts, measured = written.amounts("childQuantityList")
+    if action in ("ADD", "DELETE") and "parentID" not in written.event:
+        written.fault("parentID", f"it is missing, and action {action} needs it")
+    if action == "ADD" and not (items or amounts or measured):
+        written.fault("childEPCs", "nothing is packed: it is missing, and childQuantityList too")
+    if case is not None and case in items:
+        written.fault("childEPCs", f"{case} would be packed into itself")
+    if action == "OBSERVE" or case is None:
+        # What happens to a case happens to all that is in it.
+        seen = (
+            {"items": items, "amounts": amounts, "measured": measured} if case is None else {"items": (case,)}
+        )
+        return _seen(written, told | seen, is_end=False)
+    told |= {"items": items, "amounts": amounts, "measured": measured}
+    return Packing(**told, case=case) if action == "ADD" else Unpacking(**told, case=case)
+
+
+def _transformation(written: Written, told: dict[str, Any]) -> Event:
+    used, made = written.keys("inputEPCList"), written.keys("outputEPCList")
+    used_amounts, used_measured = written.amounts("inputQuantityList")
+    made_amounts, made_measured = written.amounts("outputQuantityList")
+    is_part = bool(written.uri("transformationID"))
+    has_used, has_made = (
+        bool(used or used_amounts or used_measured),
+        bool(made or made_amounts or made_measured),
+    )
+    if not (has_used or has_made) or not (is_part or (has_used and has_made)):
+        missing = "outputEPCList" if has_used else "inputEPCList"
+        written.fault(missing, "something is used up, and something made of it: one of both is missing")
+    lot, last_day = written.lot()
+    return Transformation(
+        **told,
+        items=used,
+        amounts=used_amounts,
+        measured=used_measured,
+        made=made,
+        made_amounts=made_amounts,
+        made_measured=made_measured,
+        lot=lot,
+        last_day=last_day,
+    )
+
+
+def _other(written: Written, told: dict[str, Any]) -> Event:
+    """What says which order goods belong to, which sensor is on them, or what a firm made up."""
+    if "action" in written.event or written.event["type"] in _MEMBERS:
+        _action(written)
+    name = "childEPCs" if "childEPCs" in written.event else "epcList"
+    return Observation(**told, items=written.keys(name))
+
+
+def _seen(written: Written, told: dict[str, Any], is_end: bool) -> Event:
+    step, state = told["step"], told["disposition"]
+    sources = written.typed("sourceList", "source", PARTIES, needs_type=True)
+    destinations = written.typed("destinationList", "destination", PARTIES, needs_type=True)
+    lasting = written.inner("persistentDisposition")
+    begun = lasting.words("set", DISPOSITIONS) if lasting else ()
+    ended = lasting.words("unset", DISPOSITIONS) if lasting else ()
+    if step == "destroying" or (is_end and state == "destroyed"):
+        return Destroying(**told)
+    if step in GIVEN or (is_end and state in ("dispensed", "retail_sold")):
+        return Dispensing(**told, is_part=state == "partially_dispensed")
+    if is_end or step == "decommissioning":
+        return Decommissioning(**told)
+    if step == "shipping":
+        receiver = _party(destinations)
+        return Shipping(**told, sender=_party(sources), receiver=receiver, is_return=state == "returned")
+    if step == "void_shipping":
+        return VoidShipping(**told)
+    if step == "receiving":
+        return Receiving(**told, sender=_party(sources), is_return=state == "returned")
+    if "recalled" in (state, *begun, *ended):
+        return Recall(**told, is_lifted="recalled" in ended)
+    reason = next((one for one in (*begun, state, *ended) if one in BLOCKED), "")
+    return Hold(**told, reason=reason, is_lifted=reason in ended) if reason else Observation(**told)
+
+
+def _action(written: Written) -> str:
+    action = written.text("action")
+    if action not in ACTIONS and (action or "action" not in written.event):
+        written.fault(
+            "action", f"{said(action)} is none of {', '.join(ACTIONS)}" if action else "it is missing"
+        )
+    return action
+
+
+def _party(named: dict[str, str]) -> str:
+    """The GLN of who has the goods; where only an owner or a place is named, of that."""
+    for kind in ("possessing_party", "owning_party", "location"):
+        if named.get(kind):
+            return gln_at(named[kind])
+    return ""

@@ -1,0 +1,128 @@
+"""EPC URNs, as in `urn:epc:id:sgtin:9521001.012345.1001`: how EPCIS has named things for twenty years.
+
+Source: EPC Tag Data Standard 2.0, section 6.
+"""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+from typing import Final
+from urllib.parse import unquote
+
+import msgspec
+
+from consilium.applications.supply.errors import BAD_CODE, TOO_LONG, TOO_SHORT
+from consilium.applications.supply.model.gs1_keys import (
+    LOT_CHARS_MAX,
+    PART_CHARS_MAX,
+    SERIAL_CHARS_MAX,
+    Case,
+    Key,
+    Lot,
+    Other,
+    Pack,
+    Party,
+    Place,
+    Product,
+    check_digit,
+    quoted,
+    written,
+)
+
+
+class _Scheme(msgspec.Struct, frozen=True):
+    """How a scheme writes a key: the application identifier, how many digits stand before the check digit, and whether
+    the first digit of the reference goes before the company prefix."""
+
+    code: str
+    digits: int = 0
+    is_turned: bool = False
+    serial: str = ""
+    """The application identifier of what follows the number; nothing where it is part of the number's own."""
+
+
+_SCHEMES: Final = {
+    "sgtin": _Scheme("01", 13, True, "21"),
+    "lgtin": _Scheme("01", 13, True, "10"),
+    "upui": _Scheme("01", 13, True, "235"),
+    "itip": _Scheme("8006", 13, True, "21"),
+    "sscc": _Scheme("00", 17, True),
+    "sgln": _Scheme("414", 12, False, "254"),
+    "pgln": _Scheme("417", 12),
+    "grai": _Scheme("8003", 12),
+    "gdti": _Scheme("253", 12),
+    "sgcn": _Scheme("255", 12),
+    "gsrn": _Scheme("8018", 17),
+    "gsrnp": _Scheme("8017", 17),
+    "gsin": _Scheme("402", 16),
+    "giai": _Scheme("8004"),
+    "ginc": _Scheme("401"),
+    "cpi": _Scheme("8010", 0, False, "8011"),
+}
+_URN: Final = re.compile(r"urn:epc:(id|class|idpat):([a-z]+):([^.]*)\.([^.]*)(?:\.(.*))?", re.IGNORECASE)
+_PREFIX_DIGITS: Final = range(6, 13)
+_WHOLE_KIND: Final = "*"
+"""What stands for the serial number where all things of a kind are meant."""
+
+
+def of_urn(text: str) -> Key:
+    """What an EPC URN names. Raises Refused `supply.bad_code`, `supply.too_long`, `supply.too_short`."""
+    parts = _URN.fullmatch(text)
+    if parts is None:
+        raise BAD_CODE(f"{text[:80]!r} is no EPC URN")
+    form, name, prefix, reference, serial = parts.groups("")
+    name = name.lower()
+    scheme = _SCHEMES.get(name)
+    if scheme is None:
+        return Other(text)
+    if "%" in serial:
+        serial = unquote(serial)
+    if scheme.digits:
+        known = _from_prefix(prefix, reference, scheme.digits, scheme.is_turned)
+    else:
+        known = _with_prefix(prefix, unquote(reference))
+    match name:
+        case "sgtin" if serial != _WHOLE_KIND or form.lower() == "id":
+            return Pack(known, written(serial, SERIAL_CHARS_MAX, "serial number"))
+        case "sgtin":
+            return Product(known)
+        case "lgtin":
+            return Lot(known, written(serial, LOT_CHARS_MAX, "lot number"))
+        case "sscc":
+            return Case(known)
+        case "sgln":
+            return Place(known, "" if serial == "0" else written(serial, PART_CHARS_MAX, "part"))
+        case "pgln":
+            return Party(known)
+    return _other(scheme, known, "" if serial == _WHOLE_KIND and form.lower() == "idpat" else serial)
+
+
+def _other(scheme: _Scheme, known: str, serial: str) -> Other:
+    if scheme.code == "8006":  # a piece of a set: its place and their count belong to the number
+        piece, total, serial = (*serial.split(".", 2), "", "")[:3]
+        known, serial = known + piece + total, serial.removesuffix(_WHOLE_KIND)
+    elif scheme.code == "8003":
+        known = "0" + known
+    if scheme.serial and serial:
+        return Other(f"{scheme.code}/{quoted(known)}/{scheme.serial}/{quoted(serial)}")
+    return Other(f"{scheme.code}/{quoted(known + serial)}")
+
+
+def _with_prefix(prefix: str, reference: str) -> str:
+    if not (prefix.isascii() and prefix.isdigit()) or len(prefix) not in _PREFIX_DIGITS:
+        raise BAD_CODE(f"{prefix[:40]!r} is no company prefix of 6 to 12 digits")
+    return prefix + reference
+
+
+@lru_cache(maxsize=4_096)
+def _from_prefix(prefix: str, reference: str, digits: int, is_turned: bool) -> str:
+    """The number as it is printed: with its check digit, and no sign of where the company prefix ends."""
+    both = _with_prefix(prefix, reference)
+    if not (both.isascii() and both.isdigit()):
+        raise BAD_CODE(f"{prefix}.{reference[:40]} has other characters than digits")
+    if len(both) != digits:
+        refusal = TOO_SHORT if len(both) < digits else TOO_LONG
+        raise refusal(f"{prefix}.{reference} has {len(both)} digits, not {digits}: leading zeros count here")
+    plain = reference[:1] + prefix + reference[1:] if is_turned else both
+    return plain + check_digit(plain)

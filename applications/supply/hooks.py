@@ -1,0 +1,19 @@
+"""What other applications do with packs in one transaction with their own acts (`appkit.hooks`)."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+
+from consilium.appkit.cli.nodes import Node
+from consilium.applications.supply.cli import context, selling
+from consilium.applications.supply.workflows import typed_events
+from consilium.client.session import Session
+
+
+@asynccontextmanager
+async def packs(session: Session, chosen: Node, codes: Sequence[str]) -> AsyncIterator[selling.Sale]:
+    """Packs that are about to be handed out."""
+    named = typed_events.named(codes)
+    async with context.opened(chosen, None) as book:
+        yield await selling.prepared(session, book, named)

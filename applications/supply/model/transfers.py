@@ -1,0 +1,166 @@
+"""What events become on the ledger: operations on lots and numbers of packs. Those of several events that do the same
+go as one, as a maker's makes of one lot do."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import Final, NamedTuple, TypeAlias
+
+import msgspec
+
+from consilium.applications.supply import contract
+from consilium.applications.supply.contract import Goods
+from consilium.applications.supply.contract.packs import Span
+from consilium.contracts import registry
+from consilium.ledger.transaction import Operation
+
+SPANS_TOGETHER: Final = 1_000
+"""Of one operation: its body has room for more."""
+
+
+class Places(NamedTuple):
+    """Packs of lots: those that are told apart by their numbers, others by how many."""
+
+    numbered: dict[bytes, list[int]]
+    counted: dict[bytes, int]
+
+    def __bool__(self) -> bool:
+        return bool(self.numbered or self.counted)
+
+
+class Move(NamedTuple):
+    """`kind` is one of the operations that name goods; `of` says what else it names: a shipment, or why."""
+
+    kind: str
+    of: tuple[Hashable, ...]
+    places: Places
+
+
+Act: TypeAlias = Move | contract.Make | contract.Recall | contract.Lift | contract.Describe
+
+
+@dataclass
+class Sent:
+    """A shipment that is made ready: to whom, and whether it goes back."""
+
+    to: bytes
+    is_return: bool
+    packs: int = 0
+    lots: set[bytes] = field(default_factory=set)
+    text: bytes | None = None
+
+
+Shipments: TypeAlias = Mapping[bytes, Sent]
+
+
+ORDER: Final = ("receive", "remove", "sell", "send")
+"""What is done first for packs of which several events tell: they come here before they leave."""
+
+
+def joined(acts: Iterable[Act]) -> list[Act]:
+    """The same acts, those as one that do the same. They are of events of which none takes back what another did."""
+    moves: dict[tuple[str, tuple[Hashable, ...]], Places] = {}
+    makes: dict[bytes, contract.Make] = {}
+    others: list[Act] = []
+    for act in acts:
+        if isinstance(act, Move):
+            places = moves.setdefault(act[:2], Places({}, {}))
+            for lot, numbers in act.places.numbered.items():
+                places.numbered.setdefault(lot, []).extend(numbers)
+            for lot, count in act.places.counted.items():
+                places.counted[lot] = places.counted.get(lot, 0) + count
+        elif isinstance(act, contract.Make):
+            known = makes.get(act.lot)
+            more = act.count + (known.count if known else 0)
+            made_of = list(dict.fromkeys([*(known.made_of if known else ()), *act.made_of]))
+            makes[act.lot] = msgspec.structs.replace(known or act, count=more, made_of=made_of)
+        else:
+            others.append(act)
+    moved = [Move(*named, places) for named, places in moves.items()]
+    moved.sort(key=lambda one: ORDER.index(one.kind) if one.kind in ORDER else 0)
+    return [*others, *makes.values(), *moved]
+
+
+def operations(act: Act, shipments: Shipments) -> list[Operation]:
+    """An act as operations of the ledger: several, where it has more goods than fit into one."""
+    if isinstance(act, Move):
+        return [
+            registry.operation(f"supply.{act.kind}", _body(act, goods, shipments)) for goods in _goods(act)
+        ]
+    return [registry.operation(f"supply.{type(act).__name__.lower()}", act)]
+
+
+def _body(
+    act: Move, goods: list[Goods], shipments: Shipments
+) -> (
+    contract.Send
+    | contract.Receive
+    | contract.CallOff
+    | contract.Sell
+    | contract.Reverse
+    | contract.Remove
+    | contract.Stop
+    | contract.Resume
+):
+    named = act.of[0] if act.of else None
+    match act.kind, named:
+        case "send", bytes():
+            sent = shipments[named]
+            return contract.Send(named, sent.to, sent.is_return, goods, sent.text)
+        case "receive", bytes():
+            return contract.Receive(named, goods)
+        case "call_off", bytes():
+            return contract.CallOff(named, goods)
+        case "sell", None:
+            return contract.Sell(goods)
+        case "reverse", None:
+            return contract.Reverse(goods)
+        case "remove", "destroyed" | "used" | "void":
+            return contract.Remove(goods, named)
+        case "stop", "stolen" | "suspect":
+            return contract.Stop(goods, named)
+        case "resume", "destroyed" | "stolen" | "suspect" | "used":
+            return contract.Resume(goods, named)
+    raise ValueError(f"{act.kind} of {named!r}")
+
+
+def _goods(act: Move) -> Iterator[list[Goods]]:
+    """In parts that each fit into an operation."""
+    every = _each(act.places)
+    room = SPANS_TOGETHER
+    part: list[Goods] = []
+    for goods in every:
+        if part and (len(part) == contract.GOODS_MAX or len(goods.places) > room):
+            yield part
+            part, room = [], SPANS_TOGETHER
+        part.append(goods)
+        room -= len(goods.places)
+    if part:
+        yield part
+
+
+def _each(places: Places) -> Iterator[Goods]:
+    for lot, numbers in places.numbered.items():
+        spans = iter(spans_of(numbers))
+        while some := list(islice(spans, SPANS_TOGETHER)):
+            yield Goods(lot, sum(span.count for span in some), some)
+    for lot, count in places.counted.items():
+        yield Goods(lot, count, [])
+
+
+def spans_of(numbers: Iterable[int]) -> list[Span]:
+    """Numbers as runs that follow each other."""
+    spans: list[Span] = []
+    first = count = 0
+    for number in sorted(set(numbers)):
+        if count and number == first + count:
+            count += 1
+            continue
+        if count:
+            spans.append(Span(first, count))
+        first, count = number, 1
+    if count:
+        spans.append(Span(first, count))
+    return spans

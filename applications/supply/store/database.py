@@ -1,0 +1,393 @@
+"""What one institution knows of its packs, in one file of its own: which serial number is which pack of which lot, what
+lies in which case, which events it recorded, and what is on its way to the ledger.
+
+    async with Book(path) as book:
+        known = await book.pack(Pack("09521001123457", "1001"))
+
+The ledger says whose a pack is; nobody but this file knows its serial number. So lose neither it nor its copies.
+
+Whoever changes the book holds `changing`, one at a time. What the ledger must agree to is written down first, with the
+signed transaction (`keep`), and leaves then. `settle` says what became of it: where the ledger refused, all is as it
+was. Killed at any moment, the file says what is to be sent again.
+
+SQLite blocks, and waits for disks: it has a thread of its own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sqlite3
+from collections.abc import AsyncIterator, Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Final, Literal, NamedTuple, TypeVar
+
+from consilium.applications.supply.errors import ANOTHERS_BOOK, BOOK_UNUSABLE
+from consilium.applications.supply.model import gs1_keys
+from consilium.runtime.sqlite import execute_all, open_book
+
+BOOK_FILE: Final = "supply.sqlite"
+"""How the file is called beside a wallet."""
+BOOK_VERSION: Final = 1
+CACHE_KIB: Final = 32 * 1024
+LOCK_TIMEOUT_S: Final = 30.0
+"""So long a second program waits until the first has written what it is at."""
+
+State = Literal[
+    "aside",
+    "coming",
+    "destroyed",
+    "held",
+    "loose",
+    "opened",
+    "sent",
+    "sold",
+    "stolen",
+    "suspect",
+    "used",
+    "void",
+]
+"""Where a pack or case is, for this institution. `aside`: it is here, and nobody is given it. `coming`: somebody sends
+it here. `loose`: it is among packs that travel by count until they are sold, here or elsewhere. `opened`: some of it
+was sold, the rest is here. `sent`: it left, and whose it is now, the ledger knows."""
+
+Origin = Literal["made", "outside", "received"]
+"""Who put a lot into trade: this institution, which made it or took it in from who is no member; or another one."""
+
+_T = TypeVar("_T")
+
+
+class Lot(NamedTuple):
+    """A lot: `id` is its name on the ledger, `lot` the lot number on the pack, empty where nobody said it. `made` is
+    how many packs the ledger has of it, where this institution put it into trade. It ends at `until_ms`."""
+
+    id: bytes
+    gtin: str
+    lot: str
+    until_ms: int
+    told: str
+    made: int
+    origin: Origin
+
+
+class Pack(NamedTuple):
+    """A pack: the number `place` of a lot. `inside` is the case that it lies in, as `str(Case(…))`, or nothing;
+    `shipment` the one with which it travels, travelled last; `at_ms` when it was sold, in block time."""
+
+    gtin: str
+    serial: str
+    lot: bytes
+    place: int
+    state: State
+    inside: str
+    shipment: bytes
+    at_ms: int
+
+
+class Stock(NamedTuple):
+    """How many packs of a lot are in a state, told apart or not."""
+
+    lot: bytes
+    state: State
+    packs: int
+
+
+class Waiting(NamedTuple):
+    """A signed transaction of which it is not known here what became of it."""
+
+    id: bytes
+    transaction: bytes
+
+
+class Letter(NamedTuple):
+    """A sealed text that nodes are to be given: `kind` is `shipment` or `page`, `place` the thing that names it."""
+
+    place: bytes
+    kind: str
+    text: bytes
+
+
+_TABLES: Final = {
+    "lots": """id BLOB PRIMARY KEY, gtin TEXT NOT NULL, lot TEXT NOT NULL, until_ms INTEGER NOT NULL,
+        told TEXT NOT NULL, made INTEGER NOT NULL, origin TEXT NOT NULL""",
+    "packs": """gtin TEXT NOT NULL, serial TEXT NOT NULL, lot BLOB NOT NULL, place INTEGER NOT NULL,
+        state TEXT NOT NULL, inside TEXT NOT NULL, shipment BLOB NOT NULL, at_ms INTEGER NOT NULL,
+        PRIMARY KEY (gtin, serial)""",
+    "cases": """name TEXT PRIMARY KEY, state TEXT NOT NULL, inside TEXT NOT NULL, shipment BLOB NOT NULL""",
+    "amounts": """lot BLOB NOT NULL, state TEXT NOT NULL, inside TEXT NOT NULL, shipment BLOB NOT NULL,
+        count INTEGER NOT NULL, PRIMARY KEY (lot, state, inside, shipment)""",
+    "shipments": """id BLOB PRIMARY KEY, partner BLOB NOT NULL, is_mine INTEGER NOT NULL, is_return INTEGER NOT NULL,
+        is_read INTEGER NOT NULL""",
+    "trades": """shipment BLOB NOT NULL, lot BLOB NOT NULL, first INTEGER NOT NULL, count INTEGER NOT NULL,
+        at_ms INTEGER NOT NULL, PRIMARY KEY (shipment, lot, first)""",
+    "events": """id TEXT PRIMARY KEY, hash TEXT NOT NULL, document BLOB NOT NULL, number INTEGER NOT NULL,
+        kind TEXT NOT NULL, at_ms INTEGER NOT NULL, is_void INTEGER NOT NULL""",
+    "pages": """gtin TEXT NOT NULL, number INTEGER NOT NULL, lot BLOB NOT NULL, first INTEGER NOT NULL,
+        count INTEGER NOT NULL, PRIMARY KEY (gtin, number, lot, first)""",
+    "seen": """what TEXT PRIMARY KEY, place TEXT NOT NULL""",
+    "letters": """place BLOB NOT NULL, kind TEXT NOT NULL, text BLOB NOT NULL, PRIMARY KEY (place, kind)""",
+}
+"""All that `settle` can undo."""
+_OWNER: Final = ""
+"""The institution whose book it is stands among the partners, under no number."""
+_OTHERS: Final = """
+CREATE TABLE partners (gln TEXT PRIMARY KEY, who BLOB NOT NULL);
+CREATE TABLE waiting (id BLOB PRIMARY KEY, raw BLOB NOT NULL);
+CREATE INDEX packs_inside ON packs (inside, state);
+CREATE INDEX packs_lot ON packs (lot, place);
+CREATE INDEX cases_inside ON cases (inside, state);
+CREATE INDEX packs_shipment ON packs (shipment, state);
+CREATE INDEX cases_shipment ON cases (shipment);
+CREATE INDEX lots_name ON lots (gtin, lot);
+CREATE INDEX events_hash ON events (hash);
+CREATE INDEX trades_lot ON trades (lot);
+"""
+
+
+class Book:
+    """See the module. All methods raise Refused `supply.book_unusable`, and `codec.newer_version` where a newer program
+    wrote the file."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self._thread = ThreadPoolExecutor(1, "supply-book")
+        self._turn = asyncio.Lock()
+        self._file: sqlite3.Connection
+        self._is_trying = False
+
+    async def __aenter__(self) -> Book:
+        """Open the file, or begin a new one that its owner alone may read."""
+        self._file = await self._run(self._open)
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._run(self._file.close)
+        self._thread.shutdown(wait=False)
+
+    async def ask(self, question: Callable[[sqlite3.Connection], _T]) -> _T:
+        """What a function finds in the file, which it does not change."""
+        return await self._run(lambda: question(self._file))
+
+    # --- what is known ------------------------------------------------------------------------------------------------
+
+    async def pack(self, key: gs1_keys.Pack) -> Pack | None:
+        """A pack by its serial number; None where this institution never had it, and nobody sends it here."""
+        return await self.ask(lambda file: pack_of(file, key))
+
+    async def lot(self, lot: bytes) -> Lot | None:
+        """A lot by its name on the ledger."""
+        found = await self.ask(lambda file: lots_of(file, "id = ?", lot))
+        return found[0] if found else None
+
+    async def lots(self, gtin: str, lot: str | None = None) -> list[Lot]:
+        """The lots of a product, or those that have this number on the pack: makers may use one twice."""
+        if lot is None:
+            return await self.ask(lambda file: lots_of(file, "gtin = ?", gtin))
+        return await self.ask(lambda file: lots_of(file, "gtin = ? AND lot = ?", gtin, lot))
+
+    async def packs(self, lot: bytes, state: State = "held") -> list[Pack]:
+        """The packs of a lot that are in a state, in the order of their numbers."""
+        asked = "SELECT * FROM packs WHERE lot = ? AND state = ? ORDER BY place"
+        return await self.ask(lambda file: [Pack(*row) for row in file.execute(asked, (lot, state))])
+
+    async def stock(self) -> list[Stock]:
+        """How many packs of each lot are in which state."""
+        asked = """SELECT lot, state, SUM(n) FROM (
+            SELECT lot, state, COUNT(*) AS n FROM packs WHERE state != 'loose' GROUP BY lot, state
+            UNION ALL SELECT lot, state, count AS n FROM amounts) GROUP BY lot, state ORDER BY lot, state"""
+        return await self.ask(lambda file: [Stock(*row) for row in file.execute(asked)])
+
+    async def partner(self, gln: str) -> bytes | None:
+        """The institution at a place or of a firm, where somebody said so."""
+        asked = "SELECT who FROM partners WHERE gln = ?"
+        found = await self.ask(lambda file: file.execute(asked, (gln,)).fetchone())
+        return None if found is None else bytes(found[0])
+
+    async def introduce(self, gln: str, who: bytes) -> None:
+        """From now on a GLN is this institution's: one of its places, or the firm."""
+        said = "INSERT INTO partners VALUES (?, ?) ON CONFLICT (gln) DO UPDATE SET who = excluded.who"
+        await self.ask(lambda file: file.execute(said, (gln, who)).close())
+
+    async def require_owner(self, institution: bytes) -> None:
+        """That the book is this institution's; a new one is from now on. Raises Refused `supply.anothers_book`."""
+
+        def owner(file: sqlite3.Connection) -> bytes:
+            asked = "SELECT who FROM partners WHERE gln = ?"
+            found = file.execute(asked, (_OWNER,)).fetchone()
+            if found is None:
+                file.execute(
+                    "INSERT INTO partners VALUES (?, ?) ON CONFLICT DO NOTHING", (_OWNER, institution)
+                )
+                found = file.execute(asked, (_OWNER,)).fetchone()
+            return bytes(found[0])
+
+        if (known := await self.ask(owner)) != institution:
+            raise ANOTHERS_BOOK(f"{self.path} is the book of {known.hex()}")
+
+    # --- what changes -------------------------------------------------------------------------------------------------
+
+    @asynccontextmanager
+    async def changing(self) -> AsyncIterator[None]:
+        """For one at a time: all that it writes counts at the end, or nothing, where an error ends it. After `keep`,
+        what was written until then stays."""
+        async with self._turn:
+            try:
+                await self._run(self._begin)
+                yield
+                await self._run(self._commit)
+            except BaseException:
+                await self._run(self._roll_back)
+                raise
+
+    async def trying(self, change: Callable[[sqlite3.Connection], _T]) -> _T:
+        """Within `changing`: what a function writes, unless it refuses, or `take_back` follows."""
+
+        def attempt() -> _T:
+            if self._is_trying:
+                self._file.execute("RELEASE trying")
+            self._file.execute("SAVEPOINT trying")
+            self._is_trying = True
+            try:
+                return change(self._file)
+            except BaseException:
+                self._file.execute("ROLLBACK TO trying")
+                raise
+
+        return await self._run(attempt)
+
+    async def take_back(self) -> None:
+        """Undo what `trying` wrote last."""
+        await self._run(lambda: self._file.execute("ROLLBACK TO trying"))
+
+    async def keep(self, waiting: Waiting, letters: Sequence[Letter] = ()) -> None:
+        """Within `changing`, before a transaction leaves: what was written so far stands, until `settle` says what
+        became of it. Durable on return."""
+
+        def write() -> None:
+            self._file.execute("INSERT INTO waiting VALUES (?, ?)", waiting)
+            self._file.executemany(
+                "INSERT INTO letters VALUES (?, ?, ?) ON CONFLICT (place, kind) DO UPDATE SET text = excluded.text",
+                letters,
+            )
+            self._file.execute("COMMIT")
+
+        await self._run(write)
+
+    async def settle(self, waiting: bytes, *, is_taken: bool) -> None:
+        """What became of the transaction that was kept. Said twice, it does no harm."""
+
+        def write() -> None:
+            self._file.execute("BEGIN IMMEDIATE")
+            try:
+                if self._file.execute("DELETE FROM waiting WHERE id = ?", (waiting,)).rowcount:
+                    if not is_taken:
+                        self._undo()
+                    self._forget()
+            except BaseException:
+                self._file.execute("ROLLBACK")
+                raise
+            self._file.execute("COMMIT")
+
+        await self._run(write)
+
+    async def waiting(self) -> Waiting | None:
+        """The transaction that was kept, and not settled."""
+        found = await self.ask(lambda file: file.execute("SELECT * FROM waiting").fetchone())
+        return None if found is None else Waiting(*found)
+
+    async def letters(self) -> list[Letter]:
+        """Those that nodes are still to be given; none while a transaction waits, which may be what names them."""
+        asked = "SELECT * FROM letters WHERE NOT EXISTS (SELECT 1 FROM waiting)"
+        return await self.ask(lambda file: [Letter(*row) for row in file.execute(asked)])
+
+    async def left(self, letter: Letter) -> None:
+        """A node has the letter."""
+        said = "DELETE FROM letters WHERE place = ? AND kind = ? AND text = ?"
+        await self.ask(lambda file: file.execute(said, letter).close())
+
+    # --- inside -------------------------------------------------------------------------------------------------------
+
+    async def _run(self, do: Callable[[], _T]) -> _T:
+        try:
+            return await asyncio.get_running_loop().run_in_executor(self._thread, do)
+        except (OSError, sqlite3.Error) as error:
+            raise BOOK_UNUSABLE(f"{self.path}: {error}") from None
+
+    def _open(self) -> sqlite3.Connection:
+        settings = (
+            "PRAGMA temp_store = MEMORY",  # what can be taken back is written down there
+            f"PRAGMA cache_size = -{CACHE_KIB}",
+            "CREATE TEMP TABLE named (gtin TEXT, serial TEXT, inside TEXT)",
+        )
+        return open_book(self.path, BOOK_VERSION, self._create, timeout_s=LOCK_TIMEOUT_S, settings=settings)
+
+    @staticmethod
+    def _create(file: sqlite3.Connection) -> None:
+        for name, columns in _TABLES.items():
+            file.execute(f"CREATE TABLE {name} ({columns})")
+        execute_all(file, _OTHERS)
+        for name in _TABLES:
+            columns = ", ".join(row[1] for row in file.execute(f"PRAGMA table_info({name})"))
+            for statement in _noting(name, columns):
+                file.execute(statement)
+
+    def _begin(self) -> None:
+        self._file.execute("BEGIN IMMEDIATE")
+        self._is_trying = False
+
+    def _commit(self) -> None:
+        if self._file.in_transaction:
+            if self._file.execute("SELECT 1 FROM waiting").fetchone() is None:
+                self._forget()
+            self._file.execute("COMMIT")
+
+    def _roll_back(self) -> None:
+        if self._file.in_transaction:
+            self._file.execute("ROLLBACK")
+
+    def _undo(self) -> None:
+        """Backwards, each row as it was before."""
+        for name in _TABLES:
+            for _, row, is_new, *before in self._file.execute(
+                f"SELECT * FROM undo_{name} ORDER BY change DESC"
+            ).fetchall():
+                self._file.execute(f"DELETE FROM {name} WHERE rowid = ?", (row,))
+                if not is_new:
+                    columns = ", ".join(one[1] for one in self._file.execute(f"PRAGMA table_info({name})"))
+                    marks = ", ?" * len(before)
+                    self._file.execute(
+                        f"INSERT INTO {name} (rowid, {columns}) VALUES (?{marks})", (row, *before)
+                    )
+
+    def _forget(self) -> None:
+        """Nothing is undone any more."""
+        for name in _TABLES:
+            self._file.execute(f"DELETE FROM undo_{name}")
+
+
+def pack_of(file: sqlite3.Connection, key: gs1_keys.Pack) -> Pack | None:
+    """As `Book.pack`, for functions that `Book.ask` runs."""
+    found = file.execute(
+        "SELECT * FROM packs WHERE gtin = ? AND serial = ?", (key.gtin, key.serial)
+    ).fetchone()
+    return None if found is None else Pack(*found)
+
+
+def lots_of(file: sqlite3.Connection, condition: str, *values: object) -> list[Lot]:
+    """The lots that meet a condition, the newest last; for functions that `Book.ask` runs."""
+    rows = file.execute(f"SELECT * FROM lots WHERE {condition} ORDER BY rowid", values)
+    return [Lot(*row) for row in rows]
+
+
+def _noting(table: str, columns: str) -> list[str]:
+    """So that each change of a row writes down what the row was before; nothing, for one that is new."""
+    before = ", ".join(f"old.{one}" for one in columns.split(", "))
+    known = f"INSERT INTO undo_{table} (changed, is_new, {columns}) VALUES (old.rowid, 0, {before});"
+    return [
+        f"CREATE TABLE undo_{table} (change INTEGER PRIMARY KEY, changed INTEGER, is_new INTEGER, {columns})",
+        f"CREATE TRIGGER {table}_insert AFTER INSERT ON {table} "
+        f"BEGIN INSERT INTO undo_{table} (changed, is_new) VALUES (new.rowid, 1); END",
+        f"CREATE TRIGGER {table}_update AFTER UPDATE ON {table} BEGIN {known} END",
+        f"CREATE TRIGGER {table}_delete AFTER DELETE ON {table} BEGIN {known} END",
+    ]

@@ -1,0 +1,165 @@
+"""What others send here: the ledger says that a shipment is on its way, and its sealed list what is in it."""
+
+from __future__ import annotations
+
+import asyncio
+import sqlite3
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from consilium.applications.supply import contract
+from consilium.applications.supply.model import packing_lists
+from consilium.applications.supply.model.transfers import Sent
+from consilium.applications.supply.store import stock, tally
+from consilium.applications.supply.store.database import Book
+from consilium.client import private_data
+from consilium.client.operations.network.history import certified_height
+from consilium.client.rpc import BEFORE_ALL, Cursor, EventAt, RpcClient
+from consilium.client.session import Session
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.ledger.execution import EVENT_BYTES_MAX
+
+AT_ONCE: Final = 16
+_SEEN: Final = "shipments"
+
+
+class Arrival(NamedTuple):
+    """A shipment to this institution. `listed` is None where its list cannot be had or read yet."""
+
+    id: bytes
+    known: contract.Shipment
+    listed: packing_lists.ShipmentList | None
+
+
+async def look(session: Session, book: Book, others: Sequence[RpcClient] = ()) -> list[Arrival]:
+    """Write down what is on its way to here, within `Book.changing`. Returns the shipments that are new.
+
+    Raises Refused `rpc.*`, `supply.book_unusable`.
+    """
+    after, unread = await book.ask(_seen)
+    events = await session.rpc.events(after, kinds=[contract.SENT.name], subject=session.identity)
+    height = await certified_height(session.rpc) if events else 0
+    events = [one for one in events if one.cursor.height <= height]
+    ids = unread + [
+        codec.decode(one.event.data, contract.Moved, EVENT_BYTES_MAX).shipment
+        for one in events
+        if one.event.subjects[0] == session.identity
+    ]
+    places = asyncio.Semaphore(AT_ONCE)
+
+    async def fetch(shipment: bytes, known: contract.Shipment) -> Arrival:
+        async with places:
+            return Arrival(shipment, known, await _list(session, shipment, known, others))
+
+    standing = zip(ids, await session.states(contract.SHIPMENTS, ids), strict=True) if ids else ()
+    found = await asyncio.gather(*(fetch(one, known) for one, known in standing if known is not None))
+    await book.ask(lambda file: _write(file, found, events))
+    return found
+
+
+async def _list(
+    session: Session, shipment: bytes, known: contract.Shipment, others: Sequence[RpcClient]
+) -> packing_lists.ShipmentList | None:
+    """None where the sender has not left it, or left something else: its packs cannot be told apart then."""
+    if known.text is None:
+        return None
+    try:
+        sealed = await private_data.fetch(
+            session, others, contract.SHIPMENT_LETTER, shipment, digest=known.text
+        )
+        return packing_lists.opened(sealed, session.wallet.encryption)
+    except Refused as refusal:
+        if refusal.code.partition(".")[0] not in ("codec", "letters", "sealing"):
+            raise
+        return None
+
+
+def _seen(file: sqlite3.Connection) -> tuple[Cursor, list[bytes]]:
+    found = file.execute("SELECT place FROM seen WHERE what = ?", (_SEEN,)).fetchone()
+    unread = file.execute("SELECT id FROM shipments WHERE NOT is_mine AND NOT is_read").fetchall()
+    return BEFORE_ALL if found is None else Cursor.parse(found[0]), [one for (one,) in unread]
+
+
+def _write(file: sqlite3.Connection, found: Sequence[Arrival], events: Sequence[EventAt]) -> None:
+    for one in found:
+        file.execute(
+            "INSERT INTO shipments VALUES (?, ?, 0, ?, ?) ON CONFLICT (id) DO UPDATE SET is_read = excluded.is_read",
+            (one.id, one.known.sender, one.known.back, one.listed is not None),
+        )
+        if one.listed is not None:
+            announce(file, one.id, one.listed)
+    if events:
+        file.execute(
+            "INSERT INTO seen VALUES (?, ?) ON CONFLICT (what) DO UPDATE SET place = excluded.place",
+            (_SEEN, str(events[-1].cursor)),
+        )
+
+
+def announce(file: sqlite3.Connection, shipment: bytes, listed: packing_lists.ShipmentList) -> None:
+    """These goods are on their way to here. What is here already stays as it is: no list takes it away."""
+    names = [tally.NOWHERE, *(one.name for one in listed.cases)]
+    for case in listed.cases:
+        state = stock.case_state(file, case.name)
+        if state in (None, "sent", "void", "sold"):
+            stock.begin_case(file, case.name, "coming")
+        if state != "held":
+            file.execute(
+                "UPDATE cases SET inside = ?, shipment = ? WHERE name = ?",
+                (names[case.inside], shipment, case.name),
+            )
+    for lot in listed.lots:
+        file.execute(
+            "INSERT INTO lots VALUES (?, ?, ?, ?, ?, 0, 'received') ON CONFLICT (id) DO NOTHING",
+            (lot.id, lot.gtin, lot.lot, lot.until_ms, lot.told),
+        )
+        file.executemany(
+            "INSERT INTO packs VALUES (?, ?, ?, ?, 'coming', ?, ?, 0) ON CONFLICT (gtin, serial) DO UPDATE SET "
+            "lot = excluded.lot, place = excluded.place, state = 'coming', inside = excluded.inside, "
+            "shipment = excluded.shipment, at_ms = 0 WHERE state IN ('coming', 'sent', 'void')",
+            [
+                (lot.gtin, serial, lot.id, place, names[run.inside], shipment)
+                for run in lot.runs
+                for place, serial in enumerate(run.serials, run.first)
+            ],
+        )
+        for some in lot.amounts:
+            tally.add(file, tally.Some(lot.id, "coming", names[some.inside], shipment, some.count))
+
+
+def listed(file: sqlite3.Connection, shipment: bytes, sent: Sent) -> packing_lists.ShipmentList:
+    """The list of a shipment that leaves, which is written down."""
+    file.execute("INSERT INTO shipments VALUES (?, ?, 1, ?, 1)", (shipment, sent.to, sent.is_return))
+    rows = file.execute("SELECT * FROM packs WHERE shipment = ? ORDER BY lot, place", (shipment,))
+    packs = rows.fetchall()
+    amounts = [
+        tally.Some(*row) for row in file.execute("SELECT * FROM amounts WHERE shipment = ?", (shipment,))
+    ]
+    own = [name for (name,) in file.execute("SELECT name FROM cases WHERE shipment = ?", (shipment,))]
+    places = {tally.NOWHERE: 0}
+    cases: list[packing_lists.Case] = []
+
+    def place_of(name: str) -> int:
+        if name not in places:
+            inside = place_of(stock.inside_of(file, name))
+            cases.append(packing_lists.Case(name, inside))
+            places[name] = len(cases)
+        return places[name]
+
+    for name in own:
+        place_of(name)
+    runs: dict[bytes, list[packing_lists.Run]] = {}
+    for _, serial, lot, place, _, inside, *_ in packs:
+        known, case = runs.setdefault(lot, []), place_of(inside)
+        if known and known[-1].inside == case and known[-1].first + len(known[-1].serials) == place:
+            known[-1].serials.append(serial)
+        else:
+            known.append(packing_lists.Run(place, [serial], case))
+    lots = []
+    for lot in dict.fromkeys([*runs, *(one.lot for one in amounts)]):
+        gtin, number, until_ms, told = file.execute(
+            "SELECT gtin, lot, until_ms, told FROM lots WHERE id = ?", (lot,)
+        ).fetchone()
+        counted = [packing_lists.Some(one.packs, place_of(one.inside)) for one in amounts if one.lot == lot]
+        lots.append(packing_lists.Lot(lot, gtin, number, until_ms, told, runs.get(lot, []), counted))
+    return packing_lists.ShipmentList(packing_lists.LIST_VERSION, cases, lots)

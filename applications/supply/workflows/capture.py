@@ -1,0 +1,324 @@
+"""Recording what happened: the events of an EPCIS document, in the institution's book and on the ledger.
+
+    async with Book(path) as book:
+        for outcome in await capture(session, book, raw):
+            print(outcome.event.number, outcome.refusal or "recorded")
+
+Each event counts whole or not at all, and the document says nothing to who cannot read all of it. Events that follow
+each other go as one transaction. They are tried before, by the ledger's own rules, and those that it would refuse are
+left out: a refused transaction stands in the chain for good.
+
+What is signed stands in the book before it leaves. Whatever breaks off, `finish` brings it to its end, and so does the
+next document.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections import deque
+from collections.abc import Sequence
+from itertools import islice
+from typing import Final, NamedTuple
+
+import msgspec
+
+from consilium.applications.supply import contract
+from consilium.applications.supply.client import new_id
+from consilium.applications.supply.contract.packs import MORE_THAN_THERE
+from consilium.applications.supply.errors import BOOK_UNUSABLE
+from consilium.applications.supply.formats import documents
+from consilium.applications.supply.model import packing_lists, serial_lookup
+from consilium.applications.supply.model.events import (
+    Commissioning,
+    ErrorDeclaration,
+    Event,
+    Hold,
+    Recall,
+    Receiving,
+    Transformation,
+    VoidShipping,
+)
+from consilium.applications.supply.model.transfers import Act, Move, joined, operations
+from consilium.applications.supply.store import stock
+from consilium.applications.supply.store.database import Book, Letter, Waiting
+from consilium.applications.supply.workflows import arrivals, cancelled_shipments
+from consilium.applications.supply.workflows.event_rules import Decided, Facts, Reported, Unknown, decide
+from consilium.applications.supply.workflows.serial_publishing import described
+from consilium.client import private_data
+from consilium.client.certified_state import CertifiedState
+from consilium.client.private_data import letter_digest
+from consilium.client.rpc import RpcClient
+from consilium.client.session import RefusedByLedger, Session, slices
+from consilium.client.transactions.dry_run import rehearse
+from consilium.contracts import registry
+from consilium.ledger.errors import Refused
+from consilium.ledger.transaction import Operation, Transaction, Verified, verify_transaction
+
+TOGETHER_MAX: Final = 512
+"""Events of one transaction. Most of them join others."""
+OPEN: Final = frozenset({"custodian", "letters", "rpc", "vault"})
+"""Areas of codes after which it is open what became of a transaction: others say no before it is admitted."""
+TOO_MUCH: Final = ("codec.oversized", "transaction.too_heavy")
+ALONE: Final = (ErrorDeclaration, Hold, Recall, Transformation, VoidShipping)
+"""Events that take back what others did, or change what may be done: they go by themselves."""
+NOT_COMING: Final = (contract.NOT_IN_SHIPMENT.code, MORE_THAN_THERE.code)
+KINDS: Final = {"page": contract.PAGE_LETTER, "shipment": contract.SHIPMENT_LETTER}
+
+_RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
+
+
+class Outcome(NamedTuple):
+    """What became of an event. `is_known`: it counted before, or is another institution's."""
+
+    event: Event | ErrorDeclaration
+    refusal: Refused | None = None
+    is_known: bool = False
+
+
+async def capture(
+    session: Session,
+    book: Book,
+    document: bytes,
+    others: Sequence[RpcClient] = (),
+    *,
+    by_count: bool = False,
+) -> list[Outcome]:
+    """Record a document. `others` are nodes that are asked for lists too, where the session's own has none. `by_count`:
+    of packs that are made, only who sells one scans it.
+
+    Raises NotValid (`supply.bad_document`) where it is not valid: then nothing of it counts. Raises Refused `rpc.*`
+    where no answer came: the same document again brings to an end what was begun.
+    """
+    return await Recorder(session, book, others).capture(document, by_count=by_count)
+
+
+class Recorder:
+    """For an institution where much happens at once: what is handed in while a transaction is under way goes with the
+    next one."""
+
+    def __init__(self, session: Session, book: Book, others: Sequence[RpcClient] = ()) -> None:
+        self.session = session
+        self.book = book
+        self._others = others
+        self._waiting: deque[tuple[Reported, asyncio.Future[Outcome]]] = deque()
+        self._working: asyncio.Task[None] | None = None
+
+    async def capture(self, document: bytes, *, by_count: bool = False) -> list[Outcome]:
+        """Record a document. Raises as `capture`."""
+        events = [
+            msgspec.structs.replace(event, by_count=by_count) if isinstance(event, Commissioning) else event
+            for event in await asyncio.to_thread(documents.read, document)
+        ]
+        digest = hashlib.sha256(document).digest()
+        return await self.record([Reported(event, digest) for event in events])
+
+    async def record(self, told: Sequence[Reported]) -> list[Outcome]:
+        """Record events, each after the one before it. Raises as `capture`."""
+        loop = asyncio.get_running_loop()
+        answers: list[asyncio.Future[Outcome]] = [loop.create_future() for _ in told]
+        self._waiting.extend(zip(told, answers, strict=True))
+        if self._working is None or self._working.done():
+            self._working = asyncio.create_task(self._work())
+        return await asyncio.gather(*answers)
+
+    async def _work(self) -> None:
+        together = TOGETHER_MAX
+        while self._waiting:
+            part = list(islice(self._waiting, together))
+            try:
+                done, together = await self._some([one for one, _ in part], together)
+            except Exception as error:  # noqa: BLE001 - whoever waits is told, and may try again
+                for _, answer in self._waiting:
+                    if not answer.done():
+                        answer.set_exception(error)
+                self._waiting.clear()
+                return
+            for outcome in done:
+                _, answer = self._waiting.popleft()
+                if not answer.done():  # nobody waits any more
+                    answer.set_result(outcome)
+
+    async def _some(self, told: Sequence[Reported], together: int) -> tuple[list[Outcome], int]:
+        """What became of the first of these events, and how many to try together next."""
+        refusal: Refused
+        try:
+            await finish(self.session, self.book, self._others)
+            done = await _Together(self.session, self.book, self._others).record(told)
+            await finish(self.session, self.book, self._others)
+            return done, TOGETHER_MAX
+        except RefusedByLedger as by_ledger:  # something changed on the way
+            refusal, together = by_ledger, 1
+        except Refused as too_much:
+            if too_much.code not in TOO_MUCH:
+                raise
+            refusal, together = too_much, max(1, len(told) // 2)
+        return ([Outcome(told[0].event, refusal)] if len(told) == 1 else []), together
+
+
+async def finish(session: Session, book: Book, others: Sequence[RpcClient] = ()) -> None:
+    """Bring to its end what was signed and not answered, and leave the lists that nodes lack.
+
+    Raises Refused `supply.anothers_book`.
+    """
+    await book.require_owner(session.identity)
+    waiting = await book.waiting()
+    if waiting is not None:
+        signed = verify_transaction(waiting.transaction, session.chain_id)
+        try:
+            await session.submit_again(signed, certified=True)
+        except Refused as refusal:
+            if not isinstance(refusal, RefusedByLedger) and refusal.code != "transaction.expired":
+                raise
+            await book.settle(waiting.id, is_taken=False)
+        else:
+            await book.settle(waiting.id, is_taken=True)
+    left = await book.letters()
+    await asyncio.gather(*(_leave(session, book, one, others) for one in left))
+
+
+async def _leave(session: Session, book: Book, letter: Letter, others: Sequence[RpcClient]) -> None:
+    try:
+        await private_data.leave(session, others, KINDS[letter.kind], letter.place, letter.text)
+    except Refused as refusal:
+        if refusal.code != "letters.not_named":  # all of it was taken already, or another text came since
+            raise
+    await book.left(letter)
+
+
+class _Together:
+    """One transaction of several events."""
+
+    def __init__(self, session: Session, book: Book, others: Sequence[RpcClient]) -> None:
+        self._session = session
+        self._book = book
+        self._facts = Facts(session.identity, 0)
+        self._others = others
+        self._acts: list[Act] = []
+        self._state = CertifiedState(session.rpc)
+        self._has_forgotten = False
+
+    async def record(self, told: Sequence[Reported]) -> list[Outcome]:
+        """What became of the first of these events: of as many as go together."""
+        outcomes: list[Outcome] = []
+        async with self._book.changing():
+            if await self._book.waiting() is not None:  # another program was faster
+                return outcomes
+            self._facts.time_ms = await self._session.tip_ms()
+            for one in told:
+                is_alone = isinstance(one.event, ALONE)
+                if is_alone and self._acts:
+                    break
+                outcomes.append(await self._try(one))
+                if is_alone and self._acts:
+                    break
+            if self._acts:
+                await self._submit()
+        return outcomes
+
+    async def _try(self, one: Reported) -> Outcome:
+        try:
+            decided = await self._decide(one)
+            await self._rehearse(decided)
+        except Refused as refusal:
+            if not isinstance(refusal, RefusedByLedger) and not _is_verdict(refusal):
+                raise
+            await self._book.take_back()
+            is_stale = isinstance(one.event, Receiving) and refusal.code in NOT_COMING
+            if is_stale and not self._has_forgotten:  # it may have been called off, and sent again
+                self._has_forgotten = True
+                await cancelled_shipments.forget(self._session, self._book)
+                self._facts.has_looked = False
+                return await self._try(one)
+            return Outcome(one.event, refusal)
+        self._acts += decided.acts
+        return Outcome(one.event, is_known=decided.is_known)
+
+    async def _decide(self, one: Reported) -> Decided:
+        facts = self._facts
+        while True:  # each round knows more
+            try:
+                return await self._book.trying(lambda file: decide(file, one, facts))
+            except stock.Unlisted as unlisted:
+                pack = unlisted.pack
+                facts.listed[pack] = await serial_lookup.find(self._session, pack, self._others)
+            except Unknown as unknown:
+                await self._find_out(unknown)
+
+    async def _find_out(self, unknown: Unknown) -> None:
+        facts, name = self._facts, unknown.name
+        match unknown.kind:
+            case "arrivals":
+                await arrivals.look(self._session, self._book, self._others)
+                facts.has_looked = True
+            case "firms":
+                facts.firms[name] = await serial_lookup.firm_of(self._session, name)
+            case "places":
+                who = await self._book.partner(name)
+                firm = None if who else await serial_lookup.firm_of(self._session, name)
+                facts.places[name] = who or (firm.who if firm else None)
+
+    async def _rehearse(self, decided: Decided) -> None:
+        """Raises RefusedByLedger where the ledger would refuse."""
+        for acts, counts in ((decided.asked, False), (decided.acts, True)):
+            tried = [one for act in acts for one in self._alone(act)]
+            if tried:
+                changes = await rehearse(self._session, _RULES, tried, self._state, self._facts.time_ms)
+                if counts:
+                    self._state = self._state.after(changes)
+
+    def _alone(self, act: Act) -> list[Operation]:
+        """An act by itself: what is sent to somebody together has one shipment in the end."""
+        shipments = self._facts.shipments
+        if isinstance(act, Move) and act.kind == "send":
+            name = new_id()
+            return operations(act._replace(of=(name,)), {name: shipments[act.of[0]]})  # type: ignore[index]
+        return operations(act, shipments)
+
+    async def _submit(self) -> None:
+        left = [one for shipment in self._sent() for one in [await self._list(shipment)]]
+        pages_named, pages_left = await described(self._session, self._book, self._facts)
+        acts = [*pages_named, *joined(self._acts)]
+        all_of_it = [one for act in acts for one in operations(act, self._facts.shipments)]
+        if len(slices(all_of_it)) > 1:
+            raise Refused("codec.oversized", f"{len(all_of_it)} operations")
+        kept: list[bytes] = []
+
+        async def keep(signed: Verified[Transaction]) -> None:
+            kept.append(signed.id)
+            await self._book.keep(Waiting(signed.id, signed.raw), [*left, *pages_left])
+
+        try:
+            await self._session.submit(all_of_it, certified=True, keep=keep)
+        except Refused as refusal:
+            if kept and _is_decided(refusal):
+                await self._book.settle(kept[0], is_taken=False)
+            raise
+        await self._book.settle(kept[0], is_taken=True)
+
+    def _sent(self) -> list[bytes]:
+        sent = [act.of[0] for act in self._acts if isinstance(act, Move) and act.kind == "send"]
+        return [one for one in dict.fromkeys(sent) if isinstance(one, bytes)]
+
+    async def _list(self, shipment: bytes) -> Letter:
+        """The sealed list of a shipment, whose digest the ledger is told."""
+        sent = self._facts.shipments[shipment]
+        listed = await self._book.ask(lambda file: arrivals.listed(file, shipment, sent))
+        receiver = await self._session.identity_of(sent.to)
+        text = packing_lists.seal(listed, receiver.encryption_key)
+        if len(text) > private_data.LETTER_BYTES_MAX or len(listed.cases) > packing_lists.CASES_MAX:
+            raise Refused(
+                "codec.oversized", f"the list of a shipment: {len(text)} bytes, {len(listed.cases)} cases"
+            )
+        sent.text = letter_digest(text)
+        return Letter(shipment, "shipment", text)
+
+
+def _is_verdict(refusal: Refused) -> bool:
+    """Whether somebody said no to an event, and nothing broke."""
+    return refusal.code.startswith("supply.") and refusal.code != BOOK_UNUSABLE.code
+
+
+def _is_decided(refusal: Refused) -> bool:
+    """Whether it is certain that a transaction has no effect, and never will."""
+    return isinstance(refusal, RefusedByLedger) or refusal.code.partition(".")[0] not in OPEN

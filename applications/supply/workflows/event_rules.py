@@ -1,0 +1,804 @@
+"""What an event does: to an institution's book, at once, and on the ledger, as acts that are tried next.
+
+The book refuses what the ledger cannot see: cases, serial numbers, who recorded what. Whoever names a pack that is not
+here gets the answer from the ledger, which knows where it is.
+
+These functions run in the book's thread, within `Book.trying`. What neither book nor event says is asked for by raising
+Unknown; then the event is decided anew.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections import defaultdict
+from collections.abc import Hashable, Iterable, Sequence
+from dataclasses import dataclass, field
+from datetime import UTC, date, datetime, timedelta
+from typing import Any, Final, NamedTuple, TypeVar
+
+import msgspec
+
+from consilium.applications.supply import contract
+from consilium.applications.supply.client import new_id
+from consilium.applications.supply.errors import (
+    ALREADY_PACKED,
+    ID_CONFLICT,
+    NOT_IN_CASE,
+    NOT_TAKEN_BACK,
+    NOT_THE_AUTHOR,
+    REPEATED_EVENT,
+    SERIAL_TAKEN,
+)
+from consilium.applications.supply.model import gs1_keys
+from consilium.applications.supply.model.events import (
+    Amount,
+    Commissioning,
+    Correction,
+    Decommissioning,
+    Destroying,
+    Dispensing,
+    ErrorDeclaration,
+    Event,
+    Hold,
+    Observation,
+    Packing,
+    Recall,
+    Receiving,
+    Shipping,
+    Transformation,
+    Unpacking,
+    VoidShipping,
+)
+from consilium.applications.supply.model.packing_lists import LISTED_MAX, LOTS_MAX
+from consilium.applications.supply.model.serial_lookup import Firm, Listed
+from consilium.applications.supply.model.transfers import Act, Move, Places, Sent
+from consilium.applications.supply.store import stock, tally, trades
+from consilium.applications.supply.store.database import Lot, Origin, Pack, State, lots_of, pack_of
+from consilium.applications.supply.workflows import lot_transfers
+from consilium.contracts.kernel.calendar import DAY_MS
+
+UNSAID_MS: Final = 10 * 366 * DAY_MS
+"""So long a lot is kept whose last day nobody said."""
+HERE: Final[tuple[State, ...]] = ("held",)
+HERE_OR_ASIDE: Final[tuple[State, ...]] = ("held", "aside")
+OPENED: Final[tuple[State, ...]] = ("opened",)
+ASIDE: Final = frozenset(("damaged", "disposed", "expired", "non_sellable_other"))
+"""Why goods are not given to anybody that nobody suspects: they may go back."""
+_Lifted = TypeVar("_Lifted", Hold, Recall)
+_T = TypeVar("_T")
+_EMPTIED: Final = "emptied "
+_CALLED_OFF: Final = "called off "
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+
+
+class Unknown(Exception):
+    """No error: what is to be found out first. `kind` is one of the dictionaries of Facts."""
+
+    def __init__(self, kind: str, name: str) -> None:
+        super().__init__(f"{kind} {name}")
+        self.kind = kind
+        self.name = name
+
+
+class Reported(NamedTuple):
+    """An event, and the document that it stands in, by its digest."""
+
+    event: Event | ErrorDeclaration
+    document: bytes
+
+
+class Emptied(NamedTuple):
+    """What lay in a case of which an event said that all came out; amounts by their lots' names on the ledger."""
+
+    packs: list[gs1_keys.Pack]
+    cases: list[str]
+    amounts: list[tuple[bytes, int]]
+
+
+class Decided(NamedTuple):
+    """What is to be done on the ledger. `asked` is tried and never sent: it only finds out whose the packs are.
+    `is_known`: it was recorded before, and has no second effect."""
+
+    acts: Sequence[Act] = ()
+    asked: Sequence[Act] = ()
+    is_known: bool = False
+
+
+@dataclass
+class Facts:
+    """What was found out beside the book: who has which company prefix, who is at which place, where makers' lists have
+    a pack. `shipments` are those that are made ready; `pages`, of the maker's own list, those that change."""
+
+    me: bytes
+    time_ms: int
+    firms: dict[str, Firm | None] = field(default_factory=dict)
+    places: dict[str, bytes | None] = field(default_factory=dict)
+    listed: dict[gs1_keys.Pack, Listed | None] = field(default_factory=dict)
+    has_looked: bool = False
+    shipments: dict[bytes, Sent] = field(default_factory=dict)
+    pages: set[tuple[str, int]] = field(default_factory=set)
+
+    def firm(self, gtin: str) -> Firm | None:
+        """Who makes a product. Raises Unknown."""
+        if gtin not in self.firms:
+            raise Unknown("firms", gtin)
+        return self.firms[gtin]
+
+    def at(self, gln: str) -> bytes | None:
+        """Who is at a place. Raises Unknown."""
+        if gln not in self.places:
+            raise Unknown("places", gln)
+        return self.places[gln]
+
+    def look(self) -> None:
+        """See what others sent here. Raises Unknown, once."""
+        if not self.has_looked:
+            raise Unknown("arrivals", "")
+
+    def ready(self, to: bytes, is_return: bool, goods: stock.Goods) -> bytes:
+        """A shipment that has room for so much more."""
+        lots = {one.lot for one in goods.packs.values()} | {one.lot for one in goods.amounts}
+        for shipment, sent in self.shipments.items():
+            has_room = sent.packs + len(goods.packs) <= LISTED_MAX and len(sent.lots | lots) <= LOTS_MAX
+            if has_room and (sent.to, sent.is_return) == (to, is_return):
+                sent.packs += len(goods.packs)
+                sent.lots |= lots
+                return shipment
+        shipment = new_id()
+        self.shipments[shipment] = Sent(to, is_return, len(goods.packs), lots)
+        return shipment
+
+
+def decide(file: sqlite3.Connection, told: Reported, facts: Facts) -> Decided:
+    """What an event does. Raises Refused `supply.*`, Unknown, `stock.Unlisted`."""
+    event = told.event
+    if isinstance(event, ErrorDeclaration):
+        return _written(file, _take_back(file, event.event, facts), facts)
+    if _is_known(file, event, told.document):
+        return Decided(is_known=True)
+    if event.place and facts.at(event.place) not in (None, facts.me):
+        return Decided(is_known=True)  # history that came with the goods: who was there recorded it
+    decided = _written(file, _decide(file, event, facts), facts)
+    file.execute(
+        "INSERT INTO events VALUES (?, ?, ?, ?, ?, ?, 0)",
+        (event.id, event.hash, told.document, event.number, type(event).__name__, event.time_ms),
+    )
+    return decided
+
+
+def _written(file: sqlite3.Connection, decided: Decided, facts: Facts) -> Decided:
+    """The same, with what changes hands in the book; as the ledger tells the packs apart."""
+    acts, asked = ([_as_told(file, act) for act in part] for part in (decided.acts, decided.asked))
+    for act in acts:
+        if isinstance(act, Move):
+            trades.write(file, act, facts.time_ms)
+    return decided._replace(acts=acts, asked=asked)
+
+
+def _as_told(file: sqlite3.Connection, act: Act) -> Act:
+    """Packs that travel by count until they are sold have numbers for a sale alone."""
+    if not isinstance(act, Move) or act.kind in ("sell", "reverse"):
+        return act
+    numbered, counted = dict(act.places.numbered), dict(act.places.counted)
+    for lot in act.places.numbered:
+        if tally.until_sold(file, lot):
+            counted[lot] = counted.get(lot, 0) + len(numbered.pop(lot))
+    return act._replace(places=Places(numbered, counted))
+
+
+def _is_known(file: sqlite3.Connection, event: Event, document: bytes) -> bool:
+    """Raises Refused `supply.id_conflict`, `supply.repeated_event`."""
+    known = file.execute(
+        "SELECT hash, document, number FROM events WHERE id = ? OR (hash = ? AND ? = ?)",
+        (event.id, event.hash, event.id, event.hash),
+    ).fetchone()
+    if known is None:
+        return False
+    if known[0] != event.hash:
+        raise ID_CONFLICT(event.id)
+    if known[1] == document and known[2] != event.number:
+        raise REPEATED_EVENT(f"it is event {known[2]} too")
+    return True
+
+
+def _decide(file: sqlite3.Connection, event: Event, facts: Facts) -> Decided:
+    match event:
+        case Commissioning():
+            return Decided(_make(file, event, event.items, event.amounts, facts, ()))
+        case Packing():
+            return _pack(file, event, facts)
+        case Unpacking():
+            return _unpack(file, event, facts)
+        case Shipping():
+            return _ship(file, event, facts)
+        case VoidShipping():
+            return _call_off(file, event, facts)
+        case Receiving():
+            return _receive(file, event, facts)
+        case Dispensing():
+            return _sell(file, event, facts)
+        case Decommissioning():
+            return _remove(file, event, "used", facts)
+        case Destroying():
+            return _remove(file, event, "destroyed", facts)
+        case Transformation():
+            used = stock.pick(file, event.items, event.amounts, HERE, facts.listed)
+            stock.put(file, used, "used")
+            places = places_of(used)
+            lots = tuple(dict.fromkeys((*places.numbered, *places.counted)))
+            made = _make(file, event, event.made, event.made_amounts, facts, lots)
+            return Decided([*_moves("remove", places, "used"), *made])
+        case Recall():
+            return Decided(_recall(file, event, facts))
+        case Hold():
+            return _hold(file, event, facts)
+        case Correction():
+            return (
+                _reverse(file, event, facts) if event.of == "selling" else _remove(file, event, "void", facts)
+            )
+        case Observation():
+            return Decided()
+
+
+# --- making ---------------------------------------------------------------------------------------------------------
+
+
+def _make(
+    file: sqlite3.Connection,
+    event: Commissioning | Transformation | Receiving,
+    items: Iterable[gs1_keys.Key],
+    amounts: Iterable[Amount],
+    facts: Facts,
+    made_of: Sequence[bytes],
+) -> list[Act]:
+    """New packs, and cases. What is received from outside has no prefix: its maker is no member."""
+    is_outside = isinstance(event, Receiving)
+    number = "" if isinstance(event, Receiving) else event.lot
+    last_day = None if isinstance(event, Receiving) else event.last_day
+    packs: dict[str, list[gs1_keys.Pack]] = defaultdict(list)
+    for item in items:
+        if isinstance(item, gs1_keys.Pack):
+            packs[item.gtin].append(item)
+        elif stock.case_state(file, str(item)) not in (None, "sent", "void"):
+            raise SERIAL_TAKEN(str(item))
+        else:
+            stock.begin_case(file, str(item))
+
+    def lot_for(gtin: str, name: str, told: contract.Told, count: int) -> tuple[Lot, Act]:
+        prefix = None if is_outside else _own_prefix(gtin, facts)
+        lot = _lot_for(file, gtin, name, told, last_day, "outside" if is_outside else "made", facts)
+        file.execute("UPDATE lots SET made = made + ? WHERE id = ?", (count, lot.id))
+        return lot, contract.Make(lot.id, lot.made, count, told, lot.until_ms, prefix, list(made_of))
+
+    acts: list[Act] = []
+    for gtin, new in packs.items():
+        for known in stock.those_of(file, new):
+            if known.state != "void":
+                raise SERIAL_TAKEN(f"{known.gtin} {known.serial}: {known.state}")
+        travel = "gtin = ? AND lot = ? AND told = 'sales' AND origin = 'made' AND until_ms > ?"
+        by_count = isinstance(event, Commissioning) and event.by_count
+        is_loose = not is_outside and (by_count or bool(lots_of(file, travel, gtin, number, facts.time_ms)))
+        lot, act = lot_for(gtin, number, "sales" if is_loose else "packs", len(new))
+        file.executemany(
+            "INSERT INTO packs VALUES (?, ?, ?, ?, ?, '', x'', 0) ON CONFLICT (gtin, serial) DO UPDATE SET "
+            "lot = excluded.lot, place = excluded.place, state = excluded.state, inside = '', shipment = x'', "
+            "at_ms = 0",
+            [
+                (gtin, pack.serial, lot.id, place, "loose" if is_loose else "held")
+                for place, pack in enumerate(new, lot.made)
+            ],
+        )
+        if is_loose:
+            tally.add(file, tally.Some(lot.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, len(new)))
+        acts.append(act)
+    for amount in amounts:
+        if isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product) and amount.count:
+            name = amount.of.lot if isinstance(amount.of, gs1_keys.Lot) else number
+            lot, act = lot_for(amount.of.gtin, name, "never", amount.count)
+            tally.add(file, tally.Some(lot.id, "held", tally.NOWHERE, tally.NO_SHIPMENT, amount.count))
+            acts.append(act)
+    return acts
+
+
+def _loosened(file: sqlite3.Connection, amounts: Iterable[Amount], facts: Facts) -> list[Act]:
+    """What the ledger is told before packs with serial numbers leave their maker by count."""
+    acts: list[Act] = []
+    for lot in lot_transfers.to_loosen(file, amounts):
+        told, changed = lot_transfers.loosen(file, lot, _own_prefix(lot.gtin, facts))
+        acts += told
+        facts.pages |= changed
+    return acts
+
+
+def _own_prefix(gtin: str, facts: Facts) -> str:
+    firm = facts.firm(gtin)
+    if firm is None or firm.who != facts.me:
+        raise contract.NOT_ACCREDITED(f"{gtin} is another firm's")
+    return firm.prefix
+
+
+def _lot_for(
+    file: sqlite3.Connection,
+    gtin: str,
+    name: str,
+    told: contract.Told,
+    last_day: date | None,
+    origin: Origin,
+    facts: Facts,
+) -> Lot:
+    """This institution's lot with that number, or a new one."""
+    until_ms = None if last_day is None else midnight_after(last_day)
+    mine = [
+        one
+        for one in lots_of(file, "gtin = ? AND lot = ? AND told = ? AND origin = ?", gtin, name, told, origin)
+        if one.until_ms > facts.time_ms
+    ]
+    if mine:
+        if until_ms not in (None, mine[-1].until_ms):
+            raise contract.BAD_PERIOD(f"lot {name} ends on another day")
+        return mine[-1]
+    until_ms = until_ms or (facts.time_ms + UNSAID_MS) // DAY_MS * DAY_MS
+    lot = Lot(new_id(), gtin, name, until_ms, told, 0, origin)
+    file.execute("INSERT INTO lots VALUES (?, ?, ?, ?, ?, ?, ?)", lot)
+    return lot
+
+
+def midnight_after(day: date) -> int:
+    """When a last day is over."""
+    after = datetime(day.year, day.month, day.day, tzinfo=UTC) + timedelta(days=1)
+    return (after - _EPOCH) // timedelta(milliseconds=1)
+
+
+# --- cases ----------------------------------------------------------------------------------------------------------
+
+
+def _pack(file: sqlite3.Connection, event: Packing, facts: Facts) -> Decided:
+    case = str(event.case)
+    state = stock.case_state(file, case)
+    comes_back = not isinstance(event.case, gs1_keys.Case) and state in ("sent", "sold")
+    if state is None or state == "void" or comes_back:
+        stock.begin_case(file, case)
+    elif state != "held":
+        raise contract.NOT_THE_HOLDER(f"{case}: {state}")
+    for item in event.items:
+        if isinstance(item, gs1_keys.Pack):
+            continue
+        if not isinstance(item, gs1_keys.Case) and stock.case_state(file, str(item)) is None:
+            stock.begin_case(file, str(item))
+        stock.require_no_cycle(file, str(item), case)
+        outer = stock.inside_of(file, str(item))
+        if outer and stock.case_state(file, str(item)) == "held":
+            raise ALREADY_PACKED(f"{item} stands in {outer}")
+    loosened = _loosened(file, event.amounts, facts)
+    goods = stock.pick(file, event.items, event.amounts, HERE, facts.listed, alone=True)
+    for known in goods.packs.values():
+        if known.state == "held" and known.inside and known.inside not in goods.cases:
+            raise ALREADY_PACKED(f"{known.serial} lies in {known.inside}")
+    stock.put_into(file, goods, event.items, case)
+    return Decided(loosened, asked=_whose(goods))
+
+
+def _unpack(file: sqlite3.Connection, event: Unpacking, facts: Facts) -> Decided:
+    case = str(event.case)
+    whole = stock.contents(file, case)
+    if whole.cases[case] != "held":
+        return Decided(asked=_whose(whole))
+    amounts = [one for one in whole.amounts if one.inside == case]
+    if not event.items and not event.amounts and not event.measured:
+        packs = [gs1_keys.Pack(*name) for name, one in whole.packs.items() if one.inside == case]
+        cases = [name for name in whole.cases if stock.inside_of(file, name) == case]
+        emptied = Emptied(packs, cases, [(one.lot, one.packs) for one in amounts])
+        _note(file, _EMPTIED + event.id, emptied)
+    else:
+        packs = [one for one in event.items if isinstance(one, gs1_keys.Pack)]
+        cases = [str(one) for one in event.items if not isinstance(one, gs1_keys.Pack)]
+        counted = _counted_in(file, packs, amounts, facts)
+        packs = [one for one in packs if one not in counted]
+        for pack in packs:
+            known = whole.packs.get((pack.gtin, pack.serial))
+            if known is None or known.inside != case:
+                raise NOT_IN_CASE(f"{pack}: {case}")
+        for name in cases:
+            if stock.inside_of(file, name) != case:
+                raise NOT_IN_CASE(f"{name}: {case}")
+        amounts = [some for amount in event.amounts for some in _of_case(file, amount, amounts)]
+        amounts += counted.values()
+    stock.lay(file, packs, tally.NOWHERE)
+    file.executemany("UPDATE cases SET inside = '' WHERE name = ?", [(name,) for name in cases])
+    for some in amounts:
+        tally.take(file, some)
+        tally.add(file, some._replace(inside=tally.NOWHERE))
+    return Decided()
+
+
+def _counted_in(
+    file: sqlite3.Connection, packs: Sequence[gs1_keys.Pack], there: Sequence[tally.Some], facts: Facts
+) -> dict[gs1_keys.Pack, tally.Some]:
+    """Those of these packs that lie in a case among others that are counted. Raises NOT_IN_CASE where it has less."""
+    by_lot = {one.lot: one for one in there if tally.until_sold(file, one.lot)}
+    if not by_lot:
+        return {}
+    found: dict[gs1_keys.Pack, tally.Some] = {}
+    for pack in dict.fromkeys(packs):
+        lot = stock.known(file, pack, facts.listed).lot
+        if lot in by_lot:
+            found[pack] = by_lot[lot]._replace(packs=1)
+            if sum(one.lot == lot for one in found.values()) > by_lot[lot].packs:
+                raise NOT_IN_CASE(f"{pack}: the case has {by_lot[lot].packs} of its lot")
+    return found
+
+
+def _note(file: sqlite3.Connection, name: str, said: object) -> None:
+    """What an event does not say itself, for when it is declared wrong."""
+    file.execute(
+        "INSERT INTO seen VALUES (?, ?) ON CONFLICT (what) DO UPDATE SET place = excluded.place",
+        (name, msgspec.json.encode(said).decode()),
+    )
+
+
+def _noted(file: sqlite3.Connection, name: str, kind: type[_T]) -> _T | None:
+    found = file.execute("SELECT place FROM seen WHERE what = ?", (name,)).fetchone()
+    return None if found is None else msgspec.json.decode(found[0], type=kind)
+
+
+def _refill(file: sqlite3.Connection, event: Unpacking, facts: Facts) -> Decided:
+    """Lay what came out of a case into it again."""
+    told = _told(event)
+    if not event.items and not event.amounts:
+        emptied = _noted(file, _EMPTIED + event.id, Emptied)
+        if emptied is None:
+            raise NOT_TAKEN_BACK("nobody noted what came out")
+        lots = [(lot, count) for name, count in emptied.amounts for lot in lots_of(file, "id = ?", name)]
+        told["items"] = (*emptied.packs, *(gs1_keys.Other(name) for name in emptied.cases))
+        told["amounts"] = tuple(Amount(gs1_keys.Lot(lot.gtin, lot.lot), count) for lot, count in lots)
+    return _pack(file, Packing(**told, case=event.case), facts)
+
+
+def _of_case(file: sqlite3.Connection, amount: Amount, there: Sequence[tally.Some]) -> Iterable[tally.Some]:
+    """So many packs of those that lie in a case."""
+    left = amount.count
+    for some in there:
+        (lot,) = lots_of(file, "id = ?", some.lot)
+        is_meant = (
+            (lot.gtin, lot.lot) == (amount.of.gtin, amount.of.lot)
+            if isinstance(amount.of, gs1_keys.Lot)
+            else isinstance(amount.of, gs1_keys.Product) and lot.gtin == amount.of.gtin
+        )
+        if is_meant and left != 0:
+            count = some.packs if left is None else min(left, some.packs)
+            left = None if left is None else left - count
+            yield some._replace(packs=count)
+    if left and isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product):
+        raise NOT_IN_CASE(f"{left} of {amount.of}")
+
+
+# --- hand-over ------------------------------------------------------------------------------------------------------
+
+
+def _ship(file: sqlite3.Connection, event: Shipping, facts: Facts) -> Decided:
+    to = facts.at(event.receiver) if event.receiver else None
+    if to is None:
+        raise contract.NOT_AN_INSTITUTION(event.receiver or "the event names no receiver")
+    loosened = _loosened(file, event.amounts, facts)
+    goods = stock.pick(
+        file, event.items, event.amounts, HERE_OR_ASIDE if event.is_return else HERE, facts.listed
+    )
+    _require_not_aside(goods, event.is_return)
+    return Decided([*loosened, *_sent(file, goods, to, event.is_return, facts)])
+
+
+def _sent(
+    file: sqlite3.Connection,
+    goods: stock.Goods,
+    to: bytes,
+    is_return: bool,
+    facts: Facts,
+    state: State = "sent",
+) -> Iterable[Act]:
+    for part in _parts(goods):
+        shipment = facts.ready(to, is_return, part)
+        stock.put(file, part, state, shipment, within=goods.cases)
+        places = places_of(part)
+        if places:
+            yield Move("send", (shipment,), places)
+
+
+def _parts(goods: stock.Goods) -> Iterable[stock.Goods]:
+    """As much as fits into a shipment at a time; cases go with the first."""
+    part, lots = stock.Goods(cases=goods.cases), set[bytes]()
+    every: list[Pack | tally.Some] = [*goods.packs.values(), *goods.amounts]
+    for one in every:
+        if len(part.packs) == LISTED_MAX or (len(lots) == LOTS_MAX and one.lot not in lots):
+            yield part
+            part, lots = stock.Goods(), set()
+        lots.add(one.lot)
+        if isinstance(one, Pack):
+            part.packs[one.gtin, one.serial] = one
+        else:
+            part.amounts.append(one)
+    yield part
+
+
+def _call_off(file: sqlite3.Connection, event: VoidShipping | Shipping, facts: Facts) -> Decided:
+    goods = stock.pick(file, event.items, event.amounts, ("sent",), facts.listed, alone=True)
+    if goods.states != {"sent"}:
+        raise contract.NOT_IN_SHIPMENT("it was not sent from here")
+    acts = list(_by_shipment("call_off", goods))
+    if isinstance(event, VoidShipping):
+        _note(file, _CALLED_OFF + event.id, [act.of[0] for act in acts])
+    stock.put(file, goods, "held")
+    return Decided(acts)
+
+
+def _send_again(file: sqlite3.Connection, event: VoidShipping, facts: Facts) -> Decided:
+    """What was called off by mistake: it left after all, to whom it had been sent."""
+    shipments = _noted(file, _CALLED_OFF + event.id, list[bytes]) or []
+    asked = "SELECT partner, is_return FROM shipments WHERE id = ?"
+    went = {file.execute(asked, (one,)).fetchone() for one in shipments}
+    if len(went) != 1:
+        raise NOT_TAKEN_BACK("the goods had been sent to several")
+    ((to, is_return),) = went
+    goods = stock.pick(file, event.items, event.amounts, HERE_OR_ASIDE if is_return else HERE, facts.listed)
+    _require_not_aside(goods, is_return)
+    return Decided(list(_sent(file, goods, to, bool(is_return), facts)))
+
+
+def _receive(file: sqlite3.Connection, event: Receiving, facts: Facts) -> Decided:
+    """What a member sent; from anybody else, goods that are new here."""
+    if event.amounts or not all(_state(file, item) == "coming" for item in event.items):
+        facts.look()
+    is_new = [_state(file, item) is None and not _comes_by_count(file, item) for item in event.items]
+    sender = facts.at(event.sender) if event.sender else None
+    if sender is None and all(is_new) and not _is_coming(file, event.amounts):
+        return Decided(_from_outside(file, event, facts))
+    for item, is_unknown in zip(event.items, is_new, strict=True):
+        if is_unknown:
+            raise contract.NOT_IN_SHIPMENT(str(item))
+    for amount in event.amounts:
+        if isinstance(amount.of, gs1_keys.Lot | gs1_keys.Product) and not _is_coming(file, [amount]):
+            raise contract.NOT_IN_SHIPMENT(str(amount.of))
+    goods = stock.pick(file, event.items, event.amounts, ("coming",), facts.listed, alone=True)
+    if any(one != "coming" for one in goods.states):
+        raise contract.NOT_IN_SHIPMENT("some of it is not on its way to here")
+    acts = [
+        act._replace(kind="call_off") if _is_mine(file, act.of[0]) else act
+        for act in _by_shipment("receive", goods)
+    ]
+    stock.put(file, goods, "held")
+    return Decided(acts)
+
+
+def _hand_back(file: sqlite3.Connection, event: Receiving, facts: Facts) -> Decided:
+    """A receipt that did not happen like that. The ledger gives nobody goods without their word, so these are on their
+    way back until the sender takes them. The right receipt, if one follows, calls that off."""
+    goods = stock.pick(file, event.items, event.amounts, HERE_OR_ASIDE, facts.listed)
+    lots = {one.lot: one.place for one in goods.packs.values()} | {
+        one.lot: trades.COUNTED for one in goods.amounts
+    }
+    lots |= {lot: trades.COUNTED for lot in lots if tally.until_sold(file, lot)}
+    origins = {one.origin for lot in lots for one in lots_of(file, "id = ?", lot)}
+    if origins == {"outside"}:
+        return _remove(file, event, "void", facts)
+    came = [[one for one in trades.of_lot(file, *lot) if not one.is_mine] for lot in lots.items()]
+    senders = {one[-1].partner for one in came if one}
+    if len(senders) != 1:
+        raise NOT_TAKEN_BACK("the goods came from several senders")
+    return Decided(list(_sent(file, goods, senders.pop(), True, facts, "coming")))
+
+
+def _is_mine(file: sqlite3.Connection, shipment: Hashable) -> bool:
+    """Whether a shipment left from here."""
+    found = file.execute("SELECT is_mine FROM shipments WHERE id = ?", (shipment,)).fetchone()
+    return found is not None and bool(found[0])
+
+
+def _state(file: sqlite3.Connection, item: gs1_keys.Key) -> State | None:
+    if isinstance(item, gs1_keys.Pack):
+        known = pack_of(file, item)
+        return None if known is None else known.state
+    return stock.case_state(file, str(item))
+
+
+def _is_coming(file: sqlite3.Connection, amounts: Iterable[Amount]) -> bool:
+    return any(
+        _coming_told(file, one.of.gtin)
+        for one in amounts
+        if isinstance(one.of, gs1_keys.Lot | gs1_keys.Product)
+    )
+
+
+def _comes_by_count(file: sqlite3.Connection, item: gs1_keys.Key) -> bool:
+    """Whether a pack may be among those that somebody sends here by count: its maker's list says so."""
+    return isinstance(item, gs1_keys.Pack) and "sales" in _coming_told(file, item.gtin)
+
+
+def _coming_told(file: sqlite3.Connection, gtin: str) -> set[str]:
+    """How packs of a product are told apart that come by count."""
+    asked = """SELECT DISTINCT told FROM amounts JOIN lots ON lots.id = amounts.lot
+        WHERE state = 'coming' AND gtin = ?"""
+    return {told for (told,) in file.execute(asked, (gtin,))}
+
+
+def _from_outside(file: sqlite3.Connection, event: Receiving, facts: Facts) -> list[Act]:
+    """What a member made is in its list: then somebody has it, and it does not come from outside."""
+    for item in event.items:
+        if isinstance(item, gs1_keys.Pack) and facts.firm(item.gtin) is not None:
+            if item not in facts.listed:
+                raise stock.Unlisted(item)
+            if facts.listed[item] is None:
+                raise contract.UNKNOWN(f"its maker's list has no {item}")
+            raise contract.NOT_IN_SHIPMENT(f"{item} is another's")
+    return _make(file, event, event.items, event.amounts, facts, ())
+
+
+# --- the end of packs -----------------------------------------------------------------------------------------------
+
+
+def _sell(file: sqlite3.Connection, event: Dispensing, facts: Facts) -> Decided:
+    goods = stock.pick(file, event.items, event.amounts, HERE, facts.listed, also=OPENED)
+    _require_not_aside(goods, False)
+    opened = {name: one for name, one in goods.packs.items() if one.state == "opened"}
+    whole = stock.Goods(
+        {name: one for name, one in goods.packs.items() if name not in opened}, goods.cases, goods.amounts
+    )
+    state: State = "opened" if event.is_part else "sold"
+    stock.put(file, stock.Goods(opened), state, at_ms=facts.time_ms)
+    stock.put(file, whole, state, at_ms=facts.time_ms)
+    return Decided(_moves("sell", places_of(whole)))
+
+
+def _remove(file: sqlite3.Connection, event: Event, why: contract.Lost, facts: Facts) -> Decided:
+    goods = stock.pick(file, event.items, event.amounts, HERE_OR_ASIDE, facts.listed)
+    stock.put(file, goods, why)
+    return Decided(_moves("remove", places_of(goods), why))
+
+
+def _hold(file: sqlite3.Connection, event: Hold, facts: Facts) -> Decided:
+    why: contract.Stopped = "stolen" if event.reason == "stolen" else "suspect"
+    state: State = "aside" if event.reason in ASIDE else why
+    stopped: tuple[State, ...] = (state,) if event.is_lifted else HERE_OR_ASIDE
+    goods = stock.pick(file, event.items, event.amounts, stopped, facts.listed, alone=True)
+    places = places_of(goods)
+    stock.put(file, goods, "held" if event.is_lifted else state)
+    if state == "aside":
+        return Decided(asked=_moves("stop", places, why))
+    return Decided(_moves("resume" if event.is_lifted else "stop", places, why))
+
+
+def _recall(file: sqlite3.Connection, event: Recall, facts: Facts) -> list[Act]:
+    lots: dict[bytes, None] = {}
+    for item in (*event.items, *(one.of for one in event.amounts), *(one.of for one in event.measured)):
+        if isinstance(item, gs1_keys.Pack):
+            known = pack_of(file, item)
+            found = [] if known is None else lot_transfers.whole_lot(file, known.lot)
+        elif isinstance(item, gs1_keys.Lot):
+            found = lots_of(file, "gtin = ? AND lot = ?", item.gtin, item.lot)
+        elif isinstance(item, gs1_keys.Product):
+            found = lots_of(file, "gtin = ?", item.gtin)
+        else:
+            continue
+        if not found:
+            firm = facts.firm(getattr(item, "gtin", ""))
+            is_mine = firm is not None and firm.who == facts.me
+            raise (contract.UNKNOWN if is_mine else contract.NOT_THE_MAKER)(str(item))
+        own = [one for one in found if one.origin != "received"]
+        lots |= dict.fromkeys(one.id for one in own or found)
+    if event.is_lifted:
+        return [contract.Lift(lot) for lot in lots]
+    return [contract.Recall(lot, "patients", None) for lot in lots]
+
+
+# --- what did not happen --------------------------------------------------------------------------------------------
+
+
+def _take_back(file: sqlite3.Connection, event: Event, facts: Facts) -> Decided:
+    """Undo what an event did, as long as nobody has built on it."""
+    known = file.execute("SELECT hash, is_void FROM events WHERE id = ?", (event.id,)).fetchone()
+    if known is None:
+        raise NOT_THE_AUTHOR(event.id)
+    if known[0] != event.hash:
+        raise ID_CONFLICT(event.id)
+    if known[1]:
+        return Decided(is_known=True)
+    file.execute("UPDATE events SET is_void = 1 WHERE id = ?", (event.id,))
+    match event:
+        case Commissioning():
+            return _remove(file, event, "void", facts)
+        case Packing():
+            return _unpack(file, Unpacking(**_told(event), case=event.case), facts)
+        case Unpacking():
+            return _refill(file, event, facts)
+        case Destroying():
+            return Decided(_restore(file, event, "destroyed", facts))
+        case Decommissioning():
+            return Decided(_restore(file, event, "used", facts))
+        case Transformation():
+            made = msgspec.structs.replace(event, items=event.made, amounts=event.made_amounts)
+            gone = _remove(file, made, "void", facts)
+            return Decided([*gone.acts, *_restore(file, event, "used", facts)])
+        case Shipping():
+            return _call_off(file, event, facts)
+        case Receiving():
+            return _hand_back(file, event, facts)
+        case Dispensing():
+            return _reverse(file, event, facts)
+        case Hold():
+            return _hold(file, _turned(event), facts)
+        case Recall():
+            return Decided(_recall(file, _turned(event), facts))
+        case VoidShipping():
+            return _send_again(file, event, facts)
+        case Observation():
+            return Decided()
+        case _:
+            raise NOT_TAKEN_BACK(type(event).__name__)
+
+
+def _restore(file: sqlite3.Connection, event: Event, why: contract.Mistaken, facts: Facts) -> list[Act]:
+    """Packs that are still there, whatever was said of them."""
+    goods = stock.pick(file, event.items, event.amounts, (why,), facts.listed, alone=True)
+    stock.put(file, goods, "held")
+    return _moves("resume", places_of(goods), why)
+
+
+def _reverse(file: sqlite3.Connection, event: Correction | Dispensing, facts: Facts) -> Decided:
+    """The ledger knows the last day on which some packs were sold; this book, each pack's."""
+    goods = stock.pick(file, event.items, event.amounts, ("sold", "opened"), facts.listed, alone=True)
+    for one in goods.packs.values():
+        if one.state in ("sold", "opened"):
+            days = facts.time_ms // DAY_MS - one.at_ms // DAY_MS
+            if days > contract.REVERSED_WITHIN_DAYS:
+                raise contract.REVERSED_TOO_LATE(f"{one.serial} was sold {days} days ago")
+    stock.put(file, goods, "held")
+    return Decided(_moves("reverse", places_of(goods)))
+
+
+def _turned(event: _Lifted) -> _Lifted:
+    return msgspec.structs.replace(event, is_lifted=not event.is_lifted)
+
+
+def _told(event: Packing | Unpacking) -> dict[str, Any]:
+    return {name: getattr(event, name) for name in event.__struct_fields__ if name != "case"}
+
+
+# --- inside ---------------------------------------------------------------------------------------------------------
+
+
+def places_of(goods: stock.Goods) -> Places:
+    """Goods as the ledger calls them."""
+    numbered: dict[bytes, list[int]] = defaultdict(list)
+    counted: dict[bytes, int] = defaultdict(int)
+    for pack in goods.packs.values():
+        numbered[pack.lot].append(pack.place)
+    for some in goods.amounts:
+        counted[some.lot] += some.packs
+    return Places(dict(numbered), dict(counted))
+
+
+def _moves(kind: str, places: Places, *of: str) -> list[Act]:
+    return [Move(kind, of, places)] if places else []
+
+
+def _by_shipment(kind: str, goods: stock.Goods) -> Iterable[Move]:
+    parts: dict[bytes, stock.Goods] = defaultdict(stock.Goods)
+    for name, pack in goods.packs.items():
+        parts[pack.shipment].packs[name] = pack
+    for some in goods.amounts:
+        parts[some.shipment].amounts.append(some)
+    for shipment, part in parts.items():
+        yield Move(kind, (shipment,), places_of(part))
+
+
+def _whose(goods: stock.Goods) -> list[Act]:
+    """To find out from the ledger why goods are not here, where they are not."""
+    if goods.states <= {"held"}:
+        return []
+    places = places_of(goods)
+    if not places:
+        raise contract.NOT_THE_HOLDER("it is not here")
+    return _moves("stop", places, "suspect")
+
+
+def _require_not_aside(goods: stock.Goods, is_return: bool) -> None:
+    if not is_return and "aside" in goods.states:
+        raise contract.SUSPECT("it was set aside")

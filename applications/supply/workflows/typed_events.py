@@ -1,0 +1,94 @@
+"""What people type or scan at a counter, as the events that other systems write."""
+
+from __future__ import annotations
+
+import hashlib
+import uuid
+from collections.abc import Callable, Iterable, Sequence
+from datetime import date
+from typing import Any, Final, NamedTuple, TypeVar
+
+from consilium.applications.supply.formats import codes
+from consilium.applications.supply.model import gs1_keys, serial_lookup
+from consilium.applications.supply.model.events import Amount, Event
+from consilium.applications.supply.store.database import Book
+from consilium.applications.supply.workflows.event_rules import Reported
+from consilium.client.session import Session
+from consilium.ledger.errors import Refused
+
+OWN_USE: Final = "04"
+"""With these digits begin numbers that a firm gives out for itself: nobody outside of its book sees them."""
+
+_E = TypeVar("_E", bound=Event)
+
+
+class Named(NamedTuple):
+    """Packs and cases by their codes, and so many packs of lots or products that are not told apart."""
+
+    items: tuple[gs1_keys.Key, ...]
+    amounts: tuple[Amount, ...]
+    last_day: date | None = None
+    lot: str = ""
+    """The last day and lot number that stand in the codes, where all say the same."""
+    first_over: date | None = None
+    """The earliest last day in the codes."""
+
+    def __bool__(self) -> bool:
+        return bool(self.items or self.amounts)
+
+
+def named(texts: Sequence[str], count: int | None = None) -> Named:
+    """What codes name, each once. `count` is of each lot or product. Raises Refused `cli.bad_value`, `supply.*`."""
+    scans = [codes.scanned(one) for one in texts]
+    items = [one.key for one in scans if not isinstance(one.key, gs1_keys.Lot | gs1_keys.Product)]
+    kinds = [one.key for one in scans if isinstance(one.key, gs1_keys.Lot | gs1_keys.Product)]
+    if kinds and count is None:
+        raise Refused("cli.bad_value", f"{kinds[0]} is no single pack: give --count, or scan each pack")
+    if count is not None and not kinds:
+        raise Refused(
+            "cli.bad_value", "--count is for packs without serial numbers; these are named one by one"
+        )
+    days = {one.expiry for one in scans}
+    lots = {one.lot for one in scans}
+    return Named(
+        tuple(dict.fromkeys(items)),
+        tuple(Amount(one, count) for one in dict.fromkeys(kinds)),
+        days.pop() if len(days) == 1 else None,
+        lots.pop() if len(lots) == 1 else "",
+        min((one.expiry for one in scans if one.expiry is not None), default=None),
+    )
+
+
+async def as_listed(session: Session, book: Book, items: Iterable[gs1_keys.Key]) -> tuple[gs1_keys.Key, ...]:
+    """The same, in capitals where small letters name no pack and capitals do, as `verify` reads them."""
+    found = []
+    for item in items:
+        capitals = gs1_keys.in_capitals(item)
+        if isinstance(item, gs1_keys.Pack) and isinstance(capitals, gs1_keys.Pack) and capitals != item:
+            for one in (item, capitals):
+                if await book.pack(one) or await serial_lookup.find(session, one):
+                    item = one
+                    break
+        found.append(item)
+    return tuple(found)
+
+
+def told(kind: Callable[..., _E], goods: Named, time_ms: int, **more: Any) -> Reported:
+    """An event that happens now."""
+    name = uuid.uuid4().urn
+    event = kind(
+        number=0, id=name, hash=name, time_ms=time_ms, items=goods.items, amounts=goods.amounts, **more
+    )
+    return Reported(event, hashlib.sha256(name.encode()).digest())
+
+
+async def gln_of(book: Book, who: bytes) -> str:
+    """A number that the book has for an institution; one that only it knows, where nobody said another."""
+    asked = "SELECT gln FROM partners WHERE who = ? AND gln != '' ORDER BY gln LIMIT 1"
+    found = await book.ask(lambda file: file.execute(asked, (who,)).fetchone())
+    if found is not None:
+        return str(found[0])
+    digits = f"{OWN_USE}{int.from_bytes(who, 'big') % 10**10:010}"
+    gln = digits + gs1_keys.check_digit(digits)
+    await book.introduce(gln, who)
+    return gln

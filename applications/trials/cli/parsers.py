@@ -1,0 +1,127 @@
+"""What people type at a trial: trials, participants by the names that their site gave them, books, official numbers."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from consilium.appkit.cli import completion
+from consilium.appkit.cli.inputs import identifier, identity_id
+from consilium.appkit.cli.nodes import Node, folder_of
+from consilium.applications.trials.contract.trial import UNKNOWN
+from consilium.applications.trials.operations import national_identifiers
+from consilium.applications.trials.operations.national_identifiers import Tagger
+from consilium.applications.trials.store import Book
+from consilium.client.operations.identity import patients
+from consilium.client.session import Session
+from consilium.client.user_files import private_folder, read_given
+from consilium.formats.national_identifiers import OfficialNumber, official_number
+from consilium.ledger.errors import Refused
+from consilium.runtime.encodings import as_utf8
+
+FOLDER: Final = "trials"
+"""Beside a node's own files."""
+NUMBER_BYTES_MAX: Final = 1_000
+
+TrialArgument = Annotated[
+    bytes,
+    typer.Argument(
+        metavar="TRIAL", parser=identifier("a trial's id"), show_default=False, help="The trial's id."
+    ),
+]
+PersonArgument = Annotated[
+    str,
+    typer.Argument(
+        metavar="WHO", show_default=False, help="A participant: as the site's book has them, or their id."
+    ),
+]
+ParticipantArgument = Annotated[
+    bytes,
+    typer.Argument(
+        metavar="ID", parser=identifier("a participant's id"), show_default=False, help="A participant's id."
+    ),
+]
+CodeArgument = Annotated[
+    str, typer.Argument(metavar="CODE", show_default=False, help="As it stands on your slip: TRIAL-….")
+]
+BookOption = Annotated[
+    Path | None,
+    typer.Option(
+        "--book",
+        metavar="FILE",
+        show_default="in the node's folder",
+        help="The site's book, with its participants and data. Keep it like a chart.",
+    ),
+]
+FormOption = Annotated[
+    int | None,
+    typer.Option(
+        "--form",
+        metavar="N",
+        min=1,
+        show_default="the one in force",
+        help="The version that was read and signed: refused unless it is the one in force.",
+    ),
+]
+Text = Annotated[Path, typer.Argument(metavar="FILE", show_default=False, help="The file.")]
+Reason = Annotated[str, typer.Option("--reason", metavar="TEXT", show_default=False, help="Why.")]
+
+
+def who_option(name: str, text: str) -> typer.models.OptionInfo:
+    """An option that names an institution."""
+    found: typer.models.OptionInfo = typer.Option(
+        name,
+        metavar="WHO",
+        parser=identity_id,
+        autocompletion=completion.names,
+        show_default=False,
+        help=text,
+    )
+    return found
+
+
+def book_of(chosen: Node, trial: bytes, path: Path | None) -> Book:
+    """The book that a command means: one for each trial."""
+    if path is None:
+        folder = (folder_of(chosen) or Path()) / FOLDER
+        private_folder(folder)
+        path = folder / f"{trial.hex()}.book"
+    return Book(path)
+
+
+def whose(book: Book, text: str) -> bytes:
+    """A participant's id, by their name in the book or the id itself. Raises Refused `trials.unknown`."""
+    known = book.person(text)
+    if known is not None:
+        return known.participant
+    try:
+        return identifier("a participant's id")(text)
+    except Refused:
+        named = ", ".join(sorted(one.name for one in book.people.values())[:20]) or "nobody yet"
+        raise UNKNOWN(f"{text!r} is none of those in {book.path}: {named}") from None
+
+
+def number_in(path: Path) -> OfficialNumber:
+    """An official number, in a file: an argument could be read by others of this machine. Raises Refused
+    `patients.*`."""
+    text = as_utf8(read_given(path, NUMBER_BYTES_MAX)).decode("utf-8", "replace")
+    scheme, _, written = text.strip().partition(":")
+    return official_number(scheme, written)
+
+
+@asynccontextmanager
+async def tagging(
+    session: Session, number: OfficialNumber | None, nodes: Sequence[Node]
+) -> AsyncIterator[Tagger | None]:
+    """Tags of a number, made by the institutions of these nodes."""
+    if number is None:
+        yield None
+        return
+    async with AsyncExitStack() as stack:
+        clients = [(await stack.enter_async_context(one.connect()))[0] for one in nodes]
+        members = [await patients.member_of(one) for one in clients or [session.rpc]]
+        yield national_identifiers.tagger(session, number, members)

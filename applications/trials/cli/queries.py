@@ -1,0 +1,222 @@
+"""`consilium trials show`, `data`, `results`, `check`, `lots`; and from home `renew` and `leave`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import identity_id, when
+from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.signing import anybody, committed, signed, unsigned
+from consilium.applications.trials.cli import output
+from consilium.applications.trials.cli.parsers import CodeArgument, FormOption, TrialArgument
+from consilium.applications.trials.contract import documents
+from consilium.applications.trials.contract.trial import drawing_of
+from consilium.applications.trials.formats import randomisation_file
+from consilium.applications.trials.model import audit_trail, participant_key, random_draw
+from consilium.applications.trials.operations import data_entry, queries, results, safety, unblinded
+from consilium.client.operations.identity.carrying import carry
+from consilium.client.session import Session
+from consilium.client.user_files import free_path, write_new
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.ledger.errors import Refused
+
+app = group()
+
+
+@app.command("show", epilog=example("consilium trials show 9f3e… --node demo/node-1"))
+@unsigned
+async def show(session: Session, trial: TrialArgument) -> Answer:
+    """Show a trial: who runs it, how far it is, and facts about it that anybody can check."""
+    known = await queries.look(session, trial)
+    registered = await queries.registrations(session, trial)
+    reactions = await queries.reactions(session, trial)
+    return output.shown(known, registered, reactions, await session.tip_ms())
+
+
+@app.command("data", epilog=example("consilium trials data 9f3e… node-1 --node demo/node-0"))
+@signed(by=anybody)
+async def data(
+    session: Session,
+    trial: TrialArgument,
+    site: Annotated[
+        bytes, typer.Argument(metavar="SITE", parser=identity_id, show_default=False, help="Whose.")
+    ],
+    history: Annotated[bool, typer.Option("--history", help="With all that stood there before.")] = False,
+) -> Answer:
+    """Read a site's data, as sponsor, monitor or the site itself. It is held against the ledger: nothing is missing."""
+    entries = await data_entry.read(session, trial, site)
+    found = entries if history else audit_trail.current(entries)
+    value = [
+        {
+            "entry": one.number,
+            "participant": one.participant.hex(),
+            "what": one.what,
+            "value": one.value,
+            "of": one.of,
+            "reason": one.reason,
+            "by": one.by,
+            "at_ms": one.at_ms,
+            "is_signed": one.key is not None,
+        }
+        for one in found
+    ]
+    rows = [
+        (
+            one.number,
+            one.participant.hex(),
+            one.what,
+            one.value,
+            one.of or "",
+            one.reason,
+            one.by,
+            when(one.at_ms),
+        )
+        for one in found
+    ]
+    columns = ("entry", "participant", "what", "value", "corrects", "reason", "by", "at")
+    return Answer(value, table(f"{len(found)} values", columns, rows))
+
+
+@app.command("results", epilog=example("consilium trials results 9f3e… --node demo/node-3"))
+@signed(by=anybody)
+async def results_(session: Session, trial: TrialArgument) -> Answer:
+    """Show what was found by arm: on the way to the monitors alone, and to the sponsor once the arms are revealed."""
+    return output.results(await results.look(session, trial))
+
+
+@app.command("safety", epilog=example("consilium trials safety 9f3e… --node demo/node-2"))
+@signed(by=anybody)
+async def safety_(session: Session, trial: TrialArgument) -> Answer:
+    """Show serious reactions with the day by which each is reported, and emergency openings of the blind. The ethics
+    committee reads the reports and the reasons here."""
+    return output.safety(await safety.look(session, trial), await session.tip_ms())
+
+
+@app.command(
+    "check",
+    epilog=example(
+        "consilium trials check 9f3e… --node demo/node-1",
+        "consilium trials check 9f3e… --out randomisation.json --node demo/node-1",
+    ),
+)
+@unsigned
+async def check(
+    session: Session,
+    trial: TrialArgument,
+    out: Annotated[
+        Path | None,
+        typer.Option(
+            "--out",
+            metavar="FILE",
+            parser=free_path,
+            show_default=False,
+            help="Write seeds and arms, and how they follow: for a program of your own.",
+        ),
+    ] = None,
+) -> Answer:
+    """Run a randomisation again, from what everybody can read: whether seeds, list and places fit."""
+    found = await unblinded.check(session, trial)
+    value: dict[str, Any] = {
+        "root": found.root.hex(),
+        "arms": {who.hex(): randomisation_file.letters([arm]) for who, arm in found.arms.items()},
+    }
+    if out is not None:
+        known = await queries.look(session, trial)
+        seeds = await queries.seeds(session, known.trial, trial)
+        file = randomisation_file.write(
+            drawing_of(known.trial).design,
+            found.root,
+            [one.commitment for one in seeds],
+            [one.seed for one in seeds if one.seed is not None],
+            found.places,
+        )
+        write_new(out, file.encode())
+        value["file"] = str(out)
+    return Answer(value, f"all {len(found.arms)} arms are those that follow from both seeds")
+
+
+@app.command(
+    "lots",
+    epilog=example(
+        "consilium trials lots 25 --draw 10 --source 9319 --source 2,5,12,8,10 --node demo/node-0"
+    ),
+)
+@unsigned
+async def lots_(
+    session: Session,
+    among: Annotated[
+        int, typer.Argument(metavar="N", min=1, max=1_000_000, show_default=False, help="Among how many.")
+    ],
+    source: Annotated[
+        list[str],
+        typer.Option(
+            "--source",
+            metavar="N,N",
+            show_default=False,
+            help="Numbers that nobody knew beforehand, such as a lottery's; again for each source.",
+        ),
+    ],
+    draw: Annotated[int, typer.Option("--draw", metavar="N", min=1, max=10_000, help="How many.")] = 1,
+) -> Answer:
+    """Draw by lot whom the monitors visit, so that anybody can draw the same (RFC 3797)."""
+    try:
+        sources = [[int(number) for number in one.split(",")] for one in source]
+    except ValueError:
+        raise Refused("cli.bad_value", "--source takes numbers with commas between them") from None
+    drawn = [chosen for _, chosen in random_draw.draw(among, draw, sources)]
+    return Answer({"chosen": drawn, "key": random_draw.key_of(sources).decode()}, " ".join(map(str, drawn)))
+
+
+# --- participants, from home ------------------------------------------------------------------------------------------
+
+
+@app.command("mine", epilog=example("consilium trials mine TRIAL-… --node https://node.example"))
+@unsigned
+async def mine(session: Session, code: CodeArgument) -> Answer:
+    """See your part in a trial, with the code of your slip: which form you signed, and whether there is a newer one."""
+    _, one = await queries.speaker(session, participant_key.read(code))
+    course, now_ms = await queries.course(session, one.trial), await session.tip_ms()
+    current, forms = documents.in_force(course, now_ms), await queries.forms(session, one.trial)
+    value: dict[str, Any] = {"trial": one.trial.hex(), "state": one.state, "signed": one.form}
+    told = f"You have signed form {one.form}."
+    if one.state == "left":
+        return Answer(value, "You have left the trial. Nothing is added from then on.")
+    if current is not None and current.form != one.form:
+        document = forms[current.form].document.hex()
+        value |= {"newer": current.form, "sign_by_ms": current.again_by_ms, "document": document}
+        until = "" if current.again_by_ms is None else f" Sign it by {when(current.again_by_ms)}, or leave."
+        told += f" Form {current.form} is in force now: `consilium documents get {document}`.{until}"
+    return Answer(value, told)
+
+
+@app.command("renew", epilog=example("consilium trials renew TRIAL-… --node https://node.example"))
+@unsigned
+async def renew(session: Session, code: CodeArgument, form: FormOption = None) -> Answer:
+    """Consent to the form that is in force now, from home, with the code of your slip. Read it first: `mine` names
+    it."""
+    own = participant_key.read(code)
+    who, one = await queries.speaker(session, own)
+    now_ms = await session.tip_ms()
+    form = queries.form_to_sign(await queries.course(session, one.trial), form, now_ms)
+    until_ms = now_ms + DAY_MS
+    act = own.consent(session.chain_id, one.trial, one.site, form, until_ms=until_ms, participant=who)
+    done = await carry(session.rpc, [act])
+    return Answer({"form": form, **committed(done)}, f"you have consented to form {form}")
+
+
+@app.command("leave", epilog=example("consilium trials leave TRIAL-… --node https://node.example"))
+@unsigned
+async def leave(session: Session, code: CodeArgument) -> Answer:
+    """Leave the trial, from home, with the code of your slip. Nobody asks why. What was recorded before stays; nothing
+    is added."""
+    own = participant_key.read(code)
+    who, one = await queries.speaker(session, own)
+    if one.state == "left":
+        return Answer({"left_ms": one.since_ms}, f"you left the trial at {when(one.since_ms)}")
+    act = own.leave(session.chain_id, until_ms=await session.tip_ms() + DAY_MS, participant=who)
+    done = await carry(session.rpc, [act])
+    return Answer(committed(done), "you have left the trial")

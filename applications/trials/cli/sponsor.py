@@ -1,0 +1,290 @@
+"""`consilium trials begin`, `submit`, `approve`, `lock`, `report` …: what sponsor and ethics committee do."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+import typer
+
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import beginning, identifier, identity_id, time_from_now, when
+from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.signing import Made, anybody, committed, signed
+from consilium.applications.trials import client
+from consilium.applications.trials.cli.parsers import Text, TrialArgument, who_option
+from consilium.applications.trials.contract.trial import Apart, Design, Drawing
+from consilium.applications.trials.errors import BAD_FILE
+from consilium.applications.trials.formats import spreadsheet
+from consilium.client.session import Session
+from consilium.client.user_files import read_given
+from consilium.contracts.network.documents import DOCUMENT_BYTES_MAX, MediaType
+from consilium.ledger.errors import Refused
+
+app = group()
+
+MEDIA_TYPES: dict[str, MediaType] = {
+    ".csv": "text/csv",
+    ".json": "application/json",
+    ".md": "text/markdown",
+    ".pdf": "application/pdf",
+}
+PaperArgument = Annotated[
+    Literal["form", "protocol"],
+    typer.Argument(metavar="form|protocol", show_default=False, help="What it is."),
+]
+Version = Annotated[
+    int, typer.Argument(metavar="VERSION", min=1, show_default=False, help="As `show` numbers them.")
+]
+Outcomes = Annotated[
+    list[str],
+    typer.Option(
+        "--outcome",
+        metavar="TEXT",
+        show_default=False,
+        help="A primary outcome, in its words; again for each.",
+    ),
+]
+ReactionArgument = Annotated[
+    bytes,
+    typer.Argument(
+        metavar="REACTION", parser=identifier("a reaction's id"), show_default=False, help="As `alert` said."
+    ),
+]
+
+
+def _drawing(
+    seed: Annotated[list[str] | None, who_option("--seed", "Who gives a seed; twice.")] = None,
+    keeper: Annotated[
+        bytes | None, who_option("--keeper", "Who keeps the list: the one who knows it.")
+    ] = None,
+    desk: Annotated[bytes | None, who_option("--desk", "Who opens the blind in an emergency.")] = None,
+    monitors: Annotated[bytes | None, who_option("--monitors", "Who sees interim results by arm.")] = None,
+    shares: Annotated[
+        str, typer.Option("--arms", metavar="N:N", help="How many of a block each arm gets.")
+    ] = "1:1",
+    block: Annotated[
+        list[int] | None,
+        typer.Option("--block", metavar="N", min=2, show_default="4 and 6", help="How long blocks are."),
+    ] = None,
+    strata: Annotated[int, typer.Option("--strata", metavar="N", min=1, help="How many strata.")] = 1,
+    places: Annotated[
+        int, typer.Option("--places", metavar="N", min=1, help="How many places each stratum has.")
+    ] = 200,
+    is_open: Annotated[
+        bool, typer.Option("--open", help="Sites are told the arms: it is not blind.")
+    ] = False,
+) -> Drawing | None:
+    if not seed and keeper is None:
+        return None
+    if keeper is None or len(seed or ()) != 2:
+        raise Refused("cli.bad_value", "to draw arms it takes --keeper, and --seed twice")
+    try:
+        parts = [int(one) for one in shares.split(":")]
+    except ValueError:
+        raise Refused("cli.bad_value", f"--arms {shares[:40]!r}: give 1:1 or 2:1") from None
+    design = Design(parts, list(block or (4 * sum(parts) // 2, 6 * sum(parts) // 2)), strata, places)
+    return Drawing(design, list(seed or ()), keeper, desk or keeper, monitors or keeper, not is_open)  # type: ignore[arg-type]
+
+
+def _apart(
+    apart: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--apart",
+            metavar="TRIAL:DAYS",
+            show_default=False,
+            help="Who is in that trial, or left it less than so many days ago, is not enrolled.",
+        ),
+    ] = None,
+) -> list[Apart]:
+    found = []
+    for one in apart or ():
+        trial, _, days = one.partition(":")
+        if not (days or "0").isdecimal():
+            raise Refused("cli.bad_value", f"--apart {one[:80]!r}: give a trial's id, a colon and days")
+        found.append(Apart(identifier("a trial's id")(trial), int(days or 0)))
+    return found
+
+
+def _content(path: Text) -> tuple[bytes, MediaType]:
+    return read_given(path, DOCUMENT_BYTES_MAX), MEDIA_TYPES.get(path.suffix.lower(), "text/plain")
+
+
+Content = Annotated[tuple[bytes, MediaType], Made(_content)]
+
+
+@app.command(
+    "begin",
+    epilog=example(
+        "consilium trials begin --committee 'Ethics Committee' --keeper node-3 --seed node-0 --seed node-2 "
+        "--node demo/node-0"
+    ),
+)
+@signed(by=anybody)
+async def begin(
+    session: Session,
+    committee: Annotated[bytes, who_option("--committee", "The ethics committee.")],
+    drawn: Annotated[Drawing | None, Made(_drawing)] = None,
+    apart: Annotated[list[Apart], Made(_apart)] = [],  # noqa: B006
+    any_person: Annotated[
+        bool, typer.Option("--without-numbers", help="Enrol people without an official number too.")
+    ] = False,
+) -> Answer:
+    """Begin a trial, as its sponsor, and say who runs it with you. None of that changes afterwards."""
+    made, done = await client.begin(session, committee, drawn, numbered=not any_person, apart=apart or ())
+    value = {"trial": made.hex(), **committed(done)}
+    return Answer(value, f"trial {made.hex()} has begun: admit its sites, submit its protocol and form")
+
+
+@app.command(
+    "admit", epilog=example("consilium trials admit 9f3e… node-1 --pharmacy node-3 --node demo/node-0")
+)
+@signed(by=anybody)
+async def admit(
+    session: Session,
+    trial: TrialArgument,
+    site: Annotated[bytes, typer.Argument(metavar="SITE", parser=identity_id, help="Which institution.")],
+    pharmacy: Annotated[
+        bytes | None, who_option("--pharmacy", "Who is told its people's arms, if not the site.")
+    ] = None,
+) -> Answer:
+    """Let a site take part. In a blind trial somebody else is told the arms, and gives what belongs to them."""
+    done = await client.admit(session, trial, site, pharmacy)
+    return Answer({"trial": trial.hex(), "site": site.hex(), **committed(done)}, f"{site.hex()} is a site")
+
+
+@app.command("dismiss", epilog=example("consilium trials dismiss 9f3e… node-1 --node demo/node-0"))
+@signed(by=anybody)
+async def dismiss(
+    session: Session,
+    trial: TrialArgument,
+    site: Annotated[bytes, typer.Argument(metavar="SITE", parser=identity_id, help="Which institution.")],
+) -> Answer:
+    """Let a site enrol nobody any more. Its participants stay, and so does its data."""
+    done = await client.dismiss(session, trial, site)
+    return Answer({"site": site.hex(), **committed(done)}, f"{site.hex()} enrols nobody any more")
+
+
+@app.command("submit", epilog=example("consilium trials submit 9f3e… form consent.pdf --node demo/node-0"))
+@signed(by=anybody)
+async def submit(session: Session, trial: TrialArgument, paper: PaperArgument, content: Content) -> Answer:
+    """Give the ethics committee a protocol or a form of consent. The form is published; the protocol stays with you."""
+    version, done = await client.submit(session, trial, paper, *content)
+    value = {"paper": paper, "version": version, **committed(done)}
+    return Answer(value, f"{paper} {version} waits for the ethics committee")
+
+
+@app.command("approve", epilog=example("consilium trials approve 9f3e… form 1 --node demo/node-2"))
+@signed(by=anybody)
+async def approve(session: Session, trial: TrialArgument, paper: PaperArgument, version: Version) -> Answer:
+    """Approve a version of protocol or form, as the ethics committee."""
+    done = await client.approve(session, trial, paper, version)
+    return Answer({"paper": paper, "version": version, **committed(done)}, f"{paper} {version} is approved")
+
+
+@app.command("revoke", epilog=example("consilium trials revoke 9f3e… protocol 1 --node demo/node-2"))
+@signed(by=anybody)
+async def revoke(session: Session, trial: TrialArgument, paper: PaperArgument, version: Version) -> Answer:
+    """Take an approval back, as the ethics committee: nobody is enrolled by it any more."""
+    done = await client.revoke(session, trial, paper, version)
+    return Answer({"paper": paper, "version": version, **committed(done)}, f"{paper} {version} holds no more")
+
+
+@app.command(
+    "enforce",
+    epilog=example(
+        "consilium trials enforce 9f3e… 2 --from 2027-03-01 --again-by 2027-03-31 --node demo/node-0"
+    ),
+)
+@signed(by=anybody)
+async def enforce(
+    session: Session,
+    trial: TrialArgument,
+    version: Version,
+    from_ms: Annotated[
+        int,
+        typer.Option("--from", metavar="TIME", parser=beginning, show_default="now", help="From when on."),
+    ] = 0,
+    again_by: Annotated[
+        int | None,
+        typer.Option(
+            "--again-by",
+            metavar="TIME",
+            parser=time_from_now,
+            show_default="they need not",
+            help="By when those sign it who signed an older one.",
+        ),
+    ] = None,
+) -> Answer:
+    """Put an approved form of consent in force."""
+    done = await client.enforce(session, trial, version, from_ms=from_ms, again_by_ms=again_by)
+    begins_ms = max(from_ms, done.time_ms)
+    value = {"version": version, "from_ms": begins_ms, **committed(done)}
+    return Answer(value, f"form {version} is in force from {when(begins_ms)} on")
+
+
+@app.command(
+    "register",
+    epilog=example(
+        "consilium trials register 9f3e… trial.json --outcome 'pain at week 12' --node demo/node-0"
+    ),
+)
+@signed(by=anybody)
+async def register(session: Session, trial: TrialArgument, content: Content, outcome: Outcomes) -> Answer:
+    """Publish what is registered of the trial, with its primary outcomes. `consilium register draft` writes it."""
+    done = await client.register(session, trial, content[0], outcome, content[1])
+    return Answer({"outcomes": outcome, **committed(done)}, "registered, for everybody to read")
+
+
+@app.command("plan", epilog=example("consilium trials plan 9f3e… analysis.pdf --node demo/node-0"))
+@signed(by=anybody)
+async def plan(session: Session, trial: TrialArgument, content: Content) -> Answer:
+    """Say which plan of the analysis is the final one, before the arms are known. It stays with you."""
+    done = await client.plan(session, trial, content[0])
+    return Answer(committed(done), "the plan stands: keep the file to the last byte")
+
+
+@app.command("lock", epilog=example("consilium trials lock 9f3e… --node demo/node-0"))
+@signed(by=anybody)
+async def lock(session: Session, trial: TrialArgument) -> Answer:
+    """Lock the data of all sites, for good: then the arms can be revealed."""
+    return Answer(committed(await client.lock(session, trial)), "the data is locked")
+
+
+@app.command(
+    "report",
+    epilog=example(
+        "consilium trials report 9f3e… results.pdf --outcome 'pain at week 12' --node demo/node-0"
+    ),
+)
+@signed(by=anybody)
+async def report(session: Session, trial: TrialArgument, content: Content, outcome: Outcomes) -> Answer:
+    """Publish results, with the registered primary outcomes that they answer."""
+    done = await client.report(session, trial, content[0], outcome, content[1])
+    return Answer(committed(done), "reported, for everybody to read")
+
+
+@app.command("alert", epilog=example("consilium trials alert 9f3e… --fatal --node demo/node-0"))
+@signed(by=anybody)
+async def alert(
+    session: Session,
+    trial: TrialArgument,
+    fatal: Annotated[bool, typer.Option("--fatal", help="It was fatal, or threatened a life.")] = False,
+) -> Answer:
+    """Enter that you learnt of an unexpected serious reaction. Its report is due in 15 days, or in 7."""
+    reaction, done = await client.alert(session, trial, fatal=fatal)
+    days = client.DAYS_IF_FATAL if fatal else client.DAYS
+    value = {"reaction": reaction.hex(), "days": days, **committed(done)}
+    return Answer(
+        value, f"reaction {reaction.hex()}: report it within {days} days (`consilium trials notify`)"
+    )
+
+
+@app.command("notify", epilog=example("consilium trials notify 5b0c… report.txt --node demo/node-0"))
+@signed(by=anybody)
+async def notify(session: Session, reaction: ReactionArgument, content: Content) -> Answer:
+    """Report a reaction to the ethics committee, in a sealed text; or what became of it."""
+    if content[0].startswith(b"%PDF"):
+        raise BAD_FILE("a report is plain text, not PDF")
+    done = await client.notify(session, reaction, spreadsheet.text_of(content[0]))
+    return Answer({"reaction": reaction.hex(), **committed(done)}, "reported to the ethics committee")

@@ -1,0 +1,296 @@
+"""What a trial goes by: protocols and forms of consent, each approved before it is used, and what was registered.
+
+A form is published, so that everybody finds what they sign. A protocol is named by its digest and may stay in the
+house. What an ethics committee approved, it can take back: from then on nobody is enrolled by it."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, Literal
+
+import msgspec
+
+from consilium.applications.trials.contract.trial import (
+    COURSES,
+    FORMS_MAX,
+    LOCKED,
+    NOT_YOURS,
+    UNKNOWN,
+    Course,
+    Document,
+    InForce,
+    Number,
+    Outcomes,
+    Paper,
+    Told,
+    course_of,
+    own_trial,
+    place_of,
+    require_sender,
+    trial_of,
+)
+from consilium.contracts.kernel import fields
+from consilium.contracts.kernel.operation import ID_BYTES, EventKind, Refusal, application_slot
+from consilium.contracts.network import documents
+from consilium.ledger import codec
+from consilium.ledger.crypto import Digest, Tag
+from consilium.ledger.execution import OperationContext
+from consilium.ledger.state import StateReader
+
+_OUTCOMES: Final = Tag("consilium/trials/outcomes/1")
+_KINDS: Final = {"form": b"f", "protocol": b"p"}
+
+Kind = Annotated[Literal["form", "protocol"], fields.CLOSED]
+
+
+class Submit(codec.Wire, frozen=True):
+    """`trials.submit`: by the sponsor, the next version of its protocol or its form of consent, for the ethics
+    committee. A form is published already."""
+
+    trial: fields.Id
+    paper: Kind
+    version: Number
+    document: Paper
+
+
+class Approve(codec.Wire, frozen=True):
+    """`trials.approve`: by the ethics committee, a version of protocol or form. The first form is in force at once."""
+
+    trial: fields.Id
+    paper: Kind
+    version: Number
+
+
+class Revoke(codec.Wire, frozen=True):
+    """`trials.revoke`: by the ethics committee, what it approved: nobody is enrolled by it any more."""
+
+    trial: fields.Id
+    paper: Kind
+    version: Number
+
+
+class Enforce(codec.Wire, frozen=True):
+    """`trials.enforce`: by the sponsor, an approved form: the one to sign from then on, or from now. Who signed an
+    older one signs again by `again_by_ms`, if that is given."""
+
+    trial: fields.Id
+    version: Number
+    from_ms: fields.Instant
+    again_by_ms: fields.Instant | None
+
+
+class Register(codec.Wire, frozen=True):
+    """`trials.register`: by the sponsor, what it published of the trial for everybody, as a register has it, with its
+    primary `outcomes`. Late is late, and not refused; but others are, once the data is locked."""
+
+    trial: fields.Id
+    document: Document
+    outcomes: Outcomes
+
+
+class TrialPaper(codec.Wire, frozen=True):
+    """A version of a protocol or a form."""
+
+    document: Paper
+    submitted_ms: fields.Time
+    approved_ms: fields.Time | None = None
+    revoked_ms: fields.Time | None = None
+
+
+class TrialRegistration(codec.Wire, frozen=True):
+    """What was registered, when, and how many people were enrolled then."""
+
+    document: Document
+    outcomes: Outcomes
+    said_ms: fields.Time
+    enrolled: fields.Count
+
+
+APPROVED_ALREADY: Final = Refusal(
+    "trials.approved_already",
+    "The version is approved, or the approval was taken back.",
+    "Nothing to do; what was taken back is submitted as a new version.",
+)
+FORM_OVER: Final = Refusal(
+    "trials.form_over",
+    "This version of the form is no longer the one to sign.",
+    "Sign the version that the message names.",
+)
+NOT_APPROVED: Final = Refusal(
+    "trials.not_approved",
+    "The ethics committee has not approved this version, or no longer does.",
+    "Wait for its approval, or take the version that is approved.",
+)
+NOT_NEXT: Final = Refusal(
+    "trials.not_next",
+    "What is numbered follows one after the other, and this is not the next one.",
+    "Look again (`consilium trials show`): this very one may be there.",
+)
+TOO_SOON: Final = Refusal(
+    "trials.too_soon",
+    "People have time to sign a new form once it is in force.",
+    "Give a later day by which they sign it again.",
+)
+
+PAPERS: Final = application_slot("trials", "papers", (ID_BYTES, 1, 4), TrialPaper, 96)
+REGISTRATIONS: Final = application_slot("trials", "registrations", (ID_BYTES, 4), TrialRegistration, 96)
+
+SUBMITTED: Final = EventKind("trials.submitted", Told)
+APPROVED: Final = EventKind("trials.approved", Told)
+REVOKED: Final = EventKind("trials.revoked", Told)
+ENFORCED: Final = EventKind("trials.enforced", Told)
+REGISTERED: Final = EventKind("trials.registered", Told)
+
+
+# --- questions others ask ---------------------------------------------------------------------------------------------
+
+
+def outcomes_of(texts: list[str]) -> Digest:
+    """What stands for primary outcomes (32 bytes): the same for the same texts, in whatever order."""
+    return _OUTCOMES.digest(codec.encode(sorted(texts)))
+
+
+def paper_key(trial: bytes, paper: str, version: int) -> tuple[bytes, bytes, bytes]:
+    """The parts of a version's state key."""
+    return trial, _KINDS[paper], place_of(version)
+
+
+def paper_of(state: StateReader, trial: bytes, paper: str, version: int) -> TrialPaper:
+    """Raises Refused `trials.unknown`."""
+    known = PAPERS.get(state, *paper_key(trial, paper, version))
+    if known is None:
+        raise UNKNOWN(f"{paper} {version} of {trial.hex()}")
+    return known
+
+
+def in_force(course: Course, time_ms: int) -> InForce | None:
+    """The form that people sign at that block time."""
+    begun = [one for one in course.forms if one.from_ms <= time_ms]
+    return begun[-1] if begun else None
+
+
+def require_form(course: Course, form: int, time_ms: int) -> None:
+    """That this is the form to sign now. Raises Refused `trials.not_approved`, `trials.form_over`."""
+    current = in_force(course, time_ms)
+    if current is None or form > current.form:
+        raise NOT_APPROVED(f"form {form}" + ("" if current is None else f"; form {current.form} is in force"))
+    if form != current.form:
+        raise FORM_OVER(f"form {current.form} replaced it at {current.from_ms} ms")
+
+
+def lapsed(course: Course, form: int, time_ms: int) -> InForce | None:
+    """Why a consent to a form counts no more at that block time: a newer form that had to be signed by then."""
+    newer = [one for one in course.forms if one.form > form and one.again_by_ms is not None]
+    return next((one for one in newer if time_ms >= (one.again_by_ms or 0)), None)
+
+
+# --- handlers ---------------------------------------------------------------------------------------------------------
+
+
+def submit(body: Submit, context: OperationContext) -> None:
+    """See `Submit`."""
+    state = context.state
+    own = own_trial(context, body.trial)
+    course = course_of(state, body.trial)
+    count = course.protocols if body.paper == "protocol" else course.drafts
+    if body.version != count + 1:
+        raise NOT_NEXT(f"it has {count} versions")
+    if body.paper == "form":
+        if documents.served(state, body.document).publisher != own.owner:
+            raise NOT_YOURS("the sponsor publishes the form")
+        documents.keep(context, body.document)
+    PAPERS.put(
+        state,
+        TrialPaper(body.document, context.time_ms),
+        *paper_key(body.trial, body.paper, body.version),
+    )
+    counted = {"protocols" if body.paper == "protocol" else "drafts": body.version}
+    COURSES.put(state, msgspec.structs.replace(course, **counted), body.trial)
+    SUBMITTED.emit(context, [body.trial, own.owner, own.committee], Told(body.trial, body.version))
+
+
+def approve(body: Approve, context: OperationContext) -> None:
+    """See `Approve`."""
+    paper = _judged(body, context)
+    if paper.approved_ms is not None:
+        raise APPROVED_ALREADY(f"{body.paper} {body.version}")
+    course = course_of(context.state, body.trial)
+    if body.paper == "protocol":
+        course = msgspec.structs.replace(course, protocol=max(body.version, course.protocol or 0))
+    elif not course.forms:
+        first = InForce(body.version, context.time_ms, None)
+        course = msgspec.structs.replace(course, forms=[first])
+    _put(body, msgspec.structs.replace(paper, approved_ms=context.time_ms), course, context)
+    _tell(body, APPROVED, context)
+
+
+def revoke(body: Revoke, context: OperationContext) -> None:
+    """See `Revoke`."""
+    paper = _judged(body, context)
+    if paper.approved_ms is None or paper.revoked_ms is not None:
+        raise NOT_APPROVED(f"{body.paper} {body.version}")
+    course = course_of(context.state, body.trial)
+    if body.paper == "form":
+        left = [one for one in course.forms if one.form != body.version]
+        course = msgspec.structs.replace(course, forms=left)
+    elif course.protocol == body.version:
+        course = msgspec.structs.replace(course, protocol=None)
+    _put(body, msgspec.structs.replace(paper, revoked_ms=context.time_ms), course, context)
+    _tell(body, REVOKED, context)
+
+
+def enforce(body: Enforce, context: OperationContext) -> None:
+    """See `Enforce`."""
+    own = own_trial(context, body.trial)
+    paper = paper_of(context.state, body.trial, "form", body.version)
+    if paper.approved_ms is None or paper.revoked_ms is not None:
+        raise NOT_APPROVED(f"form {body.version}")
+    course = course_of(context.state, body.trial)
+    last = course.forms[-1] if course.forms else None
+    if last is not None and body.version <= last.form:
+        raise FORM_OVER(f"form {last.form} is the newest")
+    from_ms = max(body.from_ms, context.time_ms, last.from_ms if last else 0)
+    if body.again_by_ms is not None and body.again_by_ms <= from_ms:
+        raise TOO_SOON(f"it is in force from {from_ms} ms on")
+    if len(course.forms) >= FORMS_MAX:
+        raise NOT_NEXT(f"at most {FORMS_MAX} forms")
+    added = InForce(body.version, from_ms, body.again_by_ms)
+    course = msgspec.structs.replace(course, forms=[*course.forms, added])
+    COURSES.put(context.state, course, body.trial)
+    ENFORCED.emit(context, [body.trial, own.owner, own.committee], Told(body.trial, body.version))
+
+
+def register(body: Register, context: OperationContext) -> None:
+    """See `Register`."""
+    state, own = context.state, own_trial(context, body.trial)
+    course = course_of(state, body.trial)
+    if documents.served(state, body.document).publisher != own.owner:
+        raise NOT_YOURS("the sponsor publishes what it registers")
+    if course.locked_ms is not None and course.outcomes is not None:
+        raise LOCKED("outcomes are registered before")
+    documents.keep(context, body.document)
+    number = course.registrations + 1
+    said = TrialRegistration(body.document, body.outcomes, context.time_ms, course.enrolled)
+    REGISTRATIONS.put(state, said, body.trial, place_of(number))
+    course = msgspec.structs.replace(
+        course,
+        registrations=number,
+        registered_ms=course.registered_ms or context.time_ms,
+        outcomes=body.outcomes,
+    )
+    COURSES.put(state, course, body.trial)
+    REGISTERED.emit(context, [body.trial, own.owner], Told(body.trial, number))
+
+
+def _judged(body: Approve | Revoke, context: OperationContext) -> TrialPaper:
+    require_sender(context, trial_of(context.state, body.trial).committee, "ethics committee")
+    return paper_of(context.state, body.trial, body.paper, body.version)
+
+
+def _put(body: Approve | Revoke, paper: TrialPaper, course: Course, context: OperationContext) -> None:
+    PAPERS.put(context.state, paper, *paper_key(body.trial, body.paper, body.version))
+    COURSES.put(context.state, course, body.trial)
+
+
+def _tell(body: Approve | Revoke, kind: EventKind, context: OperationContext) -> None:
+    owner = trial_of(context.state, body.trial).owner
+    kind.emit(context, [body.trial, owner, context.sender], Told(body.trial, body.version))

@@ -1,0 +1,327 @@
+"""Randomisation that can be run again: two committed seeds, one keeper of the list, its root before the first
+enrolment.
+
+    commit (two institutions)  ->  draw (the keeper)  ->  randomise (a site)  ->  assign (the keeper)
+                                                                              ->  unblind (the desk, afterwards)
+    lock, plan                 ->  reveal (both seeds): anybody recomputes all of it
+
+Each seed is sealed to the keeper, who alone knows both. A participant gets the next place of their stratum; what arm
+stands there, the keeper tells whom the trial names, with a proof that leads to the root.
+"""
+
+from __future__ import annotations
+
+from hashlib import sha256
+from typing import Annotated, Final
+
+import msgspec
+
+from consilium.applications.trials.contract.documents import NOT_NEXT
+from consilium.applications.trials.contract.participants import (
+    PARTICIPANTS,
+    STRATUM_PLACE,
+    Participant,
+    Participation,
+    known,
+    require_taking_part,
+)
+from consilium.applications.trials.contract.trial import (
+    COURSES,
+    NOT_YOURS,
+    TAKEN,
+    UNKNOWN,
+    Counted,
+    Course,
+    Drawing,
+    Number,
+    Root,
+    Told,
+    course_of,
+    drawing_of,
+    place_of,
+    require_open,
+    require_sender,
+    site_of,
+    trial_of,
+)
+from consilium.contracts.kernel import fields
+from consilium.contracts.kernel.letters import LetterKind
+from consilium.contracts.kernel.operation import ID_BYTES, EventKind, Refusal, application_slot
+from consilium.ledger import codec
+from consilium.ledger.execution import OperationContext
+
+HOUR_MS: Final = 3_600_000
+
+SEED: Final = fields.Why("random, and revealed once the data is locked: with it anybody recomputes the list")
+COMMITTED: Final = fields.Why("the SHA-256 of a random seed: it cannot be changed any more")
+HOUR: Final = fields.Why("the hour of an emergency: an opening without its time could not be reviewed")
+
+
+class Commit(codec.Wire, frozen=True):
+    """`trials.commit`: by one of the two institutions that the trial names: the SHA-256 of a seed of 32 random bytes,
+    which is `sealed` to the keeper. Said again with the same seed, where the sealed one was lost."""
+
+    trial: fields.Id
+    commitment: Annotated[codec.Bytes32, COMMITTED]
+    sealed: fields.Letter
+
+
+class Draw(codec.Wire, frozen=True):
+    """`trials.draw`: by the keeper, once both seeds are committed: the root of the list that follows from them."""
+
+    trial: fields.Id
+    root: Root
+
+
+class Randomise(codec.Wire, frozen=True):
+    """`trials.randomise`: by the site, an enrolled participant, who gets the next place of their stratum (from 0)."""
+
+    participant: Participation
+    stratum: Annotated[Counted, STRATUM_PLACE]
+
+
+class Assign(codec.Wire, frozen=True):
+    """`trials.assign`: by the keeper, what stands at a participant's place, `sealed` for whom the trial names; again,
+    where that was lost."""
+
+    participant: Participation
+    sealed: fields.Letter
+
+
+class Unblind(codec.Wire, frozen=True):
+    """`trials.unblind`: by the emergency desk, afterwards: that it told somebody a participant's arm, in which hour,
+    and why: `sealed` for the ethics committee."""
+
+    participant: Participation
+    hour_ms: Annotated[codec.Uint, HOUR]
+    sealed: fields.Letter
+
+
+class Interim(codec.Wire, frozen=True):
+    """`trials.interim`: by the keeper, the arms up to now, `sealed` for the monitors alone."""
+
+    trial: fields.Id
+    number: Number
+    sealed: fields.Letter
+
+
+class Reveal(codec.Wire, frozen=True):
+    """`trials.reveal`: by who committed the seed, or by the keeper in their place: once the data is locked and the plan
+    of its analysis final."""
+
+    trial: fields.Id
+    seeder: fields.Who
+    seed: Annotated[codec.Bytes32, SEED]
+
+
+class TrialSeed(codec.Wire, frozen=True):
+    """A seed of one institution."""
+
+    commitment: Annotated[codec.Bytes32, COMMITTED]
+    keeper: fields.Who
+    sealed: fields.Letter
+    seed: Annotated[codec.Bytes32, SEED] | None = None
+
+
+class NextPlace(codec.Wire, frozen=True):
+    """How many places of a stratum are taken."""
+
+    taken: fields.Count
+
+
+class TrialOpening(codec.Wire, frozen=True):
+    """That a participant's arm was told in an emergency."""
+
+    hour_ms: Annotated[codec.Uint, HOUR]
+    entered_ms: fields.Time
+    desk: fields.Who
+    committee: fields.Who
+    sealed: fields.Letter
+
+
+class InterimList(codec.Wire, frozen=True):
+    """The arms up to a time."""
+
+    said_ms: fields.Time
+    monitors: fields.Who
+    sealed: fields.Letter
+
+
+ASSIGNED_ALREADY: Final = Refusal(
+    "trials.assigned_already",
+    "The participant has a place in the list, and the first one stands.",
+    "Nothing to do: whom the trial names is told the arm.",
+)
+BAD_HOUR: Final = Refusal(
+    "trials.bad_hour", "An emergency is entered afterwards, by its hour.", "Give the hour in which it was."
+)
+FULL: Final = Refusal(
+    "trials.full",
+    "The list has no place left in this stratum, or no such stratum.",
+    "Compare the stratum. More places take another list, and so another trial.",
+)
+NO_PLAN: Final = Refusal(
+    "trials.no_plan",
+    "The arms are revealed once the data is locked and the plan of its analysis is final.",
+    "`consilium trials plan`, `consilium trials lock`: the message says what is missing.",
+)
+OPENED_ALREADY: Final = Refusal("trials.opened_already", "This opening is entered already.", "Nothing to do.")
+OTHER_SEED: Final = Refusal(
+    "trials.other_seed",
+    "This is not the seed that was committed.",
+    "Take the very one. Where it is lost, the keeper has it.",
+)
+
+SEEDS: Final = application_slot("trials", "seeds", (ID_BYTES, ID_BYTES), TrialSeed, 160)
+TAKEN_PLACES: Final = application_slot("trials", "places", (ID_BYTES, 4), NextPlace, 16)
+OPENINGS: Final = application_slot("trials", "openings", (ID_BYTES,), TrialOpening, 128)
+INTERIMS: Final = application_slot("trials", "interims", (ID_BYTES, 4), InterimList, 96)
+
+SEED_LETTER: Final = LetterKind(SEEDS, digest="sealed", readers=("keeper",))
+OPENING_LETTER: Final = LetterKind(OPENINGS, digest="sealed", readers=("committee", "desk"))
+INTERIM_LETTER: Final = LetterKind(INTERIMS, digest="sealed", readers=("monitors",))
+
+COMMITTED_SEED: Final = EventKind("trials.committed", Told)
+DRAWN: Final = EventKind("trials.drawn", Told)
+RANDOMISED: Final = EventKind("trials.randomised", Told)
+ASSIGNED: Final = EventKind("trials.assigned", Told)
+UNBLINDED: Final = EventKind("trials.unblinded", Told)
+INTERIM: Final = EventKind("trials.interim", Told)
+REVEALED: Final = EventKind("trials.revealed", Told)
+
+
+def commit(body: Commit, context: OperationContext) -> None:
+    """See `Commit`."""
+    trial, drawing = _of(body.trial, context)
+    if context.sender not in drawing.seeders:
+        raise NOT_YOURS("two others give the seeds")
+    before = SEEDS.get(context.state, body.trial, context.sender)
+    if before is not None and (before.commitment != body.commitment or before.seed is not None):
+        raise TAKEN("this institution has committed a seed")
+    seed = TrialSeed(body.commitment, drawing.keeper, body.sealed)
+    SEEDS.put(context.state, seed, body.trial, context.sender)
+    COMMITTED_SEED.emit(context, [body.trial, trial, drawing.keeper, context.sender], Told(body.trial))
+
+
+def draw(body: Draw, context: OperationContext) -> None:
+    """See `Draw`."""
+    owner, drawing = _of(body.trial, context)
+    require_sender(context, drawing.keeper, "keeper")
+    course = course_of(context.state, body.trial)
+    if course.root is not None:
+        raise TAKEN("the list stands")
+    missing = [one for one in drawing.seeders if SEEDS.get(context.state, body.trial, one) is None]
+    if missing:
+        raise UNKNOWN(f"no seed of {missing[0].hex()} yet")
+    COURSES.put(context.state, msgspec.structs.replace(course, root=body.root), body.trial)
+    DRAWN.emit(context, [body.trial, owner, drawing.keeper], Told(body.trial))
+
+
+def randomise(body: Randomise, context: OperationContext) -> None:
+    """See `Randomise`."""
+    state, one = context.state, known(context.state, body.participant)
+    require_sender(context, one.site, "site")
+    _, drawing = _of(one.trial, context)
+    course = require_open(context, one.trial)
+    require_taking_part(one, course, context.time_ms)
+    if one.place is not None:
+        raise ASSIGNED_ALREADY(f"stratum {one.stratum}, place {one.place}")
+    if body.stratum >= drawing.design.strata:
+        raise FULL(f"strata are numbered from 0 to {drawing.design.strata - 1}")
+    place = (TAKEN_PLACES.get(state, one.trial, place_of(body.stratum)) or NextPlace(0)).taken
+    if place >= drawing.design.places:
+        raise FULL(f"all {place} are taken")
+    TAKEN_PLACES.put(state, NextPlace(place + 1), one.trial, place_of(body.stratum))
+    placed = msgspec.structs.replace(
+        one,
+        stratum=body.stratum,
+        place=place,
+        dispenser=site_of(state, one.trial, one.site).dispenser,
+        desk=drawing.desk,
+    )
+    PARTICIPANTS.put(state, placed, body.participant)
+    course = msgspec.structs.replace(course, randomised=course.randomised + 1)
+    COURSES.put(state, course, one.trial)
+    subjects = [body.participant, one.trial, one.site, drawing.keeper]
+    RANDOMISED.emit(context, subjects, Told(one.trial, place))
+
+
+def assign(body: Assign, context: OperationContext) -> None:
+    """See `Assign`."""
+    one = _placed(body.participant, context)
+    _, drawing = _of(one.trial, context)
+    require_sender(context, drawing.keeper, "keeper")
+    PARTICIPANTS.put(context.state, msgspec.structs.replace(one, sealed=body.sealed), body.participant)
+    told = [one.dispenser or one.site, drawing.desk]
+    ASSIGNED.emit(context, list(dict.fromkeys([body.participant, one.trial, *told])), Told(one.trial))
+
+
+def unblind(body: Unblind, context: OperationContext) -> None:
+    """See `Unblind`."""
+    one = _placed(body.participant, context)
+    _, drawing = _of(one.trial, context)
+    require_sender(context, drawing.desk, "emergency desk")
+    if body.hour_ms % HOUR_MS or body.hour_ms > context.time_ms:
+        raise BAD_HOUR(f"{body.hour_ms} ms")
+    if OPENINGS.get(context.state, body.participant) is not None:
+        raise OPENED_ALREADY()
+    committee = trial_of(context.state, one.trial).committee
+    opened = TrialOpening(body.hour_ms, context.time_ms, drawing.desk, committee, body.sealed)
+    OPENINGS.put(context.state, opened, body.participant)
+    course = course_of(context.state, one.trial)
+    COURSES.put(context.state, msgspec.structs.replace(course, opened=course.opened + 1), one.trial)
+    UNBLINDED.emit(context, [body.participant, one.trial, one.site, committee], Told(one.trial))
+
+
+def interim(body: Interim, context: OperationContext) -> None:
+    """See `Interim`."""
+    _, drawing = _of(body.trial, context)
+    require_sender(context, drawing.keeper, "keeper")
+    course = course_of(context.state, body.trial)
+    if body.number != course.interims + 1:
+        raise NOT_NEXT(f"there are {course.interims}")
+    said = InterimList(context.time_ms, drawing.monitors, body.sealed)
+    INTERIMS.put(context.state, said, body.trial, place_of(body.number))
+    COURSES.put(context.state, msgspec.structs.replace(course, interims=body.number), body.trial)
+    INTERIM.emit(context, [body.trial, drawing.monitors], Told(body.trial, body.number))
+
+
+def reveal(body: Reveal, context: OperationContext) -> None:
+    """See `Reveal`."""
+    state = context.state
+    owner, drawing = _of(body.trial, context)
+    if context.sender not in (body.seeder, drawing.keeper):
+        raise NOT_YOURS("who committed the seed reveals it, or the keeper")
+    course = course_of(state, body.trial)
+    _require_ready(course)
+    known_seed = SEEDS.get(state, body.trial, body.seeder)
+    if known_seed is None or sha256(body.seed).digest() != known_seed.commitment:
+        raise OTHER_SEED(body.seeder.hex())
+    if known_seed.seed is not None:
+        raise TAKEN("it is revealed")
+    SEEDS.put(state, msgspec.structs.replace(known_seed, seed=body.seed), body.trial, body.seeder)
+    others = [SEEDS.get(state, body.trial, one) for one in drawing.seeders]
+    if all(one is not None and one.seed is not None for one in others):
+        revealed = msgspec.structs.replace(course, revealed_ms=context.time_ms)
+        COURSES.put(state, revealed, body.trial)
+    REVEALED.emit(context, [body.trial, owner, context.sender], Told(body.trial))
+
+
+def _require_ready(course: Course) -> None:
+    missing = [] if course.locked_ms else ["the data is not locked"]
+    missing += [] if course.plan else ["there is no final plan"]
+    if missing:
+        raise NO_PLAN("; ".join(missing))
+
+
+def _of(trial: bytes, context: OperationContext) -> tuple[bytes, Drawing]:
+    """The sponsor, and who is who."""
+    found = trial_of(context.state, trial)
+    return found.owner, drawing_of(found)
+
+
+def _placed(participant: bytes, context: OperationContext) -> Participant:
+    one = known(context.state, participant)
+    if one.place is None:
+        raise UNKNOWN(f"{participant.hex()} has no place in the list")
+    return one

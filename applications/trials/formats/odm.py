@@ -1,0 +1,273 @@
+"""CDISC ODM 1.3: data of other systems, read into a site's book, and the book's whole trail, written for them.
+
+A value has its place: event, form, group and item, each with its repetition where that is not the first. What is typed
+here by hand has fewer parts, and gets the missing ones back as it is read.
+
+Source: CDISC Operational Data Model 1.3.2, sections 3.1.4 (clinical data) and 3.1.4.1.4 (audit records).
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
+from itertools import groupby
+from typing import Final
+from xml.sax.saxutils import escape, quoteattr
+
+from consilium.applications.trials.errors import BAD_FILE
+from consilium.applications.trials.model.audit_trail import OWN_CONSENT
+from consilium.applications.trials.model.private_data import Entry
+from consilium.formats.fhir.xml import parse, parser_for
+from consilium.runtime.encodings import as_utf8
+
+NAMESPACE: Final = "http://www.cdisc.org/ns/odm/v1.3"
+FILE_BYTES_MAX: Final = 64 * 1024 * 1024
+ITEMS_MAX: Final = 200_000
+DEPTH_MAX: Final = 32
+PLACE_CHARS_MAX: Final = 400
+"""Of the name of an event, a form or a group: each of its values repeats it."""
+ANY: Final = "ANY"
+"""Stands for a part that a value does not have."""
+
+_LEVELS: Final = {
+    "StudyEventData": ("StudyEventOID", "StudyEventRepeatKey"),
+    "FormData": ("FormOID", "FormRepeatKey"),
+    "ItemGroupData": ("ItemGroupOID", "ItemGroupRepeatKey"),
+}
+_TEXTS: Final = frozenset({"DateTimeStamp", "ReasonForChange"})
+_REPEATED: Final = re.compile(r"([^\[]+)\[(?!1\])(.+)\]")
+_DECLARED: Final = re.compile(rb"<\?xml[^>]{0,100}encoding=[\"']([A-Za-z0-9_-]{1,40})")
+
+
+@dataclass(frozen=True, slots=True)
+class Item:
+    """A value as a system tells it. `change` is `Insert`, `Update`, `Upsert`, `Remove`, or nothing in a snapshot. What
+    `is_whole` stands for all values of a subject, or of the event, form or group that `what` names: they are
+    removed."""
+
+    study: str
+    protocol: str
+    subject: str
+    what: str
+    value: str
+    change: str = ""
+    by: str = ""
+    at: str = ""
+    reason: str = ""
+    is_whole: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Export:
+    """What a file has."""
+
+    items: tuple[Item, ...]
+    forms: int
+
+    @property
+    def subjects(self) -> list[tuple[str, str]]:
+        """Each once, with its study: the same in two versions of a protocol is one."""
+        return list(dict.fromkeys((one.study, one.subject) for one in self.items))
+
+    @property
+    def protocols(self) -> list[str]:
+        """The versions of the protocol under which it was recorded."""
+        return list(dict.fromkeys(one.protocol for one in self.items))
+
+
+def read(raw: bytes) -> Export:
+    """The clinical data of a file. Takes a second for some 10 MiB: call it from a thread. Raises Refused
+    `trials.bad_file`, `bundle.not_xml`."""
+    if len(raw) > FILE_BYTES_MAX:
+        raise BAD_FILE(f"{len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
+    reader = _Reader()
+    parser = parser_for(reader.begin, reader.end)
+    parser.buffer_text = True
+    parser.CharacterDataHandler = reader.said
+    parse(parser, _utf8(raw))
+    return Export(tuple(reader.items()), reader.forms)
+
+
+def _utf8(raw: bytes) -> bytes:
+    """SAS and older systems write Latin-1, and say so. Where an editor saved it as UTF-8 since, that is what counts."""
+    text = as_utf8(raw)
+    try:
+        text.decode()
+    except UnicodeDecodeError:
+        declared = _DECLARED.match(text)
+        with suppress(LookupError, UnicodeError):
+            return text.decode(declared[1].decode() if declared else "utf-8").encode()
+    return text
+
+
+@dataclass(slots=True)
+class _Audit:
+    """Who changed something, when and why."""
+
+    by: str = ""
+    at: str = ""
+    reason: str = ""
+
+
+@dataclass(slots=True)
+class _Open:
+    """A subject, an event, a form, a group or an item. One without an audit record has that of the one `around` it."""
+
+    item: Item
+    around: _Open | None
+    depth: int
+    audit: _Audit | None = None
+    audit_id: str = ""
+
+
+@dataclass(slots=True)
+class _Reader:
+    """Follows a document from element to element. Audit records may stand after the values that name them."""
+
+    forms: int = 0
+    _found: list[_Open] = field(default_factory=list)
+    _audits: dict[str, _Audit] = field(default_factory=dict)
+    _path: list[str] = field(default_factory=list)
+    _study: tuple[str, str] = "", ""
+    _open: _Open | None = None
+    _audit: _Audit | None = None
+    _texts: dict[int, list[str]] = field(default_factory=dict)
+    """Of the open elements whose text counts, by their depth."""
+
+    def items(self) -> Iterator[Item]:
+        for one in self._found:
+            at: _Open | None = one
+            audit = None
+            while at is not None and audit is None:
+                audit, at = at.audit or self._audits.get(at.audit_id), at.around
+            yield (
+                one.item
+                if audit is None
+                else replace(one.item, by=audit.by, at=audit.at, reason=audit.reason)
+            )
+
+    def begin(self, name: str, attributes: dict[str, str]) -> None:
+        kind = name.rpartition("|")[2]
+        if not self._path and kind != "ODM":
+            raise BAD_FILE(f"its first element is {kind:.40}, not ODM")
+        if not self._path and attributes.get("ODMVersion", "1")[:1] != "1":
+            raise BAD_FILE(f"it is ODM {attributes['ODMVersion']:.10}: export it as ODM 1.3")
+        if len(self._path) >= DEPTH_MAX:
+            raise BAD_FILE(f"it nests more than {DEPTH_MAX} levels deep")
+        self._path.append(kind)
+        if kind == "ClinicalData":
+            self._study = attributes.get("StudyOID", ""), attributes.get("MetaDataVersionOID", "")
+        elif kind == "SubjectData":
+            self._enter(Item(*self._study, attributes.get("SubjectKey", ""), "", ""), attributes)
+        elif kind == "AuditRecord":
+            self._begin_audit(attributes.get("ID", ""))
+        elif self._audit is not None and kind == "UserRef":
+            self._audit.by = attributes.get("UserOID", "")
+        elif self._audit is not None and kind in _TEXTS:
+            self._texts[len(self._path)] = []
+        elif self._open is not None and kind in _LEVELS:
+            self.forms += kind == "FormData"
+            named, repeated = (attributes.get(one, "") for one in _LEVELS[kind])
+            place = named if repeated in ("", "1") else f"{named}[{repeated}]"
+            if len(place) > PLACE_CHARS_MAX:
+                raise BAD_FILE(f"{place:.40}… has more than {PLACE_CHARS_MAX} characters")
+            self._enter(_within(self._open.item, place), attributes)
+        elif self._open is not None and kind.startswith("ItemData"):
+            item = _within(self._open.item, attributes.get("ItemOID", ""))
+            self._enter(replace(item, value=attributes.get("Value", ""), is_whole=False), attributes)
+            if kind != "ItemData":  # a typed item, whose value is its text
+                self._texts[len(self._path)] = []
+
+    def _enter(self, item: Item, attributes: dict[str, str]) -> None:
+        """An element inherits the change of the one around it."""
+        change, kind = attributes.get("TransactionType", item.change), self._path[-1]
+        item = replace(item, change=change, is_whole=not kind.startswith("ItemData"))
+        self._open = _Open(item, self._open, len(self._path), audit_id=attributes.get("AuditRecordID", ""))
+        # An item that only carries an annotation or a signature does not empty its value.
+        has_value = kind != "ItemData" or "Value" in attributes or "IsNull" in attributes
+        if change == "Remove" or (not item.is_whole and has_value and change != "Context"):
+            if len(self._found) >= ITEMS_MAX:
+                raise BAD_FILE(f"more than {ITEMS_MAX} values: send it in parts")
+            self._found.append(self._open)
+
+    def _begin_audit(self, named: str) -> None:
+        self._audit = _Audit()
+        if named:
+            self._audits[named] = self._audit
+        if self._open is not None:
+            self._open.audit = self._audit
+
+    def end(self, name: str) -> None:
+        depth, kind = len(self._path), self._path.pop()
+        text = self._texts.pop(depth, None)
+        said = "".join(text or ()).strip()
+        if self._open is not None and self._open.depth == depth:
+            if text is not None:
+                self._open.item = replace(self._open.item, value=said)
+            self._open = self._open.around
+        elif kind == "AuditRecord":
+            self._audit = None
+        elif self._audit is not None and kind == "DateTimeStamp":
+            self._audit.at = said
+        elif self._audit is not None and kind == "ReasonForChange":
+            self._audit.reason = said
+
+    def said(self, text: str) -> None:
+        into = self._texts.get(len(self._path))
+        if into is not None:
+            into.append(text)
+
+
+def _within(around: Item, place: str) -> Item:
+    return replace(around, what="/".join(one for one in (around.what, place) if one not in ("", ANY)))
+
+
+# --- writing ----------------------------------------------------------------------------------------------------------
+
+
+def write(study: str, protocol: str, location: str, entries: Sequence[Entry], now_ms: int) -> bytes:
+    """All entries of a site, corrections too, each with its audit record. Subjects are participants by their ids."""
+    own = [one for one in entries if one.what != OWN_CONSENT]
+    lines = [
+        '<?xml version="1.0" encoding="UTF-8"?>',
+        f'<ODM xmlns="{NAMESPACE}" ODMVersion="1.3.2" FileType="Transactional" '
+        f'FileOID={quoteattr(f"{study}.{now_ms}")} CreationDateTime="{_moment(now_ms)}">',
+        f"<ClinicalData StudyOID={quoteattr(study)} MetaDataVersionOID={quoteattr(protocol)}>",
+    ]
+    for (participant, *places), some in groupby(own, lambda one: (one.participant, *_places(one.what)[:3])):
+        lines.append(f'<SubjectData SubjectKey="{participant.hex()}">')
+        for (kind, (named, repeated)), place in zip(_LEVELS.items(), places, strict=True):
+            found = _REPEATED.fullmatch(place)
+            called, again = (found[1], f" {repeated}={quoteattr(found[2])}") if found else (place, "")
+            lines.append(f"<{kind} {named}={quoteattr(called)}{again}>")
+        for one in some:
+            lines += _item(one, location)
+        lines += ["</ItemGroupData></FormData></StudyEventData>", "</SubjectData>"]
+    return "\n".join([*lines, "</ClinicalData>", "</ODM>", ""]).encode()
+
+
+def _item(one: Entry, location: str) -> Iterator[str]:
+    change = "Insert" if one.of is None else "Update"
+    yield (
+        f"<ItemData ItemOID={quoteattr(_places(one.what)[3])} Value={quoteattr(one.value)} "
+        f'TransactionType="{change}"><AuditRecord>'
+    )
+    yield f"<UserRef UserOID={quoteattr(one.by)}/><LocationRef LocationOID={quoteattr(location)}/>"
+    yield f"<DateTimeStamp>{_moment(one.at_ms)}</DateTimeStamp>"
+    if one.reason:
+        yield f"<ReasonForChange>{escape(one.reason)}</ReasonForChange>"
+    yield "</AuditRecord></ItemData>"
+
+
+def _places(what: str) -> tuple[str, str, str, str]:
+    """Event, form, group and item; of more parts, the last ones are the item's."""
+    *before, item = what.split("/", 3)
+    event, form, group = [*before, ANY, ANY, ANY][:3]
+    return event, form, group, item
+
+
+def _moment(time_ms: int) -> str:
+    return datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="seconds")

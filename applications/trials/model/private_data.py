@@ -1,0 +1,153 @@
+"""What the chain never sees: seeds, arms, reasons, data. Each text is sealed for the institutions that it is meant for.
+
+letter = how many readers || for each, the text's key sealed to them || the sealed text
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Annotated, Final, TypeVar
+
+import msgspec
+from nacl.utils import random
+
+from consilium.applications.trials.contract.trial import PLACES_MAX, STRATA_MAX
+from consilium.applications.trials.errors import BAD_TEXT, UNREADABLE
+from consilium.client.crypto import boxes, texts
+from consilium.client.wallet import Wallet
+from consilium.ledger import codec
+from consilium.ledger.crypto import Tag
+from consilium.ledger.errors import Refused
+from consilium.ledger.merkle import InclusionProof
+
+READERS_MAX: Final = 4
+KEY_BOX_BYTES: Final = boxes.CIPHER_KEY_BYTES + boxes.BOX_OVERHEAD_BYTES
+LENGTHS: Final = tuple(length - 1 - READERS_MAX * KEY_BOX_BYTES for length in (4 * 1024, *texts.LENGTHS))
+REASON_CHARS_MAX: Final = 2_000
+REPORT_CHARS_MAX: Final = 20_000
+REACH_CHARS_MAX: Final = 500
+"""Whatever the letters, it fits what somebody without an account may leave at a node."""
+ENTRIES_MAX: Final = 4_096
+
+_NO_TEXT: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
+"""What XML cannot hold, and so no export could."""
+
+_W = TypeVar("_W", bound=codec.Wire)
+_Text = Annotated[str, msgspec.Meta(max_length=REASON_CHARS_MAX)]
+
+
+class SeedText(codec.Wire, frozen=True):
+    """An institution's seed, for the keeper."""
+
+    seed: codec.Bytes32
+
+
+class ArmText(codec.Wire, frozen=True):
+    """What stands at a participant's place, with the proof that it always did."""
+
+    participant: codec.Bytes16
+    stratum: codec.Uint
+    place: codec.Uint
+    arm: codec.Uint
+    salt: codec.Bytes32
+    proof: InclusionProof
+
+
+class ArmsText(codec.Wire, frozen=True):
+    """The arms of all places that are taken, by stratum: a byte for each."""
+
+    strata: Annotated[
+        tuple[Annotated[bytes, msgspec.Meta(max_length=PLACES_MAX)], ...], msgspec.Meta(max_length=STRATA_MAX)
+    ]
+
+
+class ReasonText(codec.Wire, frozen=True):
+    """Why the blind was opened."""
+
+    reason: _Text
+
+
+class ReportText(codec.Wire, frozen=True):
+    """The report of a reaction, or what became of it."""
+
+    report: Annotated[str, msgspec.Meta(max_length=REPORT_CHARS_MAX)]
+
+
+class ReachText(codec.Wire, frozen=True):
+    """How a site reaches somebody who would take part."""
+
+    reach: Annotated[str, msgspec.Meta(min_length=1, max_length=REACH_CHARS_MAX)]
+
+
+class Entry(codec.Wire, frozen=True):
+    """One value of a participant, as somebody entered it. `of` is the number of the entry that it corrects, which
+    stays. `salt` hides it among the others of its root."""
+
+    number: codec.Uint
+    participant: codec.Bytes16
+    what: _Text
+    value: _Text
+    of: codec.Uint | None
+    reason: _Text
+    by: _Text
+    at_ms: codec.Uint
+    salt: codec.Bytes16
+    key: codec.Bytes32 | None = None
+    signature: codec.Bytes64 | None = None
+
+
+class DataText(codec.Wire, frozen=True):
+    """A batch of a site."""
+
+    entries: Annotated[tuple[Entry, ...], msgspec.Meta(max_length=ENTRIES_MAX)]
+
+
+KINDS: Final[dict[type[codec.Wire], Tag]] = {
+    SeedText: Tag("consilium/trials/seed/1"),
+    ArmText: Tag("consilium/trials/arm/1"),
+    ArmsText: Tag("consilium/trials/arms/1"),
+    ReasonText: Tag("consilium/trials/reason/1"),
+    ReportText: Tag("consilium/trials/reaction/1"),
+    ReachText: Tag("consilium/trials/reach/1"),
+    DataText: Tag("consilium/trials/data/1"),
+}
+
+
+def require_text(
+    name: str, text: str, chars_max: int = REASON_CHARS_MAX, *, may_be_empty: bool = False
+) -> None:
+    """Limits are checked when a text is decoded: one that breaks them could be written, and never read again. Raises
+    Refused `trials.bad_text`."""
+    if not may_be_empty and not text.strip():
+        raise BAD_TEXT(f"{name} is empty")
+    if len(text) > chars_max:
+        raise BAD_TEXT(f"{name} has {len(text)} characters; the limit is {chars_max}")
+    if found := _NO_TEXT.search(text):
+        raise BAD_TEXT(f"{name} has the character U+{ord(found[0]):04X}, which is not text")
+
+
+def seal(readers: Sequence[bytes], text: codec.Wire) -> bytes:
+    """Seal a text to the owners of these X25519 keys. Raises ValueError where it is too long."""
+    once = list(dict.fromkeys(readers))
+    key = random(boxes.CIPHER_KEY_BYTES)
+    keys = b"".join(boxes.seal_to(reader, key) for reader in once)
+    return bytes([len(once)]) + keys + texts.seal(key, text, KINDS[type(text)], LENGTHS)
+
+
+def unseal(wallet: Wallet, sealed: bytes, kind: type[_W]) -> _W:
+    """What `seal` sealed, as one of its readers. Raises Refused `trials.unreadable`, `codec.newer_version`."""
+    count = sealed[0] if sealed else 0
+    text = sealed[1 + count * KEY_BOX_BYTES :]
+    for reader in range(min(count, READERS_MAX)):
+        start = 1 + reader * KEY_BOX_BYTES
+        with suppress(Refused):
+            key = boxes.open_sealed(wallet.encryption, sealed[start : start + KEY_BOX_BYTES])
+            break
+    else:
+        raise UNREADABLE("it is sealed to others")
+    try:
+        return texts.unseal(key, text, kind, KINDS[kind])
+    except ValueError as error:
+        raise UNREADABLE(str(error)) from None

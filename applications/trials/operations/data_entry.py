@@ -1,0 +1,242 @@
+"""Entering data at a site: what the ledger cannot see is judged here, and once more by whoever reads it.
+
+Nobody's data is added after they left, without a consent that holds, or once they are of age and have not said so
+themselves. What was entered before can still be corrected, with a reason, until the lock.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from typing import Final
+
+from nacl.utils import random
+
+from consilium.applications.trials.contract import participants
+from consilium.applications.trials.contract.data import DATA_LETTER
+from consilium.applications.trials.contract.trial import LOCKED, NOT_YOURS, Course, place_of
+from consilium.applications.trials.errors import BAD_TEXT, BROKEN_TRAIL, ENTERED_ALREADY, NOT_OF_AGE, OF_AGE
+from consilium.applications.trials.model import audit_trail, participant_key as slips
+from consilium.applications.trials.model.audit_trail import OWN_CONSENT
+from consilium.applications.trials.model.participant_key import Slip
+from consilium.applications.trials.model.private_data import DataText, Entry, unseal
+from consilium.applications.trials.operations import queries
+from consilium.applications.trials.store import Book
+from consilium.client import private_data
+from consilium.client.operations.identity import carried
+from consilium.client.operations.identity.carried import Carried
+from consilium.client.rpc import RpcClient
+from consilium.client.session import Session
+from consilium.client.transactions.error_origin import reading
+from consilium.client.wallet import Wallet
+from consilium.contracts.kernel.calendar import DAY_MS, is_quarter_day
+from consilium.contracts.people import identity
+
+OWN_CONSENT_MS: Final = 400 * DAY_MS
+"""So long at least what somebody signed who came of age can be handed in."""
+RECENT_S: Final = 1.0
+
+
+class Recent:
+    """What the ledger said of one participant within the last second: an import does not ask again for each value."""
+
+    def __init__(self) -> None:
+        self._said: dict[bytes, tuple[participants.Participant, Course, int]] = {}
+        self._until_s = 0.0
+
+    async def of(self, session: Session, participant: bytes) -> tuple[participants.Participant, Course, int]:
+        """The participant, their trial's course, and the time. Raises Refused `trials.not_yours`, `trials.locked`."""
+        if participant not in self._said or time.monotonic() >= self._until_s:
+            self._said = {participant: await _own(session, participant)}
+            self._until_s = time.monotonic() + RECENT_S
+        return self._said[participant]
+
+
+async def enter(
+    session: Session,
+    book: Book,
+    participant: bytes,
+    what: str,
+    value: str,
+    *,
+    by: str,
+    signer: Wallet | None = None,
+    recent: Recent | None = None,
+) -> Entry:
+    """Write down a value of a participant. `by` is who enters it, `signer` their wallet, where they sign. Raises
+    Refused `trials.locked`, `trials.left`, `trials.no_consent`, `trials.of_age`, `trials.entered_already`."""
+    one, course, now_ms = await (recent or Recent()).of(session, participant)
+    participants.require_taking_part(one, course, now_ms)
+    require_own_consent(book, participant, now_ms)
+    _require_new(book, participant, what)
+    return await _add(book, signer, participant=participant, what=what, value=value, by=by, at_ms=now_ms)
+
+
+async def correct(
+    session: Session,
+    book: Book,
+    number: int,
+    value: str,
+    *,
+    by: str,
+    reason: str,
+    signer: Wallet | None = None,
+    recent: Recent | None = None,
+) -> Entry:
+    """Correct an entry, which stays; the same correction twice counts once. Raises Refused
+    `trials.no_reason`, `trials.locked`, `trials.broken_trail`."""
+    if not 0 < number <= len(book.entries):
+        raise BROKEN_TRAIL(f"there are {len(book.entries)} entries, and no {number}")
+    before = book.entries[number - 1]
+    _, _, now_ms = await (recent or Recent()).of(session, before.participant)
+    last = book.standing[before.participant, before.what]
+    if (last.of, last.value, last.reason, last.by) == (number, value, reason.strip(), by):
+        return last
+    return await _add(
+        book,
+        signer,
+        participant=before.participant,
+        what=before.what,
+        value=value,
+        of=number,
+        reason=reason.strip(),
+        by=by,
+        at_ms=now_ms,
+    )
+
+
+async def grown(
+    session: Session, book: Book, participant: bytes, *, by: str, form: int | None = None
+) -> Slip:
+    """Let somebody who came of age consent in person to the form in force. Returns the slip that is theirs alone. It
+    speaks on the ledger once `own_consent` is handed in: with those of others, on a quarter day, so that no date there
+    tells a birthday. `form` is the version that they signed. Raises Refused `trials.locked`, `trials.left`,
+    `trials.form_over`, `trials.not_of_age`."""
+    one, course, now_ms = await _own(session, participant)
+    if one.state == "left":
+        raise participants.LEFT(f"at {one.since_ms} ms")
+    person = book.people.get(participant)
+    if person is None or person.of_age_ms is None:
+        raise NOT_OF_AGE("the book has no day on which they come of age")
+    if now_ms < person.of_age_ms:
+        raise NOT_OF_AGE(f"{person.name} comes of age at {person.of_age_ms} ms")
+    version = queries.form_to_sign(course, form, now_ms)
+    fresh, until_ms = slips.new(), _quarter_day_after(now_ms + OWN_CONSENT_MS)
+    signed = fresh.consent(
+        session.chain_id,
+        one.trial,
+        one.site,
+        version,
+        until_ms=until_ms,
+        participant=participant,
+    )
+    value = carried.write(signed).decode()
+    await _add(book, None, participant=participant, what=OWN_CONSENT, value=value, by=by, at_ms=now_ms)
+    return fresh
+
+
+def _quarter_day_after(time_ms: int) -> int:
+    """The end of what is signed stands on the ledger: a fixed time after the birthday would tell it."""
+    day_ms = time_ms - time_ms % DAY_MS + DAY_MS
+    while not is_quarter_day(day_ms):
+        day_ms += DAY_MS
+    return day_ms
+
+
+def own_consent(book: Book, participant: bytes) -> Carried[participants.Consent]:
+    """What somebody signed who came of age. Raises Refused `trials.no_consent`."""
+    found = [one for one in book.entries if (one.participant, one.what) == (participant, OWN_CONSENT)]
+    if not found:
+        raise participants.NO_CONSENT(f"{participant.hex()} has not consented in person")
+    return carried.read(found[-1].value.encode(), "trials.consent", participants.Consent)
+
+
+def require_own_consent(book: Book, participant: bytes, now_ms: int) -> None:
+    """That nobody who is of age goes on with a parent's consent alone. Raises Refused `trials.of_age`."""
+    person = book.people.get(participant)
+    if person is None or person.of_age_ms is None or now_ms < person.of_age_ms:
+        return
+    if (participant, OWN_CONSENT) not in book.standing:
+        raise OF_AGE(person.name)
+
+
+async def _own(session: Session, participant: bytes) -> tuple[participants.Participant, Course, int]:
+    """A participant of this site, their trial's course while its data is open, and the time."""
+    one = await queries.participant(session, participant)
+    if one.site != session.identity:
+        raise NOT_YOURS(f"their site is {one.site.hex()}")
+    course = await queries.course(session, one.trial)
+    if course.locked_ms is not None:
+        raise LOCKED(f"since {course.locked_ms} ms")
+    return one, course, await session.tip_ms()
+
+
+def _require_new(book: Book, participant: bytes, what: str) -> None:
+    """A second value beside the first would count twice, and change what stands without a reason."""
+    if what == OWN_CONSENT:
+        raise BAD_TEXT(f"`{what}` is written by `consilium trials grown`: give the value another name")
+    known = book.standing.get((participant, what))
+    if known is not None:
+        raise ENTERED_ALREADY(f"{what}, by entry {known.number}")
+
+
+async def _add(
+    book: Book,
+    signer: Wallet | None,
+    *,
+    participant: bytes,
+    what: str,
+    value: str,
+    of: int | None = None,
+    reason: str = "",
+    by: str,
+    at_ms: int,
+) -> Entry:
+    entry = Entry(len(book.entries) + 1, participant, what, value, of, reason, by, at_ms, random(16))
+    entry = entry if signer is None else audit_trail.signed(entry, signer.signing)
+    await book.add(entry)
+    return entry
+
+
+# --- reading ----------------------------------------------------------------------------------------------------------
+
+
+async def read(session: Session, trial: bytes, site: bytes, clients: Sequence[RpcClient] = ()) -> list[Entry]:
+    """All data of a site, as sponsor, monitor or the site itself: held against what the ledger has of it. Raises
+    Refused `trials.broken_trail`, `trials.no_reason` (by the reader), `letters.*`, `trials.unreadable`."""
+    found: list[Entry] = []
+    for number, batch in enumerate(await queries.batches(session, trial, site), start=1):
+        place = trial + site + place_of(number)
+        sealed = await private_data.fetch(session, clients, DATA_LETTER, place, digest=batch.sealed)
+        entries = unseal(session.wallet, sealed, DataText).entries
+        with reading():
+            if audit_trail.root(entries) != batch.root or len(entries) != batch.entries:
+                raise BROKEN_TRAIL(f"batch {number} is not the one that was entered")
+            if sum(one.of is not None for one in entries) != batch.corrections:
+                raise BROKEN_TRAIL(f"batch {number} has not as many corrections as the ledger says")
+            for one in entries:
+                audit_trail.require_next(found, one)
+                found.append(one)
+    with reading():
+        await _require_staff(session, site, found)
+    return found
+
+
+async def _require_staff(session: Session, site: bytes, entries: Sequence[Entry]) -> None:
+    """Whoever signed was of the site, and their key spoke for them then. Raises Refused `trials.broken_trail`."""
+    keys = list(dict.fromkeys(one.key for one in entries if one.key is not None))
+    known = dict(zip(keys, await session.states(identity.KEYS, keys) if keys else (), strict=True))
+    people = list(dict.fromkeys(one.identity for one in known.values() if one is not None))
+    found = await session.states(identity.IDENTITIES, people) if people else []
+    staff = {who for who, one in zip(people, found, strict=True) if one and site in (who, one.sponsor)}
+    for one in entries:
+        entry = known.get(one.key) if one.key is not None else None
+        if one.key is not None and (
+            entry is None or entry.identity not in staff or not _spoke(entry, one.at_ms)
+        ):
+            raise BROKEN_TRAIL(f"entry {one.number} was signed by nobody of the site")
+
+
+def _spoke(entry: identity.KeyEntry, at_ms: int) -> bool:
+    ends = [one for one in (entry.revoked_ms, entry.not_after) if one is not None]
+    return entry.added_ms <= at_ms < min(ends, default=at_ms + 1)

@@ -1,0 +1,116 @@
+"""Data of another system, taken into a site's book: what is new is entered, what differs is a correction, with its
+reason.
+
+The same file again changes nothing. A value that cannot be taken is told with its place, and the others go on.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict, deque
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+from consilium.applications.trials.contract.trial import UNKNOWN
+from consilium.applications.trials.formats.odm import Item
+from consilium.applications.trials.model.audit_trail import OWN_CONSENT
+from consilium.applications.trials.model.private_data import Entry
+from consilium.applications.trials.operations import data_entry
+from consilium.applications.trials.store import Book
+from consilium.client.session import Session
+from consilium.ledger.errors import Refused
+
+
+@dataclass(frozen=True, slots=True)
+class Taken:
+    """What became of a value: `entry` is None where it was known already, or refused."""
+
+    item: Item
+    entry: Entry | None = None
+    refusal: Refused | None = None
+
+
+async def take(session: Session, book: Book, items: Iterable[Item]) -> list[Taken]:
+    """Take values, each of a participant whom the book has by the system's name for them, or by their id."""
+    # In a spreadsheet `Pain` is the `pain` of last week: as a value of its own it would need no reason to differ.
+    called = {what.casefold(): what for _, what in book.standing}
+    told = [
+        one if one.study else replace(one, what=called.setdefault(one.what.casefold(), one.what))
+        for one in items
+    ]
+    left = Counter((one.subject, one.what) for one in told)
+    trails: dict[tuple[bytes, str], deque[Entry]] = defaultdict(deque)
+    for entry in book.entries:
+        trails[entry.participant, entry.what].append(entry)
+    found: list[Taken] = []
+    recent = data_entry.Recent()
+    for item in told:
+        left[item.subject, item.what] -= 1
+        who = _whose(book, item)
+        is_last = not left[item.subject, item.what]
+        if who is not None and _was_taken(trails[who, item.what], item, is_last=is_last):
+            found.append(Taken(item))
+            continue
+        for one in _parts(book, who, item):
+            try:
+                found.append(Taken(one, await _take(session, book, one, recent)))
+            except Refused as refusal:
+                if not refusal.code.startswith("trials."):
+                    raise
+                found.append(Taken(one, refusal=refusal))
+    return found
+
+
+async def _take(session: Session, book: Book, item: Item, recent: data_entry.Recent) -> Entry | None:
+    """One value. Raises Refused as `entering.enter` and `entering.correct`, `trials.unknown`."""
+    who = _whose(book, item)
+    if who is None:
+        raise UNKNOWN(f"subject {item.subject!r} is nobody in {book.path}")
+    before, value = book.standing.get((who, item.what)), _value(item)
+    if value == ("" if before is None else before.value):
+        return None
+    if before is None:
+        return await data_entry.enter(session, book, who, item.what, value, by=_by(item), recent=recent)
+    return await data_entry.correct(
+        session, book, before.number, value, by=_by(item), reason=item.reason, recent=recent
+    )
+
+
+def _whose(book: Book, item: Item) -> bytes | None:
+    person = book.person(item.subject)
+    with suppress(ValueError):
+        person = person or book.people.get(bytes.fromhex(item.subject))
+    return None if person is None else person.participant
+
+
+def _was_taken(trail: deque[Entry], item: Item, *, is_last: bool) -> bool:
+    """A file with an audit trail tells values that were corrected since: they are known, and do not come back. It uses
+    up the book's `trail` as far as that value. The file's last word on a value is known only by its time stamp."""
+    for place, entry in enumerate(trail):
+        is_same = bool(item.at) and entry.by == _by(item)
+        if entry.value == _value(item) and (is_same or (not is_last and item.reason in ("", entry.reason))):
+            for _ in range(place + 1):
+                trail.popleft()
+            return True
+    return False
+
+
+def _parts(book: Book, who: bytes | None, item: Item) -> Iterator[Item]:
+    """Removing a subject, an event, a form or a group removes each value in it."""
+    if not item.is_whole or who is None:
+        yield item
+        return
+    within = f"{item.what}/" if item.what else ""
+    inside = [one for one in book.entries if one.participant == who and one.what.startswith(within)]
+    if item.at and any(not one.value and one.by == _by(item) for one in inside):
+        return  # it was taken before, and what stands there now was entered since
+    for what in dict.fromkeys(one.what for one in inside if one.what != OWN_CONSENT):
+        yield replace(item, what=what, is_whole=False)
+
+
+def _value(item: Item) -> str:
+    return "" if item.change == "Remove" else item.value
+
+
+def _by(item: Item) -> str:
+    return f"{item.by or 'another system'}{f', {item.at}' if item.at else ''}"

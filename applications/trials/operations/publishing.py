@@ -1,0 +1,54 @@
+"""What a sponsor publishes of its trials: forms of consent, registrations, reports, whom it looks for. Each kind has
+one name, and versions."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final, Literal
+
+from consilium.client.certified_state import CertifiedState
+from consilium.client.operations.network import documents as acts
+from consilium.client.session import Session
+from consilium.contracts.network import documents
+from consilium.contracts.network.documents import MediaType
+from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
+
+Kind = Literal["call", "form", "registration", "report"]
+PROTOCOL: Final = "trials.protocol"
+TRIES_MAX: Final = 8
+"""Somebody else of the institution may publish at the same moment."""
+
+
+async def publish(session: Session, kind: Kind, content: bytes, media_type: MediaType) -> bytes:
+    """The digest of a published file (32 bytes). What was published last is not published again. Raises Refused
+    `documents.*`."""
+    for _ in range(TRIES_MAX - 1):
+        try:
+            return await _publish(session, f"trials.{kind}", content, media_type)
+        except Refused as refusal:
+            if refusal.code != "documents.not_newer":
+                raise
+    return await _publish(session, f"trials.{kind}", content, media_type)
+
+
+async def _publish(session: Session, name: str, content: bytes, media_type: MediaType) -> bytes:
+    publisher = session.identity
+    digest, version = await CertifiedState(session.rpc).judge(
+        partial(_newest, publisher=publisher, name=name)
+    )
+    if version and documents.document_digest(publisher, name, version, media_type, content) == digest:
+        return digest
+    made, done = await acts.publish(session, content, name, version + 1, media_type)
+    await session.rpc.wait(done.id, certified=True)
+    return made
+
+
+def protocol_digest(sponsor: bytes, version: int, media_type: MediaType, content: bytes) -> bytes:
+    """What stands for a protocol that nobody has published (32 bytes): the digest that it has once somebody does."""
+    return documents.document_digest(sponsor, PROTOCOL, version, media_type, content)
+
+
+def _newest(state: StateReader, publisher: bytes, name: str) -> tuple[bytes, int]:
+    found = [one.document for one in documents.newest_of(state, publisher) if one.name == name]
+    return (found[0], documents.about(state, found[0]).version) if found else (b"", 0)

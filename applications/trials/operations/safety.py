@@ -1,0 +1,58 @@
+"""What an ethics committee watches over: serious reactions with their due times, and why a blind was opened.
+
+Everybody sees that they happened, and when. The texts are sealed: only those for whom they are meant get them.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TypeVar
+
+from consilium.applications.trials.contract import data, randomisation
+from consilium.applications.trials.contract.data import Reaction
+from consilium.applications.trials.contract.randomisation import TrialOpening
+from consilium.applications.trials.model.private_data import ReasonText, ReportText, unseal
+from consilium.applications.trials.operations import queries
+from consilium.client import private_data
+from consilium.client.session import Session
+from consilium.contracts.kernel.letters import LetterKind
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+
+_W = TypeVar("_W", bound=codec.Wire)
+
+
+@dataclass(frozen=True, slots=True)
+class Safety:
+    """Reactions by their ids, and openings by participant. A text is None where it is for others, or not there yet."""
+
+    reactions: dict[bytes, tuple[Reaction, str | None]]
+    openings: dict[bytes, tuple[TrialOpening, str | None]]
+
+
+async def look(session: Session, trial: bytes) -> Safety:
+    """Raises Refused `trials.unknown`, `letters.*`, `trials.unreadable`."""
+    await queries.look(session, trial)
+    found = Safety({}, {})
+    for which, one in (await queries.reactions(session, trial)).items():
+        report = None
+        if one.sealed is not None and session.identity in (one.committee, one.owner):
+            report = await _read(session, data.REACTION_LETTER, which, one.sealed, ReportText)
+        found.reactions[which] = one, None if report is None else report.report
+    for who in await queries.subjects(session, trial, randomisation.UNBLINDED.name, 0):
+        if (opened := await session.state(randomisation.OPENINGS, who)) is not None:
+            reason = None
+            if session.identity in (opened.committee, opened.desk):
+                reason = await _read(session, randomisation.OPENING_LETTER, who, opened.sealed, ReasonText)
+            found.openings[who] = opened, None if reason is None else reason.reason
+    return found
+
+
+async def _read(session: Session, kind: LetterKind, place: bytes, digest: bytes, text: type[_W]) -> _W | None:
+    """One letter that has not arrived does not keep the others from being read."""
+    try:
+        return unseal(session.wallet, await private_data.fetch(session, (), kind, place, digest=digest), text)
+    except Refused as refusal:
+        if refusal.code != "letters.not_here":
+            raise
+        return None

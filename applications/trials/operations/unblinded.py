@@ -1,0 +1,124 @@
+"""What the keeper of the list does with it, and what those check who are told a place of it, or all of it afterwards.
+
+The keeper keeps nothing: the list follows from two seeds, which lie sealed at the nodes until they are revealed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass
+from hashlib import sha256
+
+from consilium.applications.trials.contract.data import NOT_READY
+from consilium.applications.trials.contract.participants import ASSIGNMENT, Participant
+from consilium.applications.trials.contract.randomisation import SEED_LETTER, SEEDS
+from consilium.applications.trials.contract.trial import Trial, drawing_of
+from consilium.applications.trials.errors import OTHER_LIST
+from consilium.applications.trials.model import allocation_list
+from consilium.applications.trials.model.allocation_list import ArmList
+from consilium.applications.trials.model.private_data import ArmsText, ArmText, SeedText, unseal
+from consilium.applications.trials.operations import queries
+from consilium.client import private_data
+from consilium.client.rpc import RpcClient
+from consilium.client.session import Session
+from consilium.client.transactions.error_origin import reading
+from consilium.client.wallet import Wallet
+from consilium.ledger.crypto import Tag
+
+_SEED = Tag("consilium/trials/own-seed/1")
+
+
+@dataclass(frozen=True, slots=True)
+class Checked:
+    """A randomisation that was run again: the arm of each participant by their ids, and where it stood in the list, by
+    stratum and number."""
+
+    root: bytes
+    arms: dict[bytes, int]
+    places: dict[bytes, tuple[int, int]]
+
+
+def own_seed(wallet: Wallet, trial: bytes) -> bytes:
+    """The seed that an institution gives for a trial (32 bytes): it follows from the wallet, so nobody has to keep
+    it."""
+    return _SEED.digest(wallet.root, trial)
+
+
+async def sealed_seed(
+    session: Session, trial: bytes, seeder: bytes, clients: Sequence[RpcClient] = ()
+) -> bytes:
+    """The seed of an institution, as the keeper. Raises Refused `letters.*`, `trials.unreadable`,
+    `trials.other_list`."""
+    sealed = await private_data.fetch(session, clients, SEED_LETTER, trial + seeder)
+    seed = unseal(session.wallet, sealed, SeedText).seed
+    known = await session.state(SEEDS, trial, seeder)
+    if known is None or sha256(seed).digest() != known.commitment:
+        with reading():
+            raise OTHER_LIST(f"{seeder.hex()} sealed another seed than it committed")
+    return seed
+
+
+async def own_list(session: Session, trial: bytes, clients: Sequence[RpcClient] = ()) -> ArmList:
+    """The list, as its keeper. Raises Refused as `sealed_seed`."""
+    drawing = drawing_of((await queries.look(session, trial)).trial)
+    seeds = [await sealed_seed(session, trial, one, clients) for one in drawing.seeders]
+    return await asyncio.to_thread(allocation_list.make, seeds, drawing.design)
+
+
+def told(arms: ArmList, participant: bytes, one: Participant) -> ArmText:
+    """What the keeper tells of a participant who has a place."""
+    stratum, place = one.stratum or 0, one.place or 0
+    return ArmText(
+        participant=participant,
+        stratum=stratum,
+        place=place,
+        arm=arms.arms[stratum][place],
+        salt=arms.salt(stratum, place),
+        proof=arms.proof(stratum, place),
+    )
+
+
+def until_now(arms: ArmList, people: dict[bytes, Participant]) -> ArmsText:
+    """The arms of the places that are taken."""
+    taken = [0] * arms.design.strata
+    for one in people.values():
+        if one.place is not None:
+            taken[one.stratum or 0] = max(taken[one.stratum or 0], one.place + 1)
+    return ArmsText(tuple(bytes(found[:count]) for found, count in zip(arms.arms, taken, strict=True)))
+
+
+async def arm(session: Session, participant: bytes, clients: Sequence[RpcClient] = ()) -> ArmText:
+    """What a participant gets, as whoever is told it: held against the list's root. Raises Refused `letters.*`,
+    `trials.unreadable`, `trials.other_list`."""
+    one = await queries.participant(session, participant)
+    known = await queries.look(session, one.trial)
+    sealed = await private_data.fetch(session, clients, ASSIGNMENT, participant)
+    return read_arm(session.wallet, sealed, participant, known.trial, known.course.root or b"")
+
+
+def read_arm(wallet: Wallet, sealed: bytes, participant: bytes, known: Trial, root: bytes) -> ArmText:
+    """The same of a letter that is at hand."""
+    text = unseal(wallet, sealed, ArmText)
+    design = drawing_of(known).design
+    place = text.salt, text.stratum, text.place, text.arm, text.proof
+    if text.participant != participant or not allocation_list.stands(root, design, *place):
+        with reading():
+            raise OTHER_LIST(f"the arm of {participant.hex()} does not stand in the list")
+    return text
+
+
+async def check(session: Session, trial: bytes) -> Checked:
+    """Run a randomisation again, once both seeds are revealed: from what everybody can read. Raises Refused
+    `trials.other_list` where list and seeds do not fit, `trials.not_ready` where a seed is missing."""
+    known = await queries.look(session, trial)
+    found = await queries.seeds(session, known.trial, trial)
+    seeds = [one.seed for one in found if one.seed is not None]
+    if len(seeds) < len(found):
+        raise NOT_READY(f"{len(found) - len(seeds)} of {len(found)} seeds are missing")
+    arms = await asyncio.to_thread(allocation_list.make, seeds, drawing_of(known.trial).design)
+    if arms.root != known.course.root:
+        raise OTHER_LIST("the keeper committed to another list than the one that follows from the seeds")
+    people = await queries.people(session, trial)
+    places = {who: (one.stratum or 0, one.place) for who, one in people.items() if one.place is not None}
+    return Checked(arms.root, {who: arms.arms[one][place] for who, (one, place) in places.items()}, places)

@@ -1,0 +1,183 @@
+"""A site's book: who its participants are, and its data until and after it is handed in. One file, in the clear.
+
+    async with Book(path) as book:
+        await book.add(entry)
+
+The ledger has keys and roots; whose they are stands here. So keep the file like a chart, and back it up like one. It is
+written line by line and never changed, each line durable before anybody relies on it: what a crash left of the last one
+is dropped.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import fcntl
+import os
+from pathlib import Path
+from types import TracebackType
+from typing import IO, Annotated, Final
+
+import msgspec
+
+from consilium.applications.trials.errors import BAD_BOOK
+from consilium.applications.trials.model import audit_trail
+from consilium.applications.trials.model.private_data import Entry, require_text
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.runtime.files import SECRET_MODE
+
+BOOK_BYTES_MAX: Final = 256 * 1024 * 1024
+NAME_CHARS_MAX: Final = 200
+LOCK_TRIES: Final = 50
+LOCK_PAUSE_S: Final = 0.1
+
+
+class Person(msgspec.Struct, frozen=True, kw_only=True):
+    """What the site calls a participant. `of_age_ms` is when somebody comes of age for whom another signed."""
+
+    participant: bytes
+    name: Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_CHARS_MAX)]
+    of_age_ms: int | None = None
+
+
+class Batch(msgspec.Struct, frozen=True):
+    """A batch that was sealed, and how many entries the book had then: kept before it is handed in, so that the very
+    same one is handed in again."""
+
+    number: int
+    entries: int
+    sealed: bytes
+
+
+class Asked(msgspec.Struct, frozen=True):
+    """A letter to patients who were asked whether they would take part, and who they are: kept before it is sent, so
+    that nobody is asked twice."""
+
+    invitation: bytes
+    call: bytes
+    sealed: bytes
+    people: list[bytes]
+
+
+class _Line(msgspec.Struct, frozen=True, omit_defaults=True):
+    person: Person | None = None
+    entry: bytes | None = None
+    batch: Batch | None = None
+    asked: Asked | None = None
+
+
+class Book:
+    """See the module. `people` by their ids; `entries` in order; `standing` has what stands now, by participant and
+    value; `batches` by their numbers; `asked` in order."""
+
+    def __init__(self, path: Path) -> None:
+        self.path: Final = path
+        self.people: Final[dict[bytes, Person]] = {}
+        self.entries: Final[list[Entry]] = []
+        self.standing: Final[dict[tuple[bytes, str], Entry]] = {}
+        self.batches: Final[dict[int, Batch]] = {}
+        self.asked: Final[list[Asked]] = []
+        self._called: Final[dict[str, Person]] = {}
+        self._file: IO[bytes] | None = None
+        self._writing: Final = asyncio.Lock()
+
+    async def __aenter__(self) -> Book:
+        """Raises Refused `trials.bad_book`."""
+        for _ in range(LOCK_TRIES):
+            if await asyncio.to_thread(self._open):
+                return self
+            await asyncio.sleep(LOCK_PAUSE_S)
+        raise BAD_BOOK(f"another program writes {self.path}")
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        if self._file is not None:
+            self._file.close()
+            self._file = None
+
+    def person(self, name: str) -> Person | None:
+        """Who goes by a name: the last one, where a consent broke off and was begun anew."""
+        return self._called.get(name.strip().casefold())
+
+    async def know(self, person: Person) -> None:
+        """Note a participant, or what changed of them. Raises Refused `trials.bad_text`."""
+        require_text("the name", person.name, NAME_CHARS_MAX)
+        await self._write(_Line(person=person))
+        self._meet(person)
+
+    async def add(self, entry: Entry) -> None:
+        """Add a value or a correction. Raises Refused `trials.bad_text`, and as `trail.require_next`."""
+        audit_trail.require_texts(entry)
+        async with self._writing:
+            audit_trail.require_next(self.entries, entry)
+            await asyncio.to_thread(self._append, _Line(entry=codec.encode(entry)))
+            self._stand(entry)
+
+    async def keep(self, batch: Batch) -> None:
+        """Keep what is about to be handed in."""
+        await self._write(_Line(batch=batch))
+        self.batches[batch.number] = batch
+
+    async def ask(self, asked: Asked) -> None:
+        """Keep a letter that is about to be sent."""
+        await self._write(_Line(asked=asked))
+        self.asked.append(asked)
+
+    async def _write(self, line: _Line) -> None:
+        async with self._writing:
+            await asyncio.to_thread(self._append, line)
+
+    def _append(self, line: _Line) -> None:
+        if self._file is None:
+            raise BAD_BOOK(f"{self.path} is closed")
+        try:
+            self._file.write(msgspec.json.encode(line) + b"\n")
+            self._file.flush()
+            os.fsync(self._file.fileno())
+        except OSError as error:
+            raise BAD_BOOK(f"{self.path}: {error.strerror}") from None
+
+    def _open(self) -> bool:
+        try:
+            descriptor = os.open(self.path, os.O_RDWR | os.O_CREAT, SECRET_MODE)
+            file = os.fdopen(descriptor, "r+b")
+        except OSError as error:
+            raise BAD_BOOK(f"{self.path}: {error.strerror}") from None
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            file.close()
+            return False
+        raw = file.read(BOOK_BYTES_MAX + 1)
+        if len(raw) > BOOK_BYTES_MAX:
+            file.close()
+            raise BAD_BOOK(f"{self.path} has more than {BOOK_BYTES_MAX} bytes")
+        whole = raw.rfind(b"\n") + 1
+        for number, line in enumerate(raw[:whole].splitlines(), start=1):
+            try:
+                self._take(msgspec.json.decode(line, type=_Line))
+            except (msgspec.DecodeError, Refused, ValueError):
+                file.close()
+                raise BAD_BOOK(f"{self.path}, line {number}") from None
+        file.truncate(whole)
+        file.seek(whole)
+        self._file = file
+        return True
+
+    def _meet(self, person: Person) -> None:
+        self.people[person.participant] = self._called[person.name.strip().casefold()] = person
+
+    def _stand(self, entry: Entry) -> None:
+        self.entries.append(entry)
+        self.standing[entry.participant, entry.what] = entry
+
+    def _take(self, line: _Line) -> None:
+        if line.person is not None:
+            self._meet(line.person)
+        if line.entry is not None:
+            self._stand(codec.decode(line.entry, Entry, BOOK_BYTES_MAX))
+        if line.batch is not None:
+            self.batches[line.batch.number] = line.batch
+        if line.asked is not None:
+            self.asked.append(line.asked)

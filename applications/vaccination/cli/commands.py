@@ -1,0 +1,326 @@
+"""`consilium vaccination`: certify, show and check vaccinations, in a few words each. Whoever checks needs no node."""
+
+from __future__ import annotations
+
+from datetime import date, datetime
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+from rich.console import Group
+
+from consilium.appkit.cli import completion, options, qr
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import exact, identity_id, when
+from consilium.appkit.cli.output import Answer, Report, example, reporting
+from consilium.appkit.cli.signing import Made, anybody, committed, institution, signed, unsigned
+from consilium.applications.vaccination import client
+from consilium.applications.vaccination.cli import handout, output, parsers
+from consilium.applications.vaccination.cli.handout import Handed
+from consilium.applications.vaccination.formats import fhir, qr_codes
+from consilium.applications.vaccination.formats.tables import Read
+from consilium.applications.vaccination.model import certificate, fields, verification
+from consilium.client.session import Session
+from consilium.client.user_files import SECRET_MODE, free_path, write_new
+from consilium.ledger.crypto import DIGEST_BYTES
+from consilium.ledger.errors import Refused
+from consilium.runtime.display_names import cleaned
+
+app = group()
+
+CertificateArgument = Annotated[
+    list[str],
+    typer.Argument(
+        metavar="CERTIFICATE...",
+        show_default=False,
+        help="Its file, or what a scanner read off its pictures: all of them, in any order.",
+    ),
+]
+EntryOptions = Annotated[parsers.Given, Made(parsers.given)]
+Out = Annotated[
+    Path | None,
+    typer.Option(
+        "--out",
+        metavar="FILE|DIR",
+        show_default="here, named after person and day",
+        help="Where the certificate goes; for several a folder.",
+    ),
+]
+Print = Annotated[
+    Path | None,
+    typer.Option(
+        "--print",
+        metavar="FILE",
+        parser=free_path,
+        show_default=False,
+        help="Write a page to print as well, for browsers.",
+    ),
+]
+
+
+# --- who may ----------------------------------------------------------------------------------------------------------
+
+
+@app.command(
+    "permit",
+    epilog=example(
+        "consilium vaccination permit node-0 --called 'North Hospital' --until 1y --node demo/node-3"
+    ),
+)
+@signed(by=anybody)
+async def permit(
+    session: Session,
+    who: Annotated[
+        bytes,
+        typer.Argument(
+            metavar="WHO",
+            parser=identity_id,
+            autocompletion=completion.names,
+            show_default=False,
+            help="Which institution.",
+        ),
+    ],
+    called: Annotated[
+        str,
+        typer.Option("--called", metavar="NAME", show_default=False, help="Its name, for which you vouch."),
+    ],
+    until: options.Until,
+) -> Answer:
+    """Let an institution vaccinate, as one with the role issuer; said again, with a new end. An end in the past takes
+    it back."""
+    name = cleaned(called)
+    if not name:
+        raise Refused("cli.bad_value", f"{called[:100]!r} cannot be a name")
+    done = await client.permit(session, who, name, until)
+    value = {"institution": who.hex(), "called": name, "until_ms": until}
+    return Answer(
+        {**value, **committed(done)}, f"{who.hex()}, called {name}, may vaccinate until {when(until)}"
+    )
+
+
+# --- who vaccinates ---------------------------------------------------------------------------------------------------
+
+
+@app.command(
+    "certify",
+    epilog=example(
+        "consilium vaccination certify --name 'Ada Example' --born 1985-03-02 --code 'cvx|208' --dose '2 of 2' "
+        "--out ada.vaccination --node demo/node-0",
+        "consilium vaccination certify today.csv --out certificates --print today.html --node demo/node-0",
+    ),
+)
+@signed(by=institution)
+async def certify(
+    session: Session,
+    report: Report,
+    given: EntryOptions,
+    file: Annotated[
+        Path | None,
+        typer.Argument(
+            metavar="[FILE]",
+            show_default="what the options say",
+            help="As your system writes them: FHIR R4 (JSON or XML), or a table (CSV).",
+        ),
+    ] = None,
+    out: Out = None,
+    print_to: Print = None,
+) -> Answer:
+    """Certify vaccinations that your institution gave. Whoever was vaccinated gets the file, which proves it anywhere.
+
+    The same vaccination again gives the same certificate: type it again where a line broke or a paper was lost.
+    """
+    today = await _today(session)
+    read = [Read("", given.over(None, today))] if file is None else _entries(file, given, today)
+    found = [(place, one.found) for place, one in enumerate(read) if one.found is not None]
+    refused = {place: one.refusal for place, one in enumerate(read) if one.refusal is not None}
+    made: dict[int, Handed] = {}
+    places = handout.Places(out, len(found)) if found else None
+    async for outcome in client.certify_all(session, [one for _, one in found]):
+        place, one = found[outcome.place]
+        if outcome.refusal is not None:
+            refused[place] = outcome.refusal
+        elif outcome.issued is not None and places is not None:
+            path = places.write(outcome.issued.certificate, one)
+            made[place] = Handed(read[place].where, one, outcome.issued, path)
+            report.stands({"certificates": [made[each].value() for each in sorted(made)]})
+    if file is None and refused:
+        raise next(iter(refused.values()))
+    several = [made[each] for each in sorted(made)]
+    if print_to is not None and several:
+        handout.page(print_to, session.genesis, [one.issued.certificate for one in several])
+    return handout.answer(several, [(read[each].where, refused[each]) for each in sorted(refused)])
+
+
+async def _today(session: Session) -> date:
+    """Where this computer is; its clock may be ahead of the network's."""
+    here = datetime.fromtimestamp(session.clock_ms / 1000).astimezone().date()
+    return min(here, await client.last_day(session))
+
+
+def _entries(file: Path, given: parsers.Given, today: date) -> list[Read]:
+    if given:
+        raise Refused("cli.bad_value", f"{file} says itself who was vaccinated: give no options beside it")
+    return parsers.entries(file, today)
+
+
+@app.command(
+    "correct",
+    epilog=example(
+        "consilium vaccination correct ada.vaccination --lot FF8871 --out ada-2.vaccination --node demo/node-0"
+    ),
+)
+@signed(by=institution)
+async def correct(
+    session: Session,
+    wrong: CertificateArgument,
+    given: EntryOptions,
+    out: Out = None,
+    print_to: Print = None,
+) -> Answer:
+    """Put a right certificate in the place of a wrong one, which holds no more. Say only what changes."""
+    before = parsers.scanned(wrong)
+    checked = verification.check(before, session.genesis)
+    one = given.over(certificate.vaccination_of(before), await _today(session))
+    issued = await client.correct(session, checked.key, one)
+    path = handout.Places(out, 1).write(issued.certificate, one)
+    if print_to is not None:
+        handout.page(print_to, session.genesis, [issued.certificate])
+    told = f"{path} takes its place: give it to {one.name}, and tell them that the old one holds no more"
+    return Answer(Handed("", one, issued, path).value(), told)
+
+
+@app.command("withdraw", epilog=example("consilium vaccination withdraw ada.vaccination --node demo/node-0"))
+@signed(by=institution)
+async def withdraw(session: Session, wrong: CertificateArgument) -> Answer:
+    """Take a certificate back that your institution made. Whoever asks a node sees that from now on."""
+    checked = verification.check(parsers.scanned(wrong), session.genesis)
+    done = await client.withdraw(session, checked.key, checked.root)
+    told = "taken back. Who checks it without a connection cannot know that: tell its holder"
+    return Answer({"key": checked.key.hex(), **committed(done)}, told)
+
+
+# --- who has one, and who is shown one --------------------------------------------------------------------------------
+
+
+@app.command(
+    "show",
+    epilog=example(
+        "consilium vaccination show ada.vaccination",
+        "consilium vaccination show ada.vaccination --fields name,against,day --out ada.png",
+    ),
+)
+def show(
+    shown: CertificateArgument,
+    names: Annotated[
+        str, typer.Option("--fields", metavar="NAMES", help=f"Of {', '.join(fields.NAMES)}; or all.")
+    ] = ",".join(fields.ENTRY),
+    out: Annotated[
+        Path | None,
+        typer.Option(
+            "--out",
+            metavar="FILE",
+            parser=free_path,
+            show_default="here, as QR codes",
+            help="A picture (.png, .svg), a page (.html), or a file to send.",
+        ),
+    ] = None,
+    as_json: options.Json = False,
+) -> None:
+    """Show a part of a certificate: it proves these fields, and says nothing of the others. For a door your name, and
+    that no dose is missing."""
+    with reporting(as_json) as report:
+        part = certificate.show(parsers.scanned(shown), parsers.shown_fields(names))
+        value: dict[str, Any] = {"fields": part.texts, "files": []}
+        if out is None:
+            texts = qr_codes.write(part)
+            codes = [each for text in texts for each in (qr.shown(text), text)]
+            report.answer(Answer({**value, "pictures": texts}, Group(*codes)))
+            return
+        value["files"] = [str(one) for one in handout.write_part(out, part)]
+        report.answer(Answer(value, f"written: {', '.join(value['files'])}"))
+
+
+@app.command(
+    "check",
+    epilog=example("consilium vaccination check ada-entry.vaccination --genesis genesis.json"),
+)
+def check(
+    shown: CertificateArgument,
+    genesis_file: Annotated[
+        Path,
+        typer.Option(
+            "--genesis",
+            metavar="FILE",
+            show_default=False,
+            help="The network's genesis, or a node's folder with it.",
+        ),
+    ],
+    trusted: Annotated[
+        bytes | None,
+        typer.Option(
+            "--trusted-header",
+            metavar="HASH",
+            parser=exact(DIGEST_BYTES, "a header's hash"),
+            show_default="genesis alone is trusted",
+            help="Demand that it rests on this header, whose hash you know from elsewhere.",
+        ),
+    ] = None,
+    as_json: options.Json = False,
+) -> None:
+    """Check a certificate offline, and say what it proves, as of when, and what it does not. Status 1: it proves
+    nothing."""
+    with reporting(as_json) as report:
+        genesis = parsers.read_genesis(genesis_file)
+        report.answer(
+            output.answer(verification.check(parsers.scanned(shown), genesis, trusted), genesis.network)
+        )
+
+
+@app.command(
+    "refresh",
+    epilog=example(
+        "consilium vaccination refresh ada.vaccination --node demo/node-1",
+        "consilium vaccination refresh ada.vaccination --out ada-newer.vaccination --node demo/node-1",
+    ),
+)
+@unsigned
+async def refresh(
+    session: Session,
+    report: Report,
+    shown: CertificateArgument,
+    out: Annotated[
+        Path | None,
+        typer.Option(
+            "--out",
+            metavar="FILE",
+            parser=free_path,
+            show_default=False,
+            help="Write the certificate with the proof that it stands now.",
+        ),
+    ] = None,
+) -> Answer:
+    """Ask a node whether a certificate still stands, and say what it proves now. Status 1: it was corrected or taken
+    back, or proves nothing."""
+    newer = await client.refresh(session, parsers.scanned(shown))
+    if out is not None:
+        write_new(out, certificate.write(newer), SECRET_MODE)
+        report.note(f"written: {out}")
+    return output.answer(verification.check(newer, session.genesis), session.genesis.network)
+
+
+@app.command(
+    "export",
+    epilog=example("consilium vaccination export ada.vaccination --out ada.json"),
+)
+def export(
+    shown: CertificateArgument,
+    out: Annotated[
+        Path,
+        typer.Option("--out", metavar="FILE", parser=free_path, show_default=False, help="Where it goes."),
+    ],
+    as_json: options.Json = False,
+) -> None:
+    """Write what a certificate says as an Immunization of FHIR R4, for a hospital's system."""
+    with reporting(as_json) as report:
+        write_new(out, fhir.write(certificate.vaccination_of(parsers.scanned(shown))), SECRET_MODE)
+        report.answer(Answer({"file": str(out)}, f"written: {out}"))

@@ -1,0 +1,89 @@
+"""What a certificate proves, in sentences, and what it does not."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from rich.console import Group
+
+from consilium.appkit.cli.inputs import when
+from consilium.appkit.cli.output import Answer, table
+from consilium.applications.vaccination.model import fields
+from consilium.applications.vaccination.model.verification import Checked
+
+CALLED: Final = {
+    "name": "name",
+    "complete": "complete against",
+    "against": "against",
+    "born": "born",
+    "vaccine": "vaccine",
+    "code": "code",
+    "dose": "dose",
+    "day": "given on",
+    "product": "product",
+    "lot": "lot",
+    "place": "place",
+}
+UNSAID: Final = "not known"
+SOMEBODY: Final = "Somebody, whose name is not shown,"
+
+
+def plain(text: str) -> str:
+    """Text that somebody else wrote, on one line, without what is not seen or turns the text around it."""
+    return " ".join("".join(one if one.isprintable() else " " for one in text).split())
+
+
+def sentences(checked: Checked, network: str) -> list[str]:
+    """What is proved, by whom and as of when, and what nobody can know from it."""
+    texts = {name: plain(text) for name, text in checked.texts.items()}
+    called = plain(checked.called) or checked.institution.hex()
+    return [
+        _claim(texts),
+        f"{called} certified that on {when(checked.certified_ms)}. An issuer of the network {network} lets it "
+        "vaccinate, and vouches for its name.",
+        f"Proved by the network's genesis file, as of {when(checked.stood_ms)}.",
+        "Not checked: whether the certificate was corrected or taken back since then, which a node knows; and "
+        f"{_person(texts)}",
+    ]
+
+
+def _claim(texts: dict[str, str]) -> str:
+    who = texts.get("name") or SOMEBODY
+    complete = texts.get("complete")
+    about = texts.get("against") or texts.get("vaccine")
+    if complete == fields.INCOMPLETE:
+        return f"{who} was vaccinated{f' against {about}' if about else ''}, and doses are missing."
+    if complete:
+        return f"{who} is completely vaccinated: {complete}."
+    unknown = " Whether doses are missing, the certificate does not say." if complete == "" else ""
+    return f"{who} was vaccinated{f': {about}' if about else ''}.{unknown}"
+
+
+def _person(texts: dict[str, str]) -> str:
+    name = texts.get("name")
+    if not name:
+        return "whose certificate it is: anybody could show it. Ask for one with a name."
+    beside = "" if not texts.get("born") else f", born {texts['born']},"
+    return f"whether it is {name}{beside} who shows it: look at an identity card."
+
+
+def value(checked: Checked, network: str) -> dict[str, Any]:
+    """For programs."""
+    return {
+        "fields": checked.texts,
+        "certified_by": checked.institution.hex(),
+        "called": checked.called,
+        "certified_ms": checked.certified_ms,
+        "as_of_ms": checked.stood_ms,
+        "network": network,
+        "says": sentences(checked, network),
+    }
+
+
+def answer(checked: Checked, network: str) -> Answer:
+    """The sentences, and a table of all that is shown."""
+    rows = [(CALLED[name], plain(text) or UNSAID) for name, text in checked.texts.items()]
+    rows.append(("certified by", checked.institution.hex()))
+    told = "\n".join(sentences(checked, network))
+    sheet = table("What it shows", ("what", "value"), rows)
+    return Answer({"valid": True, **value(checked, network)}, Group(told, "", sheet))

@@ -1,0 +1,166 @@
+"""What people type and scan in the place of files, and the files themselves."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from datetime import date
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from consilium.appkit.cli.inputs import in_utf8
+from consilium.applications.vaccination.errors import BAD_ENTRY
+from consilium.applications.vaccination.formats import cells, fhir, qr_codes, tables
+from consilium.applications.vaccination.formats.tables import Read
+from consilium.applications.vaccination.model import certificate, fields
+from consilium.applications.vaccination.model.certificate import Certificate
+from consilium.applications.vaccination.model.entry import Vaccination
+from consilium.client.user_files import named_file, read_given
+from consilium.ledger.errors import Refused
+from consilium.ledger.genesis import GENESIS_BYTES_MAX, Genesis, genesis_from_json
+from consilium.runtime.edited_files import read_edited
+from consilium.runtime.encodings import as_utf8
+
+GENESIS_FILE: Final = "genesis.json"
+"""In a node's folder."""
+ENDING: Final = ".vaccination"
+NAMESAKES_MAX: Final = 1_000
+
+_WORD: Final = re.compile(r"[^\W_]+")
+_SEPARATORS: Final = re.compile(r"[,\s]+")
+
+
+@dataclass(frozen=True, slots=True)
+class Given:
+    """What the options say of a vaccination, as it was typed."""
+
+    name: str | None
+    born: str | None
+    code: str | None
+    vaccine: str | None
+    dose: str | None
+    day: str | None
+    product: str | None
+    lot: str | None
+    place: str | None
+
+    def __bool__(self) -> bool:
+        return any(getattr(self, one) is not None for one in self.__dataclass_fields__)
+
+    def over(self, before: Vaccination | None, today: date) -> Vaccination:
+        """The vaccination; what is not said stays as it was `before`. Raises Refused `vaccination.bad_entry`."""
+        if before is None:
+            missing = [f"--{one}" for one in ("name", "born", "code") if not getattr(self, one)]
+            if missing:
+                raise BAD_ENTRY(f"not said: {', '.join(missing)}")
+            before = Vaccination("", today, today, "", ())
+        try:
+            one = self._days(before, today)
+            if self.code:
+                one = replace(one, codes=cells.codes_of(self.code), against=(), vaccine="")
+            if self.dose:
+                dose, doses = cells.dose_of(self.dose)
+                one = replace(one, dose=dose, doses=doses)
+        except ValueError as error:
+            raise BAD_ENTRY(str(error)) from None
+        one = replace(
+            one,
+            name=_said(self.name, one.name),
+            product=_said(self.product, one.product),
+            lot=_said(self.lot, one.lot),
+            place=_said(self.place, one.place),
+        )
+        vaccine = _said(self.vaccine, one.vaccine) or one.product or ", ".join(one.illnesses)
+        return replace(one, vaccine=vaccine)
+
+    def _days(self, one: Vaccination, today: date) -> Vaccination:
+        born = cells.day_of(self.born, today) if self.born else one.born
+        return replace(one, born=born, day=cells.day_of(self.day, today) if self.day else one.day)
+
+
+def _said(text: str | None, before: str) -> str:
+    return before if text is None else " ".join(in_utf8(text).split())
+
+
+def _option(flag: str, metavar: str, help_: str, default: str | bool = False) -> typer.models.OptionInfo:
+    return typer.Option(flag, metavar=metavar, help=help_, show_default=default)  # type: ignore[no-any-return]
+
+
+def given(
+    name: Annotated[str | None, _option("--name", "NAME", "Who, as on an identity card.")] = None,
+    born: Annotated[str | None, _option("--born", "DAY", "The birth date: 1985-03-02.")] = None,
+    code: Annotated[
+        str | None,
+        _option("--code", "CODE", "The vaccine's code of CVX, ATC or SNOMED CT: cvx|208, J07BN01."),
+    ] = None,
+    vaccine: Annotated[
+        str | None,
+        _option("--vaccine", "TEXT", "What the vaccine is called.", "the product, else the illness"),
+    ] = None,
+    dose: Annotated[str | None, _option("--dose", "N", "Which dose, and of how many: 2 of 3.")] = None,
+    day: Annotated[str | None, _option("--day", "DAY", "When it was given.", "today")] = None,
+    product: Annotated[str | None, _option("--product", "TEXT", "The trade name on the pack.")] = None,
+    lot: Annotated[str | None, _option("--lot", "TEXT", "The lot on the pack.")] = None,
+    place: Annotated[str | None, _option("--place", "TEXT", "Where it was given.")] = None,
+) -> Given:
+    """The options of a vaccination."""
+    return Given(name, born, code, vaccine, dose, day, product, lot, place)
+
+
+def entries(path: Path, today: date) -> list[Read]:
+    """The vaccinations in a file: FHIR or a table. Raises Refused `vaccination.bad_file`, `cli.*`, `bundle.*`."""
+    raw = read_given(path, tables.FILE_BYTES_MAX)
+    return tables.read(raw, today) if tables.is_table(raw) else fhir.read(raw)
+
+
+def scanned(given_: Sequence[str]) -> Certificate:
+    """A certificate by its file, or by the texts of its pictures, typed or in files. Raises Refused
+    `vaccination.no_certificate`, `cli.*`."""
+    texts = []
+    for one in given_:
+        path = named_file(one)
+        if path is None:
+            if not one.strip().upper().startswith(qr_codes.BEGINNING) and len(one) < qr_codes.MARK_CHARS * 8:
+                raise Refused("cli.unreadable", f"{one}: there is no such file")
+            texts.append(one)
+            continue
+        raw = read_given(path, certificate.FILE_BYTES_MAX)
+        text = (
+            as_utf8(raw).decode("utf-8", "replace")
+            if qr_codes.BEGINNING.encode() in as_utf8(raw).upper()
+            else None
+        )
+        if text is None:
+            return certificate.read(raw)
+        texts.append(text)
+    return qr_codes.read(texts)
+
+
+def shown_fields(text: str) -> tuple[str, ...]:
+    """The names of fields: `name,complete`, or `all`. Raises Refused `cli.bad_value`."""
+    names = tuple(filter(None, _SEPARATORS.split(text.casefold())))
+    if names == ("all",):
+        return fields.NAMES
+    unknown = [one for one in names if one not in fields.NAMES]
+    if unknown or not names:
+        raise Refused("cli.bad_value", f"{text[:100]!r}: the fields are {', '.join(fields.NAMES)}; or all")
+    return names
+
+
+def file_name(folder: Path, one: Vaccination, is_same: Callable[[Path], bool]) -> Path:
+    """After the person and the day: of a new file, or of one that has the same. Raises Refused `cli.unwritable`."""
+    stem = f"{'-'.join(_WORD.findall(one.name.casefold()))}-{one.day}"
+    for number in range(1, NAMESAKES_MAX):
+        path = folder / f"{stem}{'' if number == 1 else f'-{number}'}{ENDING}"
+        if not path.exists() or is_same(path):
+            return path
+    raise Refused("cli.unwritable", f"{folder} has {NAMESAKES_MAX} files of {one.name} and this day")
+
+
+def read_genesis(path: Path) -> Genesis:
+    """A genesis file, or that in a node's folder. Raises Refused `config.*` (the file), `genesis.malformed`."""
+    file = path / GENESIS_FILE if path.is_dir() else path
+    return genesis_from_json(read_edited(file, GENESIS_BYTES_MAX))

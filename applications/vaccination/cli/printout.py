@@ -1,0 +1,79 @@
+"""The page for whoever was vaccinated: what the certificate says, a code for the door, and one with everything."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from html import escape
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from consilium.appkit.cli import qr
+from consilium.applications.vaccination.cli.output import CALLED
+from consilium.applications.vaccination.formats import qr_codes
+from consilium.applications.vaccination.model import certificate, fields
+from consilium.applications.vaccination.model.certificate import Certificate
+from consilium.client.user_files import SECRET_MODE, write_new
+
+_PAGE: Final = """<!doctype html>
+<html lang="en"><meta charset="utf-8"><title>Vaccination certificate</title>
+<style>
+  body {{ font: 11pt/1.4 sans-serif; margin: 1.5cm; }}
+  section {{ break-after: page; }}
+  th {{ text-align: left; font-weight: normal; padding-right: 1em; }}
+  figure {{ break-inside: avoid; display: inline-block; margin: 1em 1em 0 0; }}
+  svg {{ display: block; width: 8.5cm; height: 8.5cm; }}
+</style>
+{certificates}
+</html>
+"""
+_CERTIFICATE: Final = """<section>
+<h1>{title}</h1>
+<table>{rows}</table>
+<p>Certified by {called}. Anybody checks the codes offline, with the genesis file of the network “{network}”.</p>
+{figures}
+</section>"""
+
+
+class Sheet(NamedTuple):
+    """A certificate, and what its institution is called."""
+
+    certificate: Certificate
+    called: str
+
+
+def write(path: Path, sheets: Sequence[Sheet], network: str) -> None:
+    """As a page that a browser prints. Nothing on it is secret but what it says. Raises Refused `cli.unwritable`,
+    `vaccination.no_certificate`."""
+    page = _PAGE.format(certificates="\n".join(_section(one, network) for one in sheets))
+    write_new(path, page.encode(), SECRET_MODE)
+
+
+def _section(sheet: Sheet, network: str) -> str:
+    texts = sheet.certificate.texts
+    rows = "".join(
+        f"<tr><th>{CALLED[name]}</th><td>{escape(text)}</td></tr>" for name, text in texts.items() if text
+    )
+    shown: list[tuple[str, Sequence[str]]] = []
+    if texts.keys() == set(fields.NAMES):
+        shown.append(("At a door: your name, and that no dose is missing", fields.ENTRY))
+    shown.append(("All that stands above", tuple(texts)))
+    figures = "".join(_figures(title, certificate.show(sheet.certificate, names)) for title, names in shown)
+    return _CERTIFICATE.format(
+        title=escape(
+            f"Vaccination: {texts.get('against') or texts.get('vaccine') or texts.get('name') or ''}"
+        ),
+        rows=rows,
+        called=escape(sheet.called),
+        network=escape(network),
+        figures=figures,
+    )
+
+
+def _figures(title: str, shown: Certificate) -> str:
+    texts = qr_codes.write(shown)
+    several = len(texts) > 1
+    return "".join(
+        f"<figure>{qr.inline(text)}<figcaption>{escape(title)}{f' ({place} of {len(texts)})' if several else ''}"
+        "</figcaption></figure>"
+        for place, text in enumerate(texts, 1)
+    )

@@ -1,0 +1,351 @@
+"""`consilium visit`: hours, bookings and visits, in a few words each."""
+
+from __future__ import annotations
+
+import sys
+from typing import Annotated
+
+import typer
+
+from consilium import applications
+from consilium.appkit.cli import completion, options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import digits, duration, identifier, identity_id, when
+from consilium.appkit.cli.local_times import written
+from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.signing import Made, anybody, committed, signed
+from consilium.applications.visit import client, contract
+from consilium.applications.visit.cli import output, parsers, patient
+from consilium.applications.visit.model.booking_token import Slip
+from consilium.client.operations.network.history import events_of
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.ledger import codec
+from consilium.ledger.execution import EVENT_BYTES_MAX
+
+app = group()
+app.registered_commands += patient.app.registered_commands
+
+VisitArgument = Annotated[
+    bytes,
+    typer.Argument(
+        metavar="VISIT",
+        parser=identifier("a visit's id"),
+        show_default=False,
+        help="The visit's id, or its first digits.",
+    ),
+]
+Practitioner = Annotated[Wallet, Made(parsers.practitioner)]
+
+
+# --- what is offered ------------------------------------------------------------------------------------------------
+
+
+@app.command("permit", epilog=example("consilium visit permit 'Dr Lee' DE --until 1y --node demo/node-3"))
+@signed(by=anybody)
+async def permit(
+    session: Session,
+    who: Annotated[
+        bytes,
+        typer.Argument(
+            metavar="WHO",
+            parser=identity_id,
+            autocompletion=completion.names,
+            show_default=False,
+            help="Which practitioner.",
+        ),
+    ],
+    region: Annotated[
+        str,
+        typer.Argument(
+            metavar="REGION",
+            parser=parsers.region,
+            show_default=False,
+            help="Where patients are: DE, DE-BY, US-CA.",
+        ),
+    ],
+    until: options.Until,
+) -> Answer:
+    """Let a practitioner see patients who are in a region, as an institution with the role issuer.
+
+    A country's permit holds in all its parts. Said again with another end, it replaces the first.
+    """
+    done = await client.permit(session, who, region, until)
+    value = {"practitioner": who.hex(), "region": region, "until_ms": until, **committed(done)}
+    return Answer(value, f"{who.hex()} may see patients in {region} until {when(until)}")
+
+
+@app.command("form", epilog=example("consilium visit form 9f3e… --node demo/node-0"))
+@signed(by=anybody)
+async def form(
+    session: Session,
+    document: Annotated[
+        bytes,
+        typer.Argument(
+            metavar="DIGEST",
+            parser=digits(32, "a document's digest"),
+            show_default=False,
+            help="What `consilium documents publish` answered.",
+        ),
+    ],
+) -> Answer:
+    """Say which of your published documents patients agree to when they join a visit.
+
+    From then on it cannot be withdrawn. Whoever booked before reads the new one before joining.
+    """
+    done = await client.form(session, document)
+    return Answer(
+        {"form": document.hex(), **committed(done)}, f"patients agree to {document.hex()} from now on"
+    )
+
+
+@app.command(
+    "offer",
+    epilog=example(
+        "consilium visit offer 'tomorrow 9:00' --minutes 20 --places 9 --practitioner lee.wallet --node demo/node-0",
+        "consilium visit offer '2026-12-28 14:00' --fee '40 EUR' --notice 24h --practitioner lee.wallet "
+        "--node demo/node-0",
+    ),
+)
+@signed(by=anybody)
+async def offer(
+    session: Session,
+    report: Report,
+    practitioner: Practitioner,
+    begins: Annotated[
+        int,
+        typer.Argument(
+            metavar="WHEN",
+            parser=parsers.moment,
+            show_default=False,
+            help="When the first place begins, in your own time: 'tomorrow 9:00', '2026-12-28 14:00'.",
+        ),
+    ],
+    minutes: Annotated[
+        int,
+        typer.Option(
+            "--minutes", min=contract.MINUTES_MIN, max=contract.MINUTES_MAX, help="How long one visit lasts."
+        ),
+    ] = 20,
+    places: Annotated[
+        int, typer.Option("--places", min=1, max=contract.PLACES_MAX, help="So many, one after the other.")
+    ] = 1,
+    fee: Annotated[
+        str | None,
+        typer.Option("--fee", metavar="AMOUNT", show_default="none", help="What a visit costs: '40 EUR'."),
+    ] = None,
+    notice: Annotated[
+        str,
+        typer.Option(
+            "--notice", metavar="TIME", help="Who cancels later than that before the start owes the fee."
+        ),
+    ] = "24h",
+) -> Answer:
+    """Offer hours of a clinician, whose wallet signs for them. Patients book the places from home.
+
+    The wallet needs a licence that is bound to its key (`consilium credentials prove`). Nobody is offered twice for the
+    same time, at whatever institution.
+    """
+    await parsers.warn_of_clocks(session, report)
+    await parsers.require_ahead(session, begins)
+    licence = await parsers.licence(session, practitioner)
+    costs = None if fee is None else await parsers.fee(session, fee, duration(notice))
+    made, done = await client.offer(
+        session, practitioner, licence, begins, minutes=minutes, places=places, fee=costs
+    )
+    if await session.state(contract.FORMS, session.identity) is None:
+        report.note("Nobody can book until you name a form of consent: consilium visit form")
+    value = {"offer": made.hex(), "from_ms": begins, "minutes": minutes, "places": places, **committed(done)}
+    several = "one visit" if places == 1 else f"{places} visits"
+    return Answer(value, f"{several} of {minutes} minutes from {written(begins)} on: offer {made.hex()}")
+
+
+@app.command("withdraw", epilog=example("consilium visit withdraw 9f3e… --node demo/node-0"))
+@signed(by=anybody)
+async def withdraw(
+    session: Session,
+    offer: Annotated[
+        bytes,
+        typer.Argument(
+            metavar="OFFER", parser=identifier("an offer's id"), show_default=False, help="The offer's id."
+        ),
+    ],
+) -> Answer:
+    """Let nobody book these hours any more. Visits that were booked stand, until you cancel them."""
+    done = await client.withdraw(session, offer)
+    left = await session.state(contract.OFFERS, offer)
+    taken = 0 if left is None else sum(one is not None for one in left.places)
+    told = (
+        "the hours are free again"
+        if not taken
+        else f"{output.counted(taken, 'visit')} booked already: cancel them, and say it again"
+    )
+    return Answer({"offer": offer.hex(), "taken": taken, **committed(done)}, told)
+
+
+# --- a clinic's day -------------------------------------------------------------------------------------------------
+
+
+@app.command(
+    "list",
+    epilog=example(
+        "consilium visit list --node demo/node-0", "consilium visit list --days 1 --names --node demo/node-0"
+    ),
+)
+@signed(by=anybody)
+async def list_(
+    session: Session,
+    days: Annotated[
+        int, typer.Option("--days", min=1, max=30, help="So many days before and after today.")
+    ] = 7,
+    names: Annotated[
+        bool, typer.Option("--names", help="Who comes, too: names and phones, as they wrote them to you.")
+    ] = False,
+) -> Answer:
+    """List the visits at your institution: who has joined, and what follows."""
+    time_ms = await session.tip_ms()
+    found = await client.visits(session, session.identity, time_ms - days * DAY_MS, time_ms + days * DAY_MS)
+    letters = await client.letters_of(session, found) if names else None
+    return output.visits(found, time_ms, await client.obstacles(session, found), letters)
+
+
+@app.command(
+    "end",
+    epilog=example(
+        "consilium visit end 9f3e… --practitioner lee.wallet --node demo/node-0",
+        "consilium visit end 9f3e… --missed --practitioner lee.wallet --node demo/node-0",
+    ),
+)
+@signed(by=anybody)
+async def end(
+    session: Session,
+    practitioner: Practitioner,
+    visit: VisitArgument,
+    missed: Annotated[
+        bool, typer.Option("--missed", help="The patient did not come, and the clinician waited ten minutes.")
+    ] = False,
+) -> Answer:
+    """Say what became of a visit, with the clinician's word: it took place, or the patient missed it.
+
+    The fee is yours once the patient agrees, or has not objected for a day (`settle`). For a missed visit it is yours
+    at once."""
+    found = await client.show(session, visit)
+    owed = "the fee is owed" if found.fee else "there is no fee"
+    told = f"missed: {owed}" if missed else "ended; for a day the patient can object"
+    value = {"visit": visit.hex(), "missed": missed}
+    is_again = found.visit.state == ("missed" if missed else "ended")
+    if is_again and found.visit.clinic == session.identity:  # typed again, because no answer came
+        return Answer({**value, "is_again": True}, f"visit {visit.hex()}: {told}")
+    desk = parsers.desk(found, practitioner, session.chain_id)
+    done = await client.end(session, desk, visit, missed=missed)
+    return Answer({**value, "is_again": False, **committed(done)}, f"visit {visit.hex()}: {told}")
+
+
+@app.command(
+    "settle",
+    epilog=example(
+        "consilium visit settle --node demo/node-0", "consilium visit settle 9f3e… --node demo/node-0"
+    ),
+)
+@signed(by=anybody)
+async def settle(
+    session: Session,
+    visit: Annotated[
+        bytes | None,
+        typer.Argument(
+            metavar="[VISIT]",
+            parser=identifier("a visit's id"),
+            show_default="all that can be",
+            help="One visit alone.",
+        ),
+    ] = None,
+) -> Answer:
+    """Settle visits at your institution: take the fees that are owed, and give back what nobody will owe.
+
+    Do it once a day. Fees that you leave go back to the patients two weeks after the visit.
+    """
+    if visit is not None:
+        one, time_ms = await client.show(session, visit), await session.tip_ms()
+        if one.visit.clinic == session.identity and one.follows(time_ms) in ("free", "owed"):
+            await client.tidy_one(session, one, time_ms)  # its money may still wait
+        else:
+            await client.settle(session, visit)
+        return Answer({"visits": [visit.hex()]}, f"visit {visit.hex()} is settled")
+    found = await client.tidy(session)
+    told = f"{output.counted(len(found), 'visit')} settled" if found else "there was nothing to settle"
+    return Answer({"visits": [one.id.hex() for one in found]}, told)
+
+
+@app.command("clear", epilog=example("consilium visit clear --node demo/node-0"))
+@signed(by=anybody)
+async def clear(session: Session) -> Answer:
+    """Remove your institution's visits and offers from the ledger that ended thirty days ago."""
+    ids = dict[bytes, None]()
+    async for item in events_of(session.rpc, (contract.HOURS.name, contract.CHANGED.name), session.identity):
+        if item.event.kind == contract.HOURS.name:
+            ids[codec.decode(item.event.data, contract.HoursChanged, EVENT_BYTES_MAX).offer] = None
+        else:
+            ids[codec.decode(item.event.data, contract.Changed, EVENT_BYTES_MAX).visit] = None
+    over = await client.ended(session, list(ids))
+    for start in range(0, len(over), contract.CLEARED_MAX):
+        await client.clear(session, *over[start : start + contract.CLEARED_MAX])
+    told = f"removed from the ledger: {len(over)}" if over else "nothing ended thirty days ago or earlier"
+    return Answer({"cleared": len(over)}, told)
+
+
+@app.command(
+    "cancel",
+    epilog=example(
+        "consilium visit cancel 9f3e… --node demo/node-0",
+        "consilium visit cancel VISIT-K7QM-… --node demo/node-1",
+    ),
+)
+@signed(by=patient.whoever)
+async def cancel(
+    session: Session,
+    visit: patient.Whose,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask, even where the fee is owed.")] = False,
+) -> Answer:
+    """Cancel a visit: as the clinic by its id, or as the patient with the slip.
+
+    What the clinic cancels costs nothing. A patient who cancels later than the notice owes the fee.
+    """
+    identifier = visit.visit if isinstance(visit, Slip) else visit
+    found = await client.show(session, identifier)
+    time_ms, is_patient = await session.tip_ms(), isinstance(visit, Slip)
+    was_late = is_patient and found.was_cancelled_late(time_ms)
+    value = {"visit": identifier.hex(), "owed": was_late, "is_again": True}
+    if found.visit.state != "cancelled" and not was_late:  # else it is typed again, because no answer came
+        is_asked = is_patient and found.is_late(time_ms) and not yes and sys.stdin.isatty()
+        if is_asked and not await client.obstacles(session, [found]):
+            told = f"You could cancel before {written(found.notice_ms)}. Now the fee is owed all the same. Cancel?"
+            typer.confirm(told, abort=True, err=True)
+        done = await client.cancel(session, visit)
+        owed = (await client.show(session, identifier)).visit.state == "missed"
+        value |= {"owed": owed, "is_again": False, **committed(done)}
+    told = (
+        "cancelled, and the fee is owed: it was too late" if value["owed"] else "cancelled; nothing is owed"
+    )
+    return Answer(value, told)
+
+
+@app.command(
+    "show",
+    epilog=example(
+        "consilium visit show VISIT-K7QM-… --node demo/node-1",
+        "consilium visit show 9f3e… --node demo/node-0",
+    ),
+)
+@signed(by=patient.whoever)
+async def show(session: Session, report: Report, visit: patient.Whose) -> Answer:
+    """Show a visit: when it is, who has joined, what follows. Patient and clinic also see what the patient wrote."""
+    own = visit if isinstance(visit, Slip) else None
+    found = await client.show(session, visit.visit if isinstance(visit, Slip) else visit)
+    is_reader = own is not None or found.visit.clinic == session.identity
+    letter = (await client.letters_of(session, [found], own)).get(found.id) if is_reader else None
+    if is_reader and letter is None:
+        report.note("What the patient wrote is not here. They send it again: consilium visit book … --slip")
+    prices = await applications.offered("prices")(session)
+    why = (await client.obstacles(session, [found])).get(found.id)
+    return output.sheet(found, letter, prices, await session.tip_ms(), why)

@@ -1,0 +1,181 @@
+"""What people are told about visits, in their own time."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import groupby
+from typing import Any, Final
+
+from consilium.appkit.cli.listing import plain
+from consilium.appkit.cli.local_times import clock, day, written, zone_of
+from consilium.appkit.cli.output import SHEET, Answer, table
+from consilium.appkit.hooks import Priced
+from consilium.applications.visit import contract
+from consilium.applications.visit.model.booking_note import Letter
+from consilium.applications.visit.operations.queries import Follows, Found, Hours
+from consilium.formats import money
+from consilium.ledger.errors import Refused
+
+FOLLOWS: Final[Mapping[Follows, str]] = {
+    "agree": "the patient says that it did not take place: nothing is owed, unless they agree after all (`confirm`)",
+    "come": "both sides join, from fifteen minutes before the start on (`join`)",
+    "free": "it is over, and nothing is owed",
+    "owed": "the fee is owed, if there is one: the clinic has it, or takes it (`settle`)",
+    "say": "the clinician says what became of it (`end`)",
+    "settle": "the clinic settles it (`settle`)",
+    "wait": "the clinician says that it took place; for a day the patient can object (`object`) or agree (`confirm`)",
+}
+
+
+NEXT: Final[Mapping[Follows, str]] = {
+    "agree": "the patient objects",
+    "come": "both join",
+    "free": "nothing is owed",
+    "owed": "done",
+    "say": "say what became of it",
+    "settle": "settle it",
+    "wait": "a day to object",
+}
+"""The same in a column."""
+
+
+def _waits_for(found: Found, time_ms: int, obstacle: Refused | None) -> tuple[str, str]:
+    """What a visit waits for, in a column and in a sheet. Whoever has joined need not join again."""
+    if obstacle is not None:
+        lacks = "licence" if obstacle.code == contract.NOT_LICENSED.code else "permit"
+        return f"no {lacks}: cancel it", f"it cannot take place, and nothing is owed. {obstacle.entry.cause}"
+    follows, visit = found.follows(time_ms), found.visit
+    if follows != "come" or (visit.patient_ms, visit.clinician_ms) == (None, None):
+        return NEXT[follows], FOLLOWS[follows]
+    if visit.patient_ms is not None and visit.clinician_ms is not None:
+        return NEXT["say"], FOLLOWS["say"]
+    who = "patient" if visit.patient_ms is None else "clinician"
+    return f"the {who} joins", f"the {who} joins too, before {clock(visit.until_ms)} (`join`)"
+
+
+def price(offer: contract.Offered, prices: Mapping[bytes, Priced]) -> str:
+    """What a place costs."""
+    if offer.currency is None:
+        return "none"
+    known = prices.get(offer.currency)
+    return str(offer.fee) if known is None else f"{money.written(offer.fee, known.digits)} {known.code}"
+
+
+def places(found: Sequence[Hours], prices: Mapping[bytes, Priced], time_ms: int) -> Answer:
+    """The free places of a clinic, a line for each offer and each of the reader's days, the earliest first."""
+    found = sorted(found, key=lambda one: one.begins_ms(min(one.free(time_ms), default=0)))
+    value = [
+        {
+            "offer": one.id.hex(),
+            "practitioner": one.offer.practitioner.hex(),
+            "minutes": one.offer.minutes,
+            "fee": price(one.offer, prices),
+            "notice_ms": one.offer.notice_ms,
+            "free_ms": [one.begins_ms(place) for place in one.free(time_ms)],
+        }
+        for one in found
+    ]
+    rows = [
+        (
+            *free,
+            f"{one.offer.minutes} min",
+            price(one.offer, prices),
+            one.offer.practitioner.hex(),
+            one.id.hex(),
+        )
+        for one in found
+        for free in _free_by_day(one, time_ms)
+    ]
+    if not found:
+        return Answer(value, "nothing is offered in these days")
+    columns = ("day", "free", "length", "fee", "with", "offer")
+    zones = _zones(ms for one in found for ms in (one.offer.from_ms, one.offer.until_ms - 1))
+    return Answer(value, table(f"free times in {zones}", columns, rows))
+
+
+def _free_by_day(hours: Hours, time_ms: int) -> list[tuple[str, str]]:
+    """Days with their times: a clinic's afternoon may run past the reader's midnight."""
+    days = groupby(map(hours.begins_ms, hours.free(time_ms)), key=day)
+    found = [(called, ", ".join(map(clock, times))) for called, times in days]
+    return found or [(day(hours.offer.from_ms), "all taken")]
+
+
+def _zones(times_ms: Iterable[int]) -> str:
+    """The reader's zone, or both of its names where the clocks are changed on the way."""
+    return " and then ".join(dict.fromkeys(map(zone_of, sorted(times_ms))))
+
+
+def visits(
+    found: Sequence[Found],
+    time_ms: int,
+    obstacles: Mapping[bytes, Refused],
+    letters: Mapping[bytes, Letter] | None = None,
+) -> Answer:
+    """A clinic's visits; with `letters`, who comes."""
+    if not found:
+        return Answer([], "no visits in these days")
+    values: list[dict[str, Any]] = []
+    rows: list[tuple[str, ...]] = []
+    for one in found:
+        when = (day(one.visit.from_ms, has_year=False), clock(one.visit.from_ms))
+        why = obstacles.get(one.id)
+        row = (one.id.hex(), one.visit.state, _joined(one.visit, "both"), _waits_for(one, time_ms, why)[0])
+        if letters is None:
+            rows.append((*when, *row))
+            values.append(value(one, time_ms, why))
+            continue
+        wrote = letters.get(one.id)
+        rows.append((*when, *(("", "") if wrote is None else (wrote.name, wrote.contact)), *row))
+        values.append({**value(one, time_ms, why), "letter": plain(wrote)})
+    head = f"{counted(len(found), 'visit')}, times in {_zones(one.visit.from_ms for one in found)}"
+    if letters is None:
+        return Answer(values, table(head, ("day", "time", "visit", "state", "joined", "next"), rows))
+    columns = ("day", "time", "name", "phone", "visit", "state", "joined", "next")
+    return Answer(values, table(head, columns, rows))
+
+
+def counted(number: int, what: str) -> str:
+    """`1 visit`, `2 visits`."""
+    return f"{number} {what}{'' if number == 1 else 's'}"
+
+
+def value(found: Found, time_ms: int, obstacle: Refused | None) -> dict[str, Any]:
+    """A visit as programs get it."""
+    why = None if obstacle is None else obstacle.code
+    return {"visit": found.id.hex(), "follows": found.follows(time_ms), "obstacle": why, **plain(found.visit)}
+
+
+def sheet(
+    found: Found,
+    letter: Letter | None,
+    prices: Mapping[bytes, Priced],
+    time_ms: int,
+    obstacle: Refused | None,
+) -> Answer:
+    """All about one visit."""
+    visit, offer = found.visit, found.offer
+    rows = [
+        ("visit", found.id.hex()),
+        ("begins", written(visit.from_ms)),
+        ("ends", written(visit.until_ms)),
+        ("clinic", visit.clinic.hex()),
+        ("state", visit.state),
+        ("joined", _joined(visit)),
+        ("what follows", _waits_for(found, time_ms, obstacle)[1]),
+        ("form", visit.form.hex()),
+    ]
+    if found.fee and visit.state == "booked" and time_ms < visit.from_ms and obstacle is None:
+        rows.insert(3, ("cancel before", f"{written(found.notice_ms)}: later the fee is owed"))
+    if offer is not None:
+        rows[3:3] = [("with", offer.practitioner.hex()), ("fee", price(offer, prices))]
+    given = value(found, time_ms, obstacle)
+    if letter is not None:
+        rows += [(name, str(text)) for name, text in plain(letter).items() if text]
+        given["letter"] = plain(letter)
+    return Answer(given, table("", SHEET, rows))
+
+
+def _joined(visit: contract.Visit, both: str = "clinician and patient") -> str:
+    if visit.clinician_ms is not None:
+        return "clinician" if visit.patient_ms is None else both
+    return "nobody" if visit.patient_ms is None else "patient"

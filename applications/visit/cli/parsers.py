@@ -1,0 +1,179 @@
+"""What people type about visits: slips and ids, regions, fees, and a clinic's free times."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from consilium import applications
+from consilium.appkit.cli import local_times
+from consilium.appkit.cli.inputs import duration, identifier, is_duration, open_wallet, wall_ms
+from consilium.appkit.cli.output import Report
+from consilium.appkit.hooks import FindPrice
+from consilium.applications.visit import client, contract
+from consilium.applications.visit.client import Fee, Found, Hours, desk_of
+from consilium.applications.visit.contract import MINUTE_MS
+from consilium.applications.visit.errors import NO_SUCH_TIME
+from consilium.applications.visit.model import booking_token
+from consilium.applications.visit.model.booking_token import Slip
+from consilium.applications.visit.operations import queries
+from consilium.client.certified_state import CertifiedState
+from consilium.client.operations.network import credentials
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.contracts.kernel.operation import ID_BYTES
+from consilium.formats import money
+from consilium.ledger.crypto import SigningKey
+from consilium.ledger.errors import Refused
+
+APART_MS_MAX: Final = 2 * MINUTE_MS
+"""An idle network makes a block every half minute."""
+NEXT: Final = 0
+"""Stands for the next free time."""
+_REGION: Final = re.compile(r"[A-Z]{2}(-[A-Z0-9]{1,3})?")
+_DIGITS: Final = re.compile(r"[0-9a-fA-F…. ]+")
+
+PractitionerPassphraseFile = Annotated[
+    Path | None,
+    typer.Option(
+        "--practitioner-passphrase-file", metavar="FILE", show_default=False, help="As --passphrase-file."
+    ),
+]
+
+
+def region(text: str) -> str:
+    """A country, or one of its parts, by ISO 3166: `DE`, `de-by`, `US CA`. Raises Refused `cli.bad_value`."""
+    code = re.sub(r"[\s_/-]+", "-", text.strip().upper())
+    if not _REGION.fullmatch(code):
+        raise Refused(
+            "cli.bad_value", f"{text[:40]!r}: give a country or its part by ISO 3166: DE, DE-BY, US-CA"
+        )
+    return code
+
+
+def moment(text: str) -> int:
+    """A day and a time of day, in the zone of whoever types it; or so long from now (`10m`), on the next whole
+    minute."""
+    if is_duration(text):
+        then_ms = wall_ms() + duration(text)
+        return then_ms + -then_ms % MINUTE_MS
+    return local_times.read(text, wall_ms())
+
+
+def wished(text: str) -> int:
+    """The same, or NEXT for the `next` free time."""
+    return NEXT if text.strip().lower() in ("next", "now") else moment(text)
+
+
+def whose(text: str) -> Slip | bytes:
+    """A visit, by the slip of its patient or by its id, whole or its first digits. Raises Refused `visit.bad_code`,
+    `cli.*`."""
+    if _DIGITS.fullmatch(text.strip()) and len(text.strip()) <= 2 * ID_BYTES:
+        return identifier("a visit's id")(text)
+    return booking_token.read(text)
+
+
+def practitioner(
+    practitioner_wallet: Annotated[
+        Path,
+        typer.Option(
+            "--practitioner",
+            metavar="FILE",
+            show_default=False,
+            help="The clinician's wallet, which signs too.",
+        ),
+    ],
+    practitioner_passphrase_file: PractitionerPassphraseFile = None,
+) -> Wallet:
+    """Who sees the patients."""
+    return open_wallet(practitioner_wallet, practitioner_passphrase_file)
+
+
+def desk(found: Found, clinician: Wallet, chain_id: bytes) -> SigningKey:
+    """The key that speaks for the clinician in a visit, from the wallet that offered the hours. Raises Refused
+    `cli.bad_value` for another's."""
+    made = desk_of(clinician, chain_id, found.visit.offer)
+    if made.public != found.visit.desk:
+        whose = "" if found.offer is None else f": take that of {found.offer.practitioner.hex()}"
+        raise Refused(
+            "cli.bad_value", f"these hours were offered with another wallet than --practitioner{whose}"
+        )
+    return made
+
+
+async def licence(session: Session, clinician: Wallet) -> bytes:
+    """The licence that is bound to a clinician's key. Raises Refused `visit.not_licensed`, which says how to get
+    one."""
+    try:
+        return await credentials.licence_of(session, clinician.identity, clinician.signing.public)
+    except Refused as refusal:
+        if refusal.code != "credential.unknown":
+            raise
+        raise contract.NOT_LICENSED(
+            f"{refusal.detail}; an issuer makes one: consilium credentials issue --subject {clinician.identity.hex()} "
+            "--holder-wallet FILE"
+        ) from None
+
+
+async def warn_of_clocks(session: Session, report: Report) -> None:
+    """Tell whoever typed a time where this computer's clock is not the network's: they would come too early or late."""
+    block_ms, clock_ms = await session.tip_ms(), session.clock_ms
+    if abs(clock_ms - block_ms) > APART_MS_MAX:
+        here, there = local_times.written(clock_ms), local_times.written(block_ms)
+        report.note(f"This computer's clock says {here}. Visits begin by the network's, which says {there}.")
+
+
+async def require_ahead(session: Session, begins_ms: int) -> None:
+    """That hours have not begun by the network's time. Raises Refused `cli.bad_value`."""
+    now_ms = await session.tip_ms()
+    if begins_ms <= now_ms:
+        there, now = local_times.written(begins_ms), local_times.written(now_ms)
+        raise Refused(
+            "cli.bad_value", f"{there} is over: it is {now}. Give a time to come, or 10m for in ten minutes"
+        )
+
+
+async def fee(session: Session, text: str, notice_ms: int) -> Fee:
+    """A sum with its currency: the one in which the clinic has money, or else the only one of that code. Raises Refused
+    `money.*`, `accounts.no_money`, `accounts.several_currencies`."""
+    amount, code = money.with_currency(text)
+    if code is None:
+        raise Refused("cli.bad_value", f"{text[:40]!r}: say in which currency, such as {amount[:20]} EUR")
+    if notice_ms > contract.NOTICE_MS_MAX:
+        raise Refused("cli.bad_value", f"--notice is {contract.NOTICE_MS_MAX // DAY_MS} days at most")
+    find: FindPrice = applications.offered("currency_of_price")
+    currency = await find(session, code)
+    units = money.minor_units(amount, currency.digits)
+    if units <= 0:
+        raise Refused("money.not_positive", text[:40])
+    return Fee(currency.id, units, notice_ms)
+
+
+async def free_place(
+    session: Session, clinic: bytes, wanted_ms: int, practitioner: bytes | None, region: str
+) -> tuple[Hours, int]:
+    """The free place at a clinic that begins then, or the next one, with a clinician who may see patients in that
+    region. Raises Refused `visit.no_such_time`, which tells what is free instead, or why nobody may."""
+    now_ms = await session.tip_ms()
+    time_ms = wanted_ms or now_ms
+    found = [
+        (one.begins_ms(place), one, place)
+        for one in await client.hours(session, clinic, time_ms - DAY_MS, time_ms + 7 * DAY_MS)
+        if practitioner in (None, one.offer.practitioner)
+        for place in one.free(now_ms)
+    ]
+    state, why = CertifiedState(session.rpc), None
+    for begins_ms, one, place in sorted(found, key=lambda one: one[0]):
+        if wanted_ms in (NEXT, begins_ms):
+            why = await queries.obstacle(state, one.offer, region, one.begins_ms(place + 1) - 1)
+            if why is None:
+                return one, place
+    if why is not None:
+        raise why
+    near = sorted({begins_ms for begins_ms, _, _ in found}, key=lambda one: abs(one - time_ms))[:3]
+    said = " or ".join(local_times.written(one) for one in sorted(near)) or "no other time in that week"
+    raise NO_SUCH_TIME(f"{local_times.written(time_ms)}; free is {said}")

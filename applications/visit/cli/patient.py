@@ -1,0 +1,317 @@
+"""`consilium visit` for patients, who need no identity here: their slip speaks for them."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+import typer
+
+from consilium import applications
+from consilium.appkit.cli import completion, naming, options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import identity_id, in_utf8, open_wallet
+from consilium.appkit.cli.local_times import written
+from consilium.appkit.cli.nodes import Node
+from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.signing import Signer, anybody, committed, signed, unsigned
+from consilium.applications.visit import client, contract
+from consilium.applications.visit.cli import output, parsers
+from consilium.applications.visit.client import Found, Letter
+from consilium.applications.visit.model import booking_token
+from consilium.applications.visit.model.booking_note import NAME_CHARS_MAX
+from consilium.applications.visit.model.booking_token import Slip
+from consilium.client.rpc import Committed
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.ledger.errors import Refused
+
+UNCLEAR: Final = ("institutions.", "letters.", "rpc.", "vault.")
+"""After these a booking may stand, or not."""
+
+app = group()
+
+Clinic = Annotated[
+    bytes,
+    typer.Argument(
+        metavar="CLINIC",
+        parser=identity_id,
+        autocompletion=completion.names,
+        show_default=False,
+        help="Which institution.",
+    ),
+]
+SlipArgument = Annotated[
+    Slip,
+    typer.Argument(
+        metavar="SLIP",
+        parser=booking_token.read,
+        show_default=False,
+        help="The code or link from the booking: VISIT-…",
+    ),
+]
+Whose = Annotated[
+    Slip | bytes,
+    typer.Argument(
+        metavar="SLIP|VISIT",
+        parser=parsers.whose,
+        show_default=False,
+        help="The patient's code or link (VISIT-…), or the visit's id.",
+    ),
+]
+With = Annotated[
+    bytes | None,
+    typer.Option(
+        "--with",
+        metavar="WHO",
+        parser=identity_id,
+        autocompletion=completion.names,
+        show_default="whoever is free",
+        help="Which clinician.",
+    ),
+]
+
+
+def at_home(node: Node) -> Signer:
+    """Somebody without an identity: the slip signs, and an institution's node hands it in."""
+    return Signer(Wallet.create("at home"))
+
+
+def whoever(
+    node: Node,
+    wallet_file: options.Signer = None,
+    speaks_for: options.As = None,
+    passphrase_file: options.PassphraseFile = None,
+) -> Signer:
+    """The clinic of the node's folder; with an address alone, somebody at home."""
+    try:
+        return anybody(node, wallet_file, speaks_for, passphrase_file)
+    except Refused as refusal:
+        if refusal.code != "cli.bad_value":
+            raise
+        return at_home(node)
+
+
+@app.command("offers", epilog=example("consilium visit offers 'North Hospital' --days 14 --node demo/node-1"))
+@unsigned
+async def offers(
+    session: Session,
+    clinic: Clinic,
+    days: Annotated[int, typer.Option("--days", min=1, max=60, help="From today on.")] = 7,
+    who: With = None,
+) -> Answer:
+    """List a clinic's free times, in your own time zone."""
+    time_ms = await session.tip_ms()
+    found = [
+        one
+        for one in await client.hours(session, clinic, time_ms - DAY_MS, time_ms + days * DAY_MS)
+        if time_ms < one.offer.until_ms and who in (None, one.offer.practitioner) and not one.offer.withdrawn
+    ]
+    return output.places(found, await applications.offered("prices")(session), time_ms)
+
+
+@app.command(
+    "book",
+    epilog=example(
+        "consilium visit book 'North Hospital' 'tomorrow 9:20' --name 'Ada Example' --phone '+49 30 1234' "
+        "--region DE-BY --voucher GR3X-… --node demo/node-1",
+    ),
+)
+@signed(by=at_home)
+async def book(
+    session: Session,
+    report: Report,
+    clinic: Clinic,
+    begins: Annotated[
+        int,
+        typer.Argument(
+            metavar="WHEN",
+            parser=parsers.wished,
+            show_default=False,
+            help="One of the free times, in your own time: 'tomorrow 9:20'. Or the `next` one.",
+        ),
+    ],
+    name: Annotated[
+        str, typer.Option("--name", metavar="TEXT", show_default=False, help="Yours, as on an identity card.")
+    ],
+    region: Annotated[
+        str,
+        typer.Option(
+            "--region",
+            metavar="REGION",
+            parser=parsers.region,
+            show_default=False,
+            help="Where you will be then: DE, DE-BY, US-CA.",
+        ),
+    ],
+    phone: Annotated[
+        str,
+        typer.Option(
+            "--phone", metavar="TEXT", show_default=False, help="Where to call if the picture fails."
+        ),
+    ] = "",
+    born: Annotated[
+        str, typer.Option("--born", metavar="DATE", show_default=False, help="Your birthday.")
+    ] = "",
+    reason: Annotated[
+        str, typer.Option("--reason", metavar="TEXT", show_default=False, help="Why you come.")
+    ] = "",
+    voucher: Annotated[
+        str | None,
+        typer.Option(
+            "--voucher", metavar="CODE", show_default=False, help="What pays the fee, if there is one."
+        ),
+    ] = None,
+    who: With = None,
+    again: Annotated[
+        Slip | None,
+        typer.Option(
+            "--slip",
+            metavar="SLIP",
+            parser=booking_token.read,
+            show_default="a new one",
+            help="Where the line broke off: the slip that was shown, so that you book once.",
+        ),
+    ] = None,
+) -> Answer:
+    """Book a visit from home. You get a slip: keep it, it is all that speaks for you in this visit.
+
+    Name, phone and reason are sealed for the clinic alone. The fee waits, and comes back unless the visit takes
+    place, you miss it, or you cancel too late.
+    """
+    name, phone, born, reason = (in_utf8(text).strip() for text in (name, phone, born, reason))
+    if not name:
+        raise Refused("cli.bad_value", "--name is empty: the clinic has to know who comes")
+    for text in (name, phone, born):
+        if len(text) > NAME_CHARS_MAX:
+            raise Refused("cli.bad_value", f"{text[:40]!r}…: at most {NAME_CHARS_MAX} letters")
+    own, written_down = again or booking_token.new(), Letter(name, born, phone, reason)
+    if again is not None and (found := await _standing(session, own)) is not None:
+        await client.write_again(session, found, written_down, own)
+        return await _booked(session, own)
+    await parsers.warn_of_clocks(session, report)
+    hours, place = await parsers.free_place(session, clinic, begins, who, region)
+    report.note(f"Your slip is {own.code}. Where the line breaks off, type the same again with --slip")
+    report.stands({"slip": own.code})  # also for who presses Ctrl-C
+    try:
+        await client.book(session, hours, place, written_down, region=region, voucher=voucher, own=own)
+    except Refused as refusal:
+        if not refusal.code.startswith(UNCLEAR):
+            report.stands({})
+        raise
+    return await _booked(session, own)
+
+
+async def _standing(session: Session, own: Slip) -> Found | None:
+    """What was booked with a slip, if anything was."""
+    try:
+        return await client.show(session, own.visit)
+    except Refused as refusal:
+        if refusal.code != "visit.unknown":
+            raise
+        return None
+
+
+async def _booked(session: Session, own: Slip) -> Answer:
+    found = await client.show(session, own.visit)
+    value = {
+        "slip": own.code,
+        "visit": own.visit.hex(),
+        "from_ms": found.visit.from_ms,
+        "form": found.visit.form.hex(),
+    }
+    owed = "From now on the fee is owed, even if you cancel.\n"
+    if await session.tip_ms() < found.notice_ms:
+        owed = f"If you cancel, do it before {written(found.notice_ms)}: later the fee is owed.\n"
+    told = (
+        f"Booked for {written(found.visit.from_ms)}. Your slip is {own.code}\n{owed if found.fee else ''}"
+        f"The talk is in the portal: add /#/visit/{own.code} to its address.\n"
+        f"Before you join, read what you agree to: {_reading(found.visit.form)}"
+    )
+    return Answer(value, told)
+
+
+def _reading(form: bytes) -> str:
+    """The command that fetches a form of consent."""
+    return f"consilium documents get {form.hex()} --out form.txt --node {naming.current().node}"
+
+
+@app.command(
+    "join",
+    epilog=example(
+        "consilium visit join VISIT-K7QM-… --agree --node demo/node-1",
+        "consilium visit join 9f3e… --practitioner lee.wallet --node demo/node-0",
+    ),
+)
+@signed(by=at_home)
+async def join(
+    session: Session,
+    visit: Whose,
+    agree: Annotated[
+        bool,
+        typer.Option("--agree", help="As the patient: you have read the clinic's form, and agree to it."),
+    ] = False,
+    practitioner: Annotated[
+        Path | None,
+        typer.Option(
+            "--practitioner",
+            metavar="FILE",
+            show_default=False,
+            help="As the clinician: the wallet that offered.",
+        ),
+    ] = None,
+    practitioner_passphrase_file: parsers.PractitionerPassphraseFile = None,
+) -> Answer:
+    """Sign that you are there, from fifteen minutes before the start on. Whoever does not counts as absent.
+
+    The talk itself is in the portal; this is for whoever talks in another way.
+    """
+    identifier = visit.visit if isinstance(visit, Slip) else visit
+    found = await client.show(session, identifier)
+    if isinstance(visit, Slip):
+        if not agree:
+            read = _reading(await client.form_of(session, found.visit.clinic))
+            raise Refused("cli.bad_value", f"read the form first ({read}), then add --agree")
+        done = await client.join(session, visit)
+    else:
+        if practitioner is None:
+            raise Refused(
+                "cli.bad_value", "give the patient's slip, or --practitioner with the clinician's wallet"
+            )
+        desk = parsers.desk(found, open_wallet(practitioner, practitioner_passphrase_file), session.chain_id)
+        done = await client.join(session, desk, visit=identifier)
+    return Answer(
+        {"visit": identifier.hex(), **committed(done)}, f"signed that you are there: {written(done.time_ms)}"
+    )
+
+
+@app.command("confirm", epilog=example("consilium visit confirm VISIT-K7QM-… --node demo/node-1"))
+@signed(by=at_home)
+async def confirm(session: Session, own: SlipArgument) -> Answer:
+    """Agree that the visit took place, as the clinician says: the fee is owed."""
+    return await _said(
+        session, own, "kept", client.confirm, "the visit took place, and its fee, if it has one, is owed"
+    )
+
+
+@app.command("object", epilog=example("consilium visit object VISIT-K7QM-… --node demo/node-1"))
+@signed(by=at_home)
+async def object_(session: Session, own: SlipArgument) -> Answer:
+    """Object that the visit did not take place, within a day: nothing is owed unless you agree after all."""
+    return await _said(session, own, "disputed", client.object, "you objected: nothing is owed")
+
+
+async def _said(
+    session: Session,
+    own: Slip,
+    state: contract.State,
+    say: Callable[[Session, Slip], Awaitable[Committed]],
+    told: str,
+) -> Answer:
+    """Say what brings a visit into that state. Who types it again, because no answer came, is told the same."""
+    value: dict[str, Any] = {"visit": own.visit.hex()}
+    if (await client.show(session, own.visit)).visit.state == state:
+        return Answer({**value, "is_again": True}, told)
+    return Answer({**value, "is_again": False, **committed(await say(session, own))}, told)

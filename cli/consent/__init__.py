@@ -1,0 +1,1 @@
+"""Commands that grant and revoke access, and that show the access log."""

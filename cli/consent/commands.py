@@ -1,0 +1,292 @@
+"""`consilium consent`: what a patient permits, and takes back."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Annotated, Any, Final, Literal
+
+import typer
+
+from consilium.appkit.cli import completion, naming, options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import identity_id, open_wallet, purpose_code, time_from_now, when
+from consilium.appkit.cli.nodes import Node, require_known
+from consilium.appkit.cli.output import Answer, Report, example, table
+from consilium.appkit.cli.signing import Made, person, signed, unsigned
+from consilium.cli.consent import fhir_files
+from consilium.cli.consent.conditions import Asked, Limits, keepers, require_institutions
+from consilium.cli.consent.linked_denials import LinkedAccount, kept_in_step
+from consilium.cli.consent.options import CheckOption, Knowing
+from consilium.client.operations.consent import consent as consenting
+from consilium.client.operations.network.history import ConsentLine, consents_of
+from consilium.client.operations.records import records
+from consilium.client.session import Session
+from consilium.client.wallet.classes import ClassMap
+from consilium.contracts.access.consent import Effect, Provision
+from consilium.contracts.kernel.classes import GENERAL, NAMES
+from consilium.gateway.consent.description import WITHOUT_END_MS, sentences
+from consilium.gateway.consent.fhir_import import Draft
+from consilium.ledger.errors import Refused
+
+ALL: Final = "all"
+
+app = group()
+
+DenyOption = Annotated[bool, typer.Option("--deny", help="Deny instead: it wins over every permit.")]
+
+
+def _end(text: str) -> int:
+    """As `time_from_now`; the last of all dates is how people and systems write that there is no end."""
+    return consenting.FOREVER if text.startswith("9999-") else time_from_now(text)
+
+
+def _ends(time_ms: int) -> str:
+    return "it is revoked" if time_ms >= WITHOUT_END_MS else when(time_ms)
+
+
+def _chosen_classes(
+    classes: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--class",
+            metavar="NAME",
+            autocompletion=completion.classes,
+            show_default="general; with --deny all",
+            help=f"Which records: {', '.join(NAMES.values())}, or all; may be given again.",
+        ),
+    ] = None,
+    deny: DenyOption = False,
+) -> list[int] | None:
+    return class_codes(classes or ([ALL] if deny else [NAMES[GENERAL]]))
+
+
+def class_codes(names: Sequence[str]) -> list[int] | None:
+    """The codes of classes, ascending; None is all. Raises Refused `cli.bad_value`."""
+    if ALL in names:
+        return None
+    codes = {name: code for code, name in NAMES.items()}
+    for name in names:
+        if name not in codes:
+            raise Refused("cli.bad_value", f"{name[:100]!r}: a class is one of {', '.join(codes)}, or {ALL}")
+    return sorted({codes[name] for name in names})
+
+
+@app.command(
+    "grant",
+    epilog=example(
+        "consilium consent grant --node demo/node-0 --wallet ada.wallet --grantee 'St. Anna' --until 30d"
+    ),
+)
+@signed(by=person)
+async def grant(
+    session: Session,
+    report: Report,
+    grantee: Annotated[
+        bytes,
+        typer.Option(
+            "--grantee",
+            metavar="NAME|ID",
+            parser=identity_id,
+            autocompletion=completion.names,
+            help="An institution or practitioner: name, id or did:key.",
+            show_default=False,
+        ),
+    ],
+    until: Annotated[
+        int,
+        typer.Option(
+            "--until",
+            metavar="TIME",
+            parser=_end,
+            show_default=False,
+            help="30d, 12h, a date (its end, UTC), or 2026-12-31T18:00:00+01:00. From then on nothing is permitted. "
+            "9999-12-31 is without end.",
+        ),
+    ],
+    purposes: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--purpose",
+            parser=purpose_code,
+            autocompletion=completion.purposes,
+            help="A code of HL7's PurposeOfUse; may be given again.",
+            show_default="TREAT",
+        ),
+    ] = None,
+    begin: Annotated[
+        int | None,
+        typer.Option(
+            "--from", metavar="TIME", parser=time_from_now, help="When it begins.", show_default="now"
+        ),
+    ] = None,
+    deny: DenyOption = False,
+    transferable: Annotated[
+        bool, typer.Option("--transferable", help="The grantee may pass it on, once (`delegation pass`).")
+    ] = False,
+    classes: Annotated[Sequence[int] | None, Made(_chosen_classes)] = (GENERAL,),
+    knowing: Knowing = None,
+    linked: LinkedAccount = None,
+    limits: Limits = Asked(),  # noqa: B008
+    custodian: options.Custodian = None,
+    check: CheckOption = False,
+    *,
+    chosen: Node,
+) -> Answer:
+    """Let somebody read, for these purposes, until then. Signed with the patient's wallet.
+
+    What is granted is said in a sentence before it is signed.
+    """
+    purposes = purposes or ["TREAT"]
+    effect: Effect = "deny" if deny else "permit"
+    compartments: Sequence[bytes] | Literal["everything"] = consenting.EVERYTHING
+    class_map = ClassMap(1, session.chain_id, session.identity, ())
+    if classes is not None:
+        known = class_map = await records.class_map_from(session, knowing or session.wallet)
+        compartments = sorted(known.compartment(code) for code in classes)
+    if begin is None:
+        # Block time, not this computer's: a clock that is fast must not make a consent that is not valid yet.
+        begin = min(await session.tip_ms(), until - 1)
+    await require_institutions(session, limits)
+    condition = limits.condition(effect)
+    provision = Provision(
+        depth=0,
+        effect=effect,
+        actors=[grantee],
+        purposes=purposes,
+        compartments=None if compartments == consenting.EVERYTHING else list(compartments),
+        not_before=begin,
+        not_after=until,
+        conditional=condition is not None,
+    )
+    conditions = () if condition is None else (condition,)
+    draft = Draft(session.identity, session.identity, (provision,), conditions, transferable=transferable)
+    told = sentences(draft, class_map, limits.references)
+    named = [ALL] if classes is None else [NAMES[code] for code in classes]
+    if check:
+        return Answer({"says": told, "classes": named}, " ".join(told))
+    report.note(naming.current().readable(" ".join(told)))
+    async with keepers(session, report, chosen, custodian, needed=bool(conditions)) as vaults:
+        consent, done = await consenting.grant_provisions(
+            session, [provision], conditions=conditions, vaults=vaults, transferable=transferable
+        )
+    in_step = await kept_in_step(session, linked, report) if deny else []
+    return Answer(
+        {
+            "consent": consent.hex(),
+            "patient": session.identity.hex(),
+            "grantee": grantee.hex(),
+            "purposes": purposes,
+            "effect": effect,
+            "classes": named,
+            "says": told,
+            "not_before_ms": begin,
+            "not_after_ms": until,
+            "transaction": done.id.hex(),
+            "height": done.height,
+            "linked": in_step,
+        },
+        f"consent {consent.hex()}: {effect} {grantee.hex()} for {', '.join(purposes)} until {_ends(until)}, "
+        f"records: {', '.join(named)}",
+    )
+
+
+@app.command(
+    "revoke", epilog=example("consilium consent revoke 77a1… --node demo/node-0 --wallet ada.wallet")
+)
+@signed(by=person)
+async def revoke(
+    session: Session,
+    report: Report,
+    consent: options.Consent,
+    linked: LinkedAccount = None,
+) -> Answer:
+    """Take a consent back: from that block on nothing is decided, and nothing released, on its ground."""
+    done = await consenting.revoke(session, consent)
+    in_step = await kept_in_step(session, linked, report)
+    return Answer(
+        {
+            "consent": consent.hex(),
+            "transaction": done.id.hex(),
+            "height": done.height,
+            "revoked_ms": done.time_ms,
+            "linked": in_step,
+        },
+        f"consent {consent.hex()} is revoked, at height {done.height}",
+    )
+
+
+def _subject(
+    patient: Annotated[
+        bytes | None,
+        typer.Option(
+            "--patient",
+            metavar="ID",
+            parser=identity_id,
+            autocompletion=completion.names,
+            help="The patient's (or a grantee's) id.",
+            show_default=False,
+        ),
+    ] = None,
+    wallet_file: Annotated[
+        Path | None,
+        typer.Option(
+            "--wallet", metavar="FILE", help="The patient's wallet, in place of the id.", show_default=False
+        ),
+    ] = None,
+    passphrase_file: options.PassphraseFile = None,
+) -> bytes:
+    if patient is not None and wallet_file is None:
+        return patient
+    if wallet_file is not None and patient is None:
+        return open_wallet(wallet_file, passphrase_file).identity
+    raise typer.BadParameter("give either --patient or --wallet")
+
+
+@app.command(
+    "list",
+    epilog=example(
+        "consilium consent list --node demo/node-0 --patient 5b0c…",
+        "consilium consent list --node demo/node-0 --wallet ada.wallet",
+    ),
+)
+@unsigned
+async def list_(session: Session, subject: Annotated[bytes, Made(_subject)]) -> Answer:
+    """List the consents that a patient granted, with their standing now."""
+    await require_known(session.rpc, subject)
+    lines, time_ms = await consents_of(session.rpc, subject), await session.tip_ms()
+    rows = [
+        (
+            line.consent.hex(),
+            line.effect,
+            line.grantee.hex() if line.grantee is not None else "anybody",
+            ", ".join(line.purposes),
+            when(line.not_before_ms),
+            _ends(line.not_after_ms),
+            line.standing(time_ms),
+        )
+        for line in lines
+    ]
+    columns = ("consent", "effect", "grantee", "purposes", "from", "until", "standing")
+    return Answer([_value(line, time_ms) for line in lines], table(f"{len(lines)} consents", columns, rows))
+
+
+def _value(line: ConsentLine, time_ms: int) -> dict[str, Any]:
+    return {
+        "consent": line.consent.hex(),
+        "patient": line.patient.hex(),
+        "grantee": line.grantee.hex() if line.grantee is not None else None,
+        "purposes": list(line.purposes),
+        "effect": line.effect,
+        "compartments": None if line.compartments is None else [one.hex() for one in line.compartments],
+        "not_before_ms": line.not_before_ms,
+        "not_after_ms": line.not_after_ms,
+        "granted_ms": line.granted_ms,
+        "revoked_ms": line.revoked_ms,
+        "standing": line.standing(time_ms),
+        "transaction": line.transaction.hex(),
+        "parent": None if line.parent is None else line.parent.hex(),
+    }
+
+
+fhir_files.join(app)

@@ -1,0 +1,194 @@
+"""The options of `consilium consent` that say about which records a consent is: types, authors, dates, labels."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from typing import Annotated, Final, NamedTuple
+
+import typer
+
+from consilium.appkit.cli.inputs import identity_id
+from consilium.appkit.cli.nodes import Node
+from consilium.appkit.cli.output import Report
+from consilium.appkit.cli.signing import Made
+from consilium.cli.context.custodians import custodian_targets, custodians
+from consilium.cli.context.nodes import Target
+from consilium.client.crypto.envelope import reference_tag
+from consilium.client.rpc import RpcClient
+from consilium.client.session import Session
+from consilium.contracts.access.consent import Effect
+from consilium.contracts.kernel.classes import NAMES as CLASS_NAMES
+from consilium.contracts.kernel.conditions import CONFIDENTIALITY, NAMES_MAX, REFERENCES_MAX, Condition
+from consilium.contracts.people.identity import INSTITUTION
+from consilium.formats.fhir.definitions import resource_types
+from consilium.ingest.classification.table import network_table
+from consilium.ingest.validation.periods import interval
+from consilium.ledger.errors import Refused
+
+_REFERENCE: Final = re.compile(r"(?:https?://.+|urn:.+|[A-Z][A-Za-z]+/[A-Za-z0-9.-]{1,64})")
+
+
+class Asked(NamedTuple):
+    """What the options say. `references` are the authors as they were typed, by their tags."""
+
+    types: tuple[str, ...] = ()
+    references: dict[bytes, str] = {}  # noqa: RUF012
+    institutions: tuple[bytes, ...] = ()
+    labels: tuple[str, ...] = ()
+    start_ms: int | None = None
+    end_ms: int | None = None
+
+    def condition(self, effect: Effect) -> Condition | None:
+        """The condition of the only provision, or None where nothing was asked for."""
+        levels = [CONFIDENTIALITY.index(one) for one in self.labels if one in CONFIDENTIALITY]
+        found = Condition(
+            provision=0,
+            resource_types=list(self.types) or None,
+            authors=list(self.references) or None,
+            institutions=list(self.institutions) or None,
+            labels=[one for one in self.labels if one not in CONFIDENTIALITY] or None,
+            level_max=max(levels) if levels and effect == "permit" else None,
+            level_min=min(levels) if levels and effect == "deny" else None,
+            period_start_ms=self.start_ms,
+            period_end_ms=self.end_ms,
+        )
+        return None if found == Condition(provision=0) else found
+
+
+def _asked(
+    types: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--type",
+            metavar="TYPE",
+            help="Only records of this type of FHIR's, such as Observation; may be given again.",
+            show_default="every type",
+        ),
+    ] = None,
+    authors: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--author",
+            metavar="NAME|ID|REFERENCE",
+            help="Only records of this institution, or by whom they name as Practitioner/7; may be given again.",
+            show_default="everybody's",
+        ),
+    ] = None,
+    data_from: Annotated[
+        str | None,
+        typer.Option(
+            "--data-from",
+            metavar="DATE",
+            help="Only records about this time or later: 2020, 2020-05 or 2020-05-31.",
+            show_default=False,
+        ),
+    ] = None,
+    data_until: Annotated[
+        str | None,
+        typer.Option(
+            "--data-until",
+            metavar="DATE",
+            help="Only records about this time or earlier, all of it included.",
+            show_default=False,
+        ),
+    ] = None,
+    labels: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--label",
+            metavar="CODE",
+            help="Only records with this label of HL7's: a sensitivity (ETHUD), or a confidentiality (N) and what is "
+            "less confidential, with --deny more; may be given again.",
+            show_default="any",
+        ),
+    ] = None,
+) -> Asked:
+    references: dict[bytes, str] = {}
+    institutions: dict[bytes, None] = {}
+    for one in authors or []:
+        if _REFERENCE.fullmatch(one):
+            references[reference_tag(one)] = one
+        else:
+            institutions[identity_id(one)] = None
+    if references and institutions:
+        raise Refused(
+            "cli.bad_value", "--author: name institutions or references: no record is by both at once"
+        )
+    period = {name: one for name, one in (("start", data_from), ("end", data_until)) if one is not None}
+    try:
+        found = interval(period)
+    except ValueError as error:
+        raise Refused("cli.bad_value", f"--data-from, --data-until: {error}") from None
+    asked = Asked(
+        _types(types or []),
+        references,
+        tuple(institutions),
+        _labels(labels or []),
+        found.start_ms,
+        found.end_ms,
+    )
+    for name, count, count_max in (
+        ("--type", len(asked.types), NAMES_MAX),
+        ("--label", len(asked.labels), NAMES_MAX),
+        ("--author", len(authors or []), REFERENCES_MAX),
+    ):
+        if count > count_max:
+            raise Refused("cli.bad_value", f"{name}: {count} are given; a consent holds {count_max}")
+    return asked
+
+
+Limits = Annotated[Asked, Made(_asked)]
+"""Of a parameter: about which records a consent is."""
+
+
+def _types(given: Sequence[str]) -> tuple[str, ...]:
+    """As the standard writes them. A word that no record has would make a denial of nothing."""
+    by_letters = {one.casefold(): one for one in resource_types()}
+    for one in given:
+        if one.strip().casefold() not in by_letters:
+            raise Refused("cli.bad_value", f"--type: {one[:64]!r} is no resource of FHIR R4")
+    return tuple(dict.fromkeys(by_letters[one.strip().casefold()] for one in given))
+
+
+def _labels(given: Sequence[str]) -> tuple[str, ...]:
+    table = network_table()
+    codes = tuple(dict.fromkeys(one.strip().upper() for one in given))
+    for code in codes:
+        classes = table.classes_of_label(code)
+        if code in table.whole_class:
+            names = " ".join(f"--class {CLASS_NAMES[one]}" for one in sorted(classes))
+            raise Refused("cli.bad_value", f"--label: {code} means whole classes: give {names}")
+        if code not in CONFIDENTIALITY and not classes:
+            raise Refused("cli.bad_value", f"--label: {code[:64]!r} is no label that records have")
+    return codes
+
+
+async def require_institutions(session: Session, asked: Asked) -> None:
+    """Records name the institution that recorded them, and nobody else on the ledger. Raises Refused `cli.bad_value`,
+    `identity.unknown`."""
+    for one in asked.institutions:
+        if (await session.identity_of(one)).kind != INSTITUTION:
+            raise Refused(
+                "cli.bad_value",
+                f"--author: {one.hex()} is no institution; name people as records do: Practitioner/7",
+            )
+
+
+@asynccontextmanager
+async def keepers(
+    session: Session, report: Report, chosen: Node, given: Sequence[str] | None, *, needed: bool
+) -> AsyncIterator[list[RpcClient]]:
+    """The custodians' nodes that are to keep the conditions, beside the session's own; none where none is `needed`."""
+    if not needed:
+        yield []
+        return
+    targets = custodian_targets(given, chosen) if isinstance(chosen, Target) else []
+    async with custodians(targets, named=bool(given)) as known:
+        if not known:
+            report.note(
+                "the conditions are kept at this node alone: other custodians release nothing on this consent until "
+                "they have them (--custodian)"
+            )
+        yield [one.rpc for one in known if one.takes_envelopes]

@@ -1,0 +1,86 @@
+"""`consilium delegation`: passing a consent on."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from consilium.appkit.cli import completion, options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import identifier, identity_id, purpose_code, when
+from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.signing import anybody, committed, signed
+from consilium.client.operations.consent import consent as consenting
+from consilium.client.session import Session
+from consilium.contracts.access.consent import CONSENTS
+from consilium.ledger.errors import Refused
+
+app = group()
+
+
+@app.command(
+    "pass",
+    epilog=example("consilium delegation pass 77a1… --node demo/node-1 --actor 9f3e… --until 7d"),
+)
+@signed(by=anybody)
+async def pass_(
+    session: Session,
+    consent: Annotated[
+        bytes,
+        typer.Argument(
+            metavar="CONSENT",
+            parser=identifier("a consent's id"),
+            help="A transferable consent.",
+            show_default=False,
+        ),
+    ],
+    actor: Annotated[
+        bytes,
+        typer.Option(
+            "--actor", metavar="ID", parser=identity_id, help="Who may read on it too.", show_default=False
+        ),
+    ],
+    until: options.Until,
+    purposes: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--purpose",
+            parser=purpose_code,
+            autocompletion=completion.purposes,
+            help="What for; may be given again.",
+            show_default="the consent's",
+        ),
+    ] = None,
+    compartments: Annotated[
+        list[bytes] | None,
+        typer.Option(
+            "--compartment",
+            metavar="ID",
+            parser=identifier("a compartment's id"),
+            show_default="the consent's",
+            help="What; may be given again.",
+        ),
+    ] = None,
+) -> Answer:
+    """Let another read on the ground of a consent that was given to you: never more, never longer, never further.
+
+    It dies with the consent that it comes from.
+    """
+    known = await session.state(CONSENTS, consent)
+    if known is None:
+        raise Refused("consent.unknown", consent.hex())
+    root = known.provisions[0]
+    passed_on, done = await consenting.pass_on(
+        session,
+        consent,
+        actor,
+        list(root.purposes or []) if purposes is None else purposes,
+        not_before_ms=max(root.not_before, known.granted_ms),
+        not_after_ms=min(until, root.not_after),
+        compartments=root.compartments if compartments is None else compartments,
+    )
+    return Answer(
+        {"parent": consent.hex(), "actor": actor.hex(), "consent": passed_on.hex(), **committed(done)},
+        f"consent {passed_on.hex()}: {actor.hex()} may read until {when(until)} at most",
+    )

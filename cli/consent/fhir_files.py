@@ -1,0 +1,309 @@
+"""`consilium consent import` and `export`: consents as FHIR's files."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import tzinfo
+from pathlib import Path
+from typing import Annotated, Any
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+import typer
+
+from consilium.appkit.cli import completion, naming, options
+from consilium.appkit.cli.inputs import identity_id, wall_ms
+from consilium.appkit.cli.nodes import Node
+from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.signing import Made, committed, person, signed
+from consilium.cli.consent.conditions import keepers
+from consilium.cli.consent.options import CheckOption, Knowing
+from consilium.cli.context.nodes import Target
+from consilium.client.crypto.envelope import reference_tag
+from consilium.client.crypto.obligations import open_conditions
+from consilium.client.operations.consent import consent as consenting
+from consilium.client.operations.network.history import consents_of, events_of
+from consilium.client.operations.records import records
+from consilium.client.rpc import EventAt
+from consilium.client.session import Session
+from consilium.client.user_files import free_path, write_json
+from consilium.client.wallet.classes import ClassMap
+from consilium.contracts.access.consent import CONSENTS, GRANTED, Consent, GrantConsent
+from consilium.contracts.kernel.classes import RESTRICTED
+from consilium.contracts.kernel.conditions import Condition
+from consilium.contracts.kernel.settings import DEFAULTS, SETTINGS
+from consilium.gateway.consent.actors import called, identities_in, references_in
+from consilium.gateway.consent.description import sentences
+from consilium.gateway.consent.fhir_export import write_consent
+from consilium.gateway.consent.fhir_import import DEFAULT_PURPOSES, Draft, Known, read_consent
+from consilium.gateway.consent.intake import CONSENT_BYTES_MAX, original_payload
+from consilium.gateway.consent.variants import consent_from_json
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.ledger.execution import EVENT_BYTES_MAX
+from consilium.runtime import files
+
+
+def join(app: typer.Typer) -> None:
+    """Put the commands into a group."""
+    app.command(
+        "import",
+        epilog=example(
+            "consilium consent import consent.json --node demo/node-0 --wallet ada.wallet --check",
+            "consilium consent import consent.json --node demo/node-0 --wallet ada.wallet "
+            "--name 'Organization/7=St. Anna'",
+        ),
+    )(import_)
+    app.command(
+        "export",
+        epilog=example(
+            "consilium consent export 77a1… --node demo/node-0 --wallet ada.wallet --out consent.json"
+        ),
+    )(export)
+
+
+# --- in -------------------------------------------------------------------------------------------------------------
+
+
+def _names(
+    names: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--name",
+            metavar="REFERENCE=NAME|ID",
+            help="Whom the file means by a reference, such as 'Practitioner/7=Dr Lee'; may be given again.",
+            show_default=False,
+        ),
+    ] = None,
+) -> dict[str, bytes]:
+    found = {}
+    for one in names or []:
+        reference, is_given, name = one.rpartition("=")
+        if not is_given or not reference:
+            raise Refused("cli.bad_value", f"--name: {one[:100]!r}: give a reference, = and a name or id")
+        found[reference.strip()] = identity_id(name.strip())
+    return found
+
+
+def _zone(
+    zone: Annotated[
+        str,
+        typer.Option(
+            "--zone",
+            metavar="ZONE",
+            help="Where the file's dates begin and end: Europe/Berlin.",
+        ),
+    ] = "UTC",
+) -> tzinfo:
+    try:
+        return ZoneInfo(zone)
+    except (ZoneInfoNotFoundError, ValueError, OSError):
+        raise Refused("cli.bad_value", f"--zone: {zone[:64]!r} is no time zone that is known here") from None
+
+
+@signed(by=person)
+async def import_(
+    session: Session,
+    report: Report,
+    file: Annotated[
+        Path, typer.Argument(metavar="FILE", help="A FHIR R4 Consent in JSON.", show_default=False)
+    ],
+    patient: Annotated[
+        bytes | None,
+        typer.Option(
+            "--patient",
+            metavar="ID",
+            parser=identity_id,
+            autocompletion=completion.names,
+            help="Whose consent it is, where the signer speaks for somebody.",
+            show_default="the signer's own",
+        ),
+    ] = None,
+    names: Annotated[dict[str, bytes], Made(_names)] = {},  # noqa: B006
+    policies: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--policy",
+            metavar="URI",
+            help="A policy that the file names, and that adds nothing to its rules; may be given again.",
+            show_default=False,
+        ),
+    ] = None,
+    zone: Annotated[tzinfo | None, Made(_zone)] = None,
+    knowing: Knowing = None,
+    custodian: options.Custodian = None,
+    check: CheckOption = False,
+    *,
+    chosen: Node,
+) -> Answer:
+    """Grant what a FHIR Consent says, or refuse it whole. Signed by the patient, or who speaks for the patient.
+
+    What it means is said in sentences before it is signed, with all that was read in another way than it is written.
+    Where --node is a folder, its institution keeps the file as a sealed record. A file that says what a
+    consent in force says already grants nothing again.
+    """
+    raw = files.read_bounded(file, CONSENT_BYTES_MAX)
+    resource = consent_from_json(raw)
+    whose = patient or session.identity
+    class_map = await records.class_map_from(session, knowing or session.wallet)
+    settled = await session.state(SETTINGS) or DEFAULTS
+    patients, notes = _people(resource, names, whose, session.identity)
+    known = Known(
+        patient=whose,
+        class_map=class_map,
+        parties={**identities_in(resource), **names},
+        patients=patients,
+        policies=frozenset(policies or []),
+        zone=zone or ZoneInfo("UTC"),
+        default_purposes={**DEFAULT_PURPOSES, "patient-privacy": tuple(settled.policy_purposes)},
+    )
+    draft = read_consent(resource, known, await session.tip_ms())
+    if draft.performer != session.identity:
+        raise Refused("consent.not_the_patient", f"the Consent was signed by {draft.performer.hex()}")
+    told = sentences(draft, class_map, {reference_tag(one): one for one in references_in(resource)})
+    notes += draft.notes
+    value: dict[str, Any] = {"patient": whose.hex(), "says": told, "notes": notes}
+    if check:
+        return Answer(value, "\n".join([*told, *notes]))
+    for one in (*told, *notes):
+        report.note(naming.current().readable(one))
+    before = await _granted_before(session, draft)
+    if before is not None:
+        stands, at = before
+        place = {
+            "transaction": at.event.transaction.hex(),
+            "height": at.cursor.height,
+            "time_ms": at.event.time_ms,
+        }
+        kept = None if stands.source is None else stands.source.hex()
+        return Answer(
+            {"consent": stands.consent.hex(), "source": kept, **value, **place},
+            f"consent {stands.consent.hex()} says what {file} says: nothing was granted again",
+        )
+    async with keepers(session, report, chosen, custodian, needed=True) as vaults:
+        source = None
+        if isinstance(chosen, Target) and chosen.config is not None and _has_restricted(class_map):
+            desk = Session(
+                session.rpc, session.genesis, chosen.institution(), clock_ms=wall_ms, certified=True
+            )
+            imported = await records.import_records(
+                desk, whose, [original_payload(raw)], class_map=class_map, vaults=vaults
+            )
+            (source,) = imported.records
+        else:
+            report.note(f"the ledger keeps what {file} means, and not the file: keep it yourself")
+        consent, done = await consenting.grant_provisions(
+            session,
+            draft.provisions,
+            patient=whose,
+            conditions=draft.conditions,
+            vaults=vaults,
+            source=source,
+            transferable=draft.transferable,
+        )
+    kept = None if source is None else source.hex()
+    return Answer(
+        {"consent": consent.hex(), "source": kept, **value, **committed(done)},
+        f"consent {consent.hex()} is granted, as {file} says",
+    )
+
+
+async def _granted_before(session: Session, draft: Draft) -> tuple[GrantConsent, EventAt] | None:
+    """The consent that says just this, and is not over: a file that is imported twice grants one."""
+    time_ms = await session.tip_ms()
+    lines = await consents_of(session.rpc, draft.patient)
+    in_force = {one.consent for one in lines if one.standing(time_ms) in ("active", "pending")}
+    async for item in events_of(session.rpc, (GRANTED.name,), draft.patient):
+        granted = codec.decode(item.event.data, GrantConsent, EVENT_BYTES_MAX)
+        if (
+            granted.consent in in_force
+            and granted.patient == draft.patient
+            and granted.provisions == list(draft.provisions)
+            and granted.transferable == draft.transferable
+            and await _are_conditions(session, granted, draft.conditions)
+        ):
+            return granted, item
+    return None
+
+
+async def _are_conditions(session: Session, granted: GrantConsent, conditions: Sequence[Condition]) -> bool:
+    """Whether a consent has these conditions. What the signer cannot open is taken for others."""
+    if granted.obligations is None or not conditions:
+        return granted.obligations is None and not conditions
+    try:
+        return list(await _opened(session, [granted.consent], granted.obligations)) == list(conditions)
+    except Refused:
+        return False
+
+
+def _people(
+    resource: dict[str, Any], names: dict[str, bytes], whose: bytes, signer: bytes
+) -> tuple[dict[str, bytes], list[str]]:
+    """Whom the file means by its patient and who signed it, and a sentence where it is taken for whoever signs here."""
+    found, notes = {**identities_in(resource), **names}, []
+    performers = resource.get("performer")
+    people = [(resource.get("patient"), whose), *((one, signer) for one in performers or [])]
+    for one, meant in people:
+        reference = one.get("reference") if isinstance(one, dict) else None
+        if isinstance(reference, str) and reference not in found:
+            found[reference] = meant
+            notes.append(f"{reference} in the file is taken for {meant.hex()}")
+    return found, notes
+
+
+def _has_restricted(class_map: ClassMap) -> bool:
+    return any(class_map.class_of(one.compartment) == RESTRICTED for one in class_map.entries)
+
+
+# --- and out --------------------------------------------------------------------------------------------------------
+
+
+@signed(by=person)
+async def export(
+    session: Session,
+    report: Report,
+    consent: options.Consent,
+    out: Annotated[
+        Path,
+        typer.Option("--out", metavar="FILE", parser=free_path, help="Where it goes.", show_default=False),
+    ],
+    knowing: Knowing = None,
+) -> Answer:
+    """Write a consent as a FHIR R4 Consent, which `consent import` reads as the same."""
+    held = await session.state(CONSENTS, consent)
+    if held is None:
+        raise Refused("consent.unknown", consent.hex())
+    class_map = await records.class_map_from(session, knowing or session.wallet)
+    conditions = await _conditions(session, consent, held)
+    draft = Draft(
+        held.patient,
+        held.granted_by,
+        tuple(held.provisions),
+        tuple(conditions),
+        transferable=held.transferable,
+    )
+    people = {await called(session, one): one for one in {held.patient, held.granted_by}}
+    actors = {actor for one in held.provisions for actor in one.actors or []}
+    parties = {await called(session, one): one for one in actors}
+    known = Known(held.patient, class_map, parties=parties, patients=people)
+    resource = write_consent(draft, known, held.granted_ms)
+    notes = []
+    if held.revoked_ms is not None:
+        resource["status"] = "inactive"
+        notes.append("the consent is revoked: the file says that it is inactive, and is not imported again")
+    write_json(out, resource)
+    for one in notes:
+        report.note(one)
+    return Answer({"consent": consent.hex(), "file": str(out), "notes": notes}, f"written to {out}")
+
+
+async def _conditions(session: Session, consent: bytes, held: Consent) -> Sequence[Condition]:
+    """The conditions, opened with the patient's wallet. Raises Refused `vault.*`, `sealing.*`."""
+    if held.obligations is None:
+        return ()
+    consents = [consent] if held.parent is None else [consent, held.parent]
+    return await _opened(session, consents, held.obligations)
+
+
+async def _opened(session: Session, consents: Sequence[bytes], digest: bytes) -> Sequence[Condition]:
+    raw = await session.rpc.get_envelope(digest)
+    return open_conditions(raw, digest, session.chain_id, consents, session.wallet.encryption).conditions

@@ -1,0 +1,88 @@
+"""`consilium mandates`: legal orders, by an authority, countersigned."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from consilium.appkit.cli import completion, options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import identifier, identity_id, purpose_code
+from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.signing import Second, committed, institution, signed
+from consilium.client.operations.consent import mandates
+from consilium.client.session import Session
+
+app = group()
+
+
+@app.command(
+    "issue",
+    epilog=example(
+        "consilium mandates issue --node demo/node-3 --patient 5b0c… --reader 9f3e… --purpose HLEGAL --until 7d "
+        "--draft mandate.draft"
+    ),
+)
+@signed(by=institution)
+async def issue(
+    session: Session,
+    second: Second,
+    patient: options.Patient,
+    reader: Annotated[
+        bytes,
+        typer.Option(
+            "--reader",
+            metavar="ID",
+            parser=identity_id,
+            help="An institution, or one practitioner.",
+            show_default=False,
+        ),
+    ],
+    purposes: Annotated[
+        list[str],
+        typer.Option(
+            "--purpose",
+            parser=purpose_code,
+            autocompletion=completion.purposes,
+            help="What for; may be given again.",
+            show_default=False,
+        ),
+    ],
+    until: options.Until,
+    compartments: Annotated[
+        list[bytes] | None,
+        typer.Option(
+            "--compartment",
+            metavar="ID",
+            parser=identifier("a compartment's id"),
+            show_default="all",
+            help="What it opens; may be given again.",
+        ),
+    ] = None,
+) -> Answer:
+    """Issue a mandate, as the node's institution, an authority; another institution, not the reader's, countersigns.
+
+    It opens what it names whatever the patient says, and the patient is told.
+    """
+    body = mandates.mandate(
+        patient, reader, purposes, not_before_ms=0, not_after_ms=until, compartments=compartments
+    )
+    mandate = body.mandate.hex()
+    return await second.submit(session, "mandate.issue", body, {"mandate": mandate}, f"mandate {mandate}")
+
+
+@app.command("withdraw", epilog=example("consilium mandates withdraw 77a1… --node demo/node-3"))
+@signed(by=institution)
+async def withdraw(
+    session: Session,
+    mandate: Annotated[
+        bytes,
+        typer.Argument(
+            metavar="MANDATE", parser=identifier("a mandate's id"), help="Its id.", show_default=False
+        ),
+    ],
+) -> Answer:
+    """Withdraw a mandate, as the node's institution, which issued it."""
+    done = await mandates.withdraw(session, mandate)
+    return Answer({"mandate": mandate.hex(), **committed(done)}, f"mandate {mandate.hex()} is withdrawn")

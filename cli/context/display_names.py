@@ -1,0 +1,36 @@
+"""Names for the people in a command's answer: staff as their institutions call them, guests as the patient did."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from consilium.appkit.cli import naming
+from consilium.client.address_book import YOU
+from consilium.client.operations.charts import guests
+from consilium.client.operations.identity import staff
+from consilium.client.operations.network.history import accesses_of
+from consilium.client.session import Session
+from consilium.contracts.people import identity
+from consilium.runtime.display_names import Known
+
+
+async def get_to_know(session: Session, patient: bytes, people: Iterable[bytes]) -> None:
+    """Have the command at hand name people who acted on a patient's records, as far as the session's identity may know
+    who they are."""
+    if await session.state(identity.IDENTITIES, session.identity) is None:
+        return  # somebody without a wallet looks
+    called = naming.current()
+    if session.identity == patient:
+        for link in await guests.links(session):
+            if link.own is not None:
+                called.know([Known(link.guest, link.own.label, YOU, is_own=True)])
+    named = await staff.names_of(session, people, [patient])
+    for who, one in named.items():
+        employer = called.called(one.institution)
+        called.know([Known(who, one.name, employer or one.institution.hex(), at=employer)])
+
+
+async def get_to_know_readers(session: Session) -> None:
+    """The same for everybody who asked for the session's own records."""
+    lines = await accesses_of(session.rpc, session.identity)
+    await get_to_know(session, session.identity, {line.reader for line in lines})

@@ -1,0 +1,78 @@
+"""Whom a node knows by name: the institutions whose cards it was given. Their files say so while it does not run; of
+those that joined the network later it says so itself.
+
+A card names its own institution. That a node's operator took it in is what vouches for the name.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from typing import Any, Final
+
+from consilium.client.rpc import RpcClient
+from consilium.config.layout import CARD_FILE
+from consilium.config.loader import Config
+from consilium.config.staff_names import book_of
+from consilium.ledger.errors import Refused
+from consilium.node.membership.genesis import ceremony
+from consilium.runtime.display_names import Known, cleaned
+
+STATUS_TIMEOUT_S: Final = 3.0
+
+
+def of_folder(config: Config) -> tuple[list[Known], bool]:
+    """Those in a node's files, and whether all of its peers are among them."""
+    if not config.genesis_path.exists():
+        return [], False
+    owners = {
+        one.key: one.institution
+        for one in ceremony.read_genesis(config.genesis_path).validator_set.validators
+    }
+    known = []
+    with suppress(Refused):  # a folder can do without its card
+        own = ceremony.read_card(config.folder / CARD_FILE)
+        known.append(Known(own.institution, own.name, "its own node"))
+    voucher = f"{cleaned(config.node.name)}, which was given its card"
+    peers = {bytes(one.key): one.name for one in config.p2p.peers}
+    known += [Known(owners[key], name, voucher) for key, name in peers.items() if key in owners]
+    return known, peers.keys() <= owners.keys()
+
+
+def staff_of(config: Config) -> list[Known]:
+    """Those who work for a node's institution, as its own list calls them."""
+    at = cleaned(config.node.name)
+    book = book_of(config.folder)
+    return [Known(one.id, one.name, f"the staff list of {at}", at=at) for one in book.known() if one.name]
+
+
+def of_node(url: str, tls: ssl.SSLContext | None = None) -> list[Known]:
+    """Those that a node names. Raises Refused `rpc.*`."""
+    # A command may ask from inside its own event loop.
+    with ThreadPoolExecutor(1) as beside:
+        return named_in(beside.submit(lambda: asyncio.run(_status(url, tls))).result(), url)
+
+
+def named_in(status: Mapping[str, Any], url: str) -> list[Known]:
+    """Those whom a status names. Its node's own name nobody vouches for."""
+    own = status.get("institution")
+    validators: Sequence[Mapping[str, Any]] = status.get("validators", [])
+    return [
+        Known(
+            bytes.fromhex(one["institution"]),
+            str(one.get("name") or ""),
+            "" if one["institution"] == own else f"the node at {url}",
+        )
+        for one in validators
+    ]
+
+
+async def _status(url: str, tls: ssl.SSLContext | None) -> Mapping[str, Any]:
+    async with (
+        asyncio.timeout(STATUS_TIMEOUT_S),
+        RpcClient(url, timeout_s=STATUS_TIMEOUT_S, tls=tls) as rpc,
+    ):
+        return await rpc.status()

@@ -1,0 +1,31 @@
+"""Wallets that an institution keeps for its patients, named as people know them: by the account."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from consilium.appkit.cli.inputs import find_wallet, open_wallet
+from consilium.cli.context.nodes import node_config
+from consilium.client.wallet import Wallet
+from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
+from consilium.ledger.errors import Refused
+
+
+def open_kept(node: str, path: Path, passphrase_file: Path | None) -> Wallet:
+    """A wallet from its file, or from the folder of `records import --patients` and the account's id: `patients/5b0c…`.
+
+    Of wallets that release 0.1.0 made, only the node's journal knows whose account they are of. Raises Refused as
+    `open_wallet`.
+    """
+    is_account = re.fullmatch(r"[0-9a-f]{32}", path.name) is not None
+    if find_wallet(path).exists() or not is_account or "://" in node:
+        return open_wallet(path, passphrase_file)
+    # FHIR's models take a second to import: only who names an account pays for it.
+    from consilium.ingest.intake import wallet_path
+
+    person = IntakeJournal(node_config(Path(node)).folder / JOURNAL_FILE).person(bytes.fromhex(path.name))
+    file = None if person is None else wallet_path(path.parent, person)
+    if file is None or not file.exists():
+        raise Refused("wallet.missing", f"{path.parent} has no wallet of account {path.name}")
+    return open_wallet(file, passphrase_file)

@@ -1,0 +1,40 @@
+"""The invented patient of the story, and her chart."""
+
+from __future__ import annotations
+
+import json
+from typing import Any, Final
+
+from consilium.testkit.synthetic.patients import generate_bundle
+from consilium.testkit.synthetic.terms import SNOMED
+
+GIVEN: Final = "Ada"
+FAMILY: Final = "Lindqvist"
+ALLERGY: Final = "Allergy to penicillin"
+ALLERGY_CODE: Final = "91936005"
+SEED: Final = 1
+"""None of the records that it gives is sensitive: one question has one answer."""
+RESOURCES: Final = 16
+
+
+def adas_chart() -> bytes:
+    """Her chart, as a FHIR transaction bundle: the same bytes every time."""
+    bundle = json.loads(generate_bundle(SEED, RESOURCES))
+    for entry in bundle["entry"]:
+        resource: dict[str, Any] = entry["resource"]
+        if resource["resourceType"] == "Patient":
+            named = f"{GIVEN} {FAMILY}, an invented patient"
+            resource["name"] = [{"use": "official", "family": FAMILY, "given": [GIVEN]}]
+            resource["text"]["div"] = f'<div xmlns="http://www.w3.org/1999/xhtml">{named}</div>'
+            resource["gender"] = "female"
+        elif resource["resourceType"] == "AllergyIntolerance":
+            coding = {"system": SNOMED, "code": ALLERGY_CODE, "display": ALLERGY}
+            resource["code"] = {"coding": [coding], "text": ALLERGY}
+            resource["criticality"] = "high"
+    return json.dumps(bundle, ensure_ascii=False).encode()
+
+
+def allergy_in(resource: bytes) -> str | None:
+    """What a record says that its patient must not be given, if it says so."""
+    read = json.loads(resource)
+    return str(read["code"]["text"]) if read["resourceType"] == "AllergyIntolerance" else None

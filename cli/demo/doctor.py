@@ -1,0 +1,100 @@
+"""The doctor of the demonstration and her colleague, who work at the hospital that needs the records.
+
+Its FHIR endpoint runs for them, as a process beside its node, and lets them log in without a password. The patient is
+on today's list. Both have a licence, and the key to it in a file: together they can open the chart in an emergency.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+from typing import Final
+
+from consilium.cli.demo import chart
+from consilium.cli.demo.place import ENDPOINT_PID_FILE
+from consilium.client.operations.network import credentials
+from consilium.client.operations.records import records
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet, save
+from consilium.config.editor import change_config
+from consilium.config.layout import CONFIG_FILE
+from consilium.config.loader import read_ports
+from consilium.config.staff_names import note_login
+from consilium.contracts.people import identity
+from consilium.gateway.bulk.wards.kept import KeptLists
+from consilium.gateway.core.settings import FOLDER
+from consilium.gateway.smart.store import Person, Store
+from consilium.runtime.clock import wall_ms
+from consilium.runtime.net.listener import LOOPBACK
+from consilium.runtime.net.ports import SHARES_RESERVED, chosen_and_held, is_free
+from consilium.testkit.cluster import processes
+from consilium.testkit.cluster.folder import NodeFolder
+from consilium.testkit.cluster.processes import ProcessMark
+
+NAME: Final = "Dr. Lee"
+COLLEAGUE: Final = "Dr. Moss"
+PASSPHRASE: Final = "invented doctor"
+LICENCE_MS: Final = 30 * 24 * 3_600_000
+TODAY: Final = "today"
+PROGRAM: Final = (*processes.CONSILIUM, "gateway", "start")
+LOG_FILE: Final = "endpoint.log"
+START_TIMEOUT_S: Final = 60.0
+
+
+async def employ(hospital: Session, issuer: Session, node: NodeFolder, patient: Wallet) -> None:
+    """Take both on, with licences of `issuer`'s, and put the patient on today's list."""
+    change_config(node.path / CONFIG_FILE, {"login.demo": "true"}, {})
+    folder = node.config().data_dir / FOLDER
+    for name, file in zip((NAME, COLLEAGUE), keys(node.path.parent), strict=True):
+        doctor = Wallet.create(name, identity.PRACTITIONER)
+        await records.enrol(hospital, identity.PRACTITIONER, doctor)
+        until_ms = await issuer.tip_ms() + LICENCE_MS
+        await credentials.issue(issuer, doctor.identity, "licence", until_ms, holder=doctor)
+        await asyncio.to_thread(save, doctor, file, PASSPHRASE)
+        note_login(node.path, doctor.identity, name)
+        with closing(Store(folder, wall_ms)) as store:
+            store.put_person(Person(name, doctor.identity, name))
+    member = {"reference": f"Patient/{patient.identity.hex()}", "display": f"{chart.GIVEN} {chart.FAMILY}"}
+    listed = {"resourceType": "Group", "id": TODAY, "type": "person", "actual": True, "name": "Today"}
+    KeptLists(folder / "lists").write("Group", TODAY, {**listed, "member": [{"entity": member}]})
+
+
+def keys(folder: Path) -> tuple[Path, Path]:
+    """The wallet files of both, in the demonstration's folder."""
+    return folder / "dr-lee.wallet", folder / "dr-moss.wallet"
+
+
+def open_endpoint(node: NodeFolder, check: Callable[[], None] = lambda: None) -> bool:
+    """Let her log in. False where the endpoint ended, or does not listen in time; `check` may raise to end the wait.
+
+    It gets the port that it had, where pages that are open look for it, or another one where that is taken. Its start
+    takes seconds, in which any connection of this machine could be given the port: so that is held until it listens.
+    """
+    if endpoint(node.path) is not None:
+        return True
+    with chosen_and_held(LOOPBACK, node.config().gateway.port) as port:
+        change_config(node.path / CONFIG_FILE, {"gateway.port": str(port)}, {})
+        child = processes.start_node(
+            node.path, owned=False, program=PROGRAM, pid_file=ENDPOINT_PID_FILE, log_file=LOG_FILE
+        )
+        until_s = time.monotonic() + START_TIMEOUT_S
+        # Where no port is held, there is nothing to wait for, and a look at it could take it from the endpoint.
+        while port and SHARES_RESERVED and is_free(LOOPBACK, port):
+            if not child.mark.alive or time.monotonic() >= until_s:
+                return False
+            time.sleep(processes.POLL_S)
+            check()
+    return True
+
+
+def endpoint(node: Path) -> ProcessMark | None:
+    """The process of the endpoint beside a node, if one runs."""
+    return processes.running(node, ENDPOINT_PID_FILE)
+
+
+def page_of(node: NodeFolder) -> str:
+    """Where she logs in."""
+    return f"http://{LOOPBACK}:{read_ports(node.config().ports_path)['rpc']}/"

@@ -1,0 +1,27 @@
+"""Check of the hospital's own FHIR server, as whoever follows it found it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from consilium.appkit.cli.timestamps import when
+from consilium.cli.doctor.examined import Examined
+from consilium.cli.doctor.finding import Finding, check
+from consilium.cli.doctor.machine import words
+from consilium.cli.doctor.own_files import configuration
+from consilium.gateway.connector.status import statuses
+
+
+@check(after=(configuration,))
+def followed(node: Examined) -> Iterator[Finding]:
+    """The hospital's FHIR server is followed, where the configuration names one, and answers."""
+    url = node.config.follow.url.rstrip("/")
+    if not url:
+        return
+    status = next((one for one in statuses(node.config.data_dir) if one.get("url") == url), None)
+    if status is None or not status["runs"]:
+        begin = words(["consilium", "gateway", "follow", "--node", node.folder])
+        yield Finding("following.stopped", f"no process follows {url}", begin)
+    elif trouble := status.get("trouble"):
+        since = when(trouble["since_ms"])
+        yield Finding(trouble["code"], f"{url}: {trouble['detail']}, since {since}")

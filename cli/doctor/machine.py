@@ -1,0 +1,152 @@
+"""What is read of the machine that a node runs on. Each reading can be exchanged: nobody fills a disk for a test."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import resource
+import shutil
+import ssl
+import statistics
+import sys
+import time
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from consilium.cli.doctor.calling import Call, call
+from consilium.ledger.crypto import SEED_BYTES, SigningKey
+from consilium.node.stores.space import Merging, Space, look
+from consilium.p2p.tls import Credentials
+from consilium.runtime.clock import wall_ms
+
+SYNCS: Final = 5
+SYNCED_BYTES: Final = 4_096
+"""A vote, with room: what is synced before a node may speak."""
+ROUNDS_MAX: Final = 8
+FSTAB: Final = Path("/etc/fstab")
+PROBE_FILE: Final = ".doctor"
+PROGRAM: Final = "consilium"
+SUDO_FOLDERS: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+"""Where sudo looks for programs, whatever the environment says."""
+
+
+def sync_ms(folder: Path) -> float:
+    """How long the disk below a folder takes to make a vote durable: the middle of a few. Raises OSError."""
+    path = folder / f"{PROBE_FILE}.{os.getpid()}"
+    took: list[float] = []
+    with path.open("xb", buffering=0) as file:
+        try:
+            for _ in range(SYNCS):
+                file.write(bytes(SYNCED_BYTES))
+                began_s = time.perf_counter()
+                os.fsync(file.fileno())
+                took.append((time.perf_counter() - began_s) * 1000)
+        finally:
+            path.unlink()
+    return statistics.median(took)
+
+
+def files_max(pid: int | None) -> tuple[int, int]:
+    """How many files a process may open, and how far its user may raise that: this process, or another one."""
+    if pid is not None:
+        with suppress(OSError, ValueError, StopIteration):
+            lines = Path(f"/proc/{pid}/limits").read_text("ascii").splitlines()
+            words = next(line for line in lines if line.startswith("Max open files")).split()
+            return int(words[3]), int(words[4])
+    return resource.getrlimit(resource.RLIMIT_NOFILE)
+
+
+def tls_fault() -> str:
+    """Why two nodes could not meet on this machine, in the words of OpenSSL, whose policy may rule out Ed25519. Empty
+    where they can."""
+    key = SigningKey(bytes(SEED_BYTES))
+    try:
+        own = Credentials(key)
+        called, calling = own.server_context([key.public]), own.client_context(key.public)
+        _shake_hands(called, calling)
+    except Exception as error:  # noqa: BLE001 - cryptography and ssl have their own for each way to say no
+        return str(error) or type(error).__name__
+    return ""
+
+
+def _shake_hands(called: ssl.SSLContext, calling: ssl.SSLContext) -> None:
+    here, there = ssl.MemoryBIO(), ssl.MemoryBIO()
+    ends = [calling.wrap_bio(here, there), called.wrap_bio(there, here, server_side=True)]
+    for _ in range(ROUNDS_MAX):
+        for end in list(ends):
+            with suppress(ssl.SSLWantReadError):
+                end.do_handshake()
+                ends.remove(end)
+        if not ends:
+            return
+    raise ssl.SSLError("the handshake does not end")
+
+
+def disks() -> str:
+    """The system's table of disks, fstab(5); empty where it has none."""
+    with suppress(OSError):
+        return FSTAB.read_text("utf-8", errors="replace")
+    return ""
+
+
+def user_of(path: Path) -> int:
+    """To whom a file belongs; a link is a file of its own."""
+    return path.lstat().st_uid
+
+
+def name_of(user: int) -> str:
+    """What a user is called, for a command line."""
+    try:
+        return pwd.getpwuid(user).pw_name
+    except KeyError:
+        return str(user)
+
+
+def groups_of(user: int) -> list[int]:
+    """The groups that a user's programs have."""
+    if user == os.geteuid():
+        return [os.getegid(), *os.getgroups()]
+    try:
+        known = pwd.getpwuid(user)
+    except KeyError:
+        return []
+    return os.getgrouplist(known.pw_name, known.pw_gid)
+
+
+@dataclass(frozen=True, slots=True)
+class Machine:
+    """All readings."""
+
+    call: Call = call
+    space: Callable[[Iterable[Path], Merging], Space] = look
+    sync_ms: Callable[[Path], float] = sync_ms
+    files_max: Callable[[int | None], tuple[int, int]] = files_max
+    tls_fault: Callable[[], str] = tls_fault
+    disks: Callable[[], str] = disks
+    user_of: Callable[[Path], int] = user_of
+    clock_ms: Callable[[], int] = wall_ms
+    user: int = os.geteuid()
+
+    def as_root(self, command: str) -> str:
+        """A command line that only root may run."""
+        return command if self.user == 0 else f"sudo {command}"
+
+
+def words(arguments: Sequence[object]) -> str:
+    """A command line that any shell takes for these arguments."""
+    import shlex
+
+    first, *others = map(str, arguments)
+    return shlex.join([program() if first == PROGRAM else first, *others])
+
+
+def program(folders: str | None = None) -> str:
+    """How a shell that looks in these folders, or in those of the environment, finds this program: by its name, or else
+    by its path, as where it is in /opt."""
+    called = shutil.which(sys.argv[0])
+    if called is None or Path(called).name != PROGRAM or shutil.which(PROGRAM, path=folders):
+        return PROGRAM
+    return str(Path(called).absolute())

@@ -1,0 +1,134 @@
+"""Checks of a node's folder: what it is told, its secrets, its stores."""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Iterator
+from contextlib import ExitStack
+from itertools import islice
+from pathlib import Path
+from typing import Final
+
+from consilium.cli.doctor.examined import Examined
+from consilium.cli.doctor.finding import Finding, check
+from consilium.cli.doctor.machine import groups_of, name_of, words
+from consilium.cli.doctor.remedies import found
+from consilium.config.layout import CONFIG_FILE, WALLET_FILE
+from consilium.ledger.errors import InvariantBroken, Refused
+from consilium.node.app.startup import open_parts
+from consilium.node.stores.disk import CHAIN_FOLDER, CONTRADICTED_FILE, open_stores
+from consilium.runtime.disk_errors import damage
+from consilium.runtime.files import NAMES_OF_DISKS, read_secret
+from consilium.testkit.cluster.folder import PASSPHRASE_FILE
+
+LOOKED_AT_MAX: Final = 10_000
+"""Files of other users are most often many: who has looked at so many has seen one."""
+
+
+@check()
+def configuration(node: Examined) -> Iterator[Finding]:
+    """The configuration can be read, and the program knows all that it says."""
+    _ = node.config
+    yield from ()
+
+
+@check(after=(configuration,))
+def whole(node: Examined) -> Iterator[Finding]:
+    """The configuration has not lost its end."""
+    config, path = node.config, node.config.folder / CONFIG_FILE
+    # Of a node that keeps no shares, the file says so: it has the key, as a comment or empty.
+    if config.custodian.wallet_file or not (config.folder / WALLET_FILE).exists():
+        return
+    if "wallet_file" not in path.read_text("utf-8"):
+        lost = {"custodian.wallet_file": WALLET_FILE}
+        if (config.folder / PASSPHRASE_FILE).exists():
+            lost["custodian.passphrase_file"] = PASSPHRASE_FILE
+        if node.itself is not None and not config.p2p.port:
+            lost["p2p.port"] = str(node.itself.port)
+        mend = words(
+            ["consilium", "node", "set", node.folder, *(f"{key}={one}" for key, one in lost.items())]
+        )
+        yield Finding("config.cut_off", f"{path}: {path.stat().st_size} bytes", mend)
+
+
+@check(after=(configuration,))
+def owners(node: Examined) -> Iterator[Finding]:
+    """All files of the node belong to one user, whom the command runs as."""
+    machine, config = node.machine, node.config
+    if not config.key_path.exists():
+        return
+    owner = machine.user_of(config.key_path)
+    tops = [top for top in dict.fromkeys((config.folder, config.data_dir)) if top.exists()]
+    foreign = (path for top in tops for path in _below(top) if machine.user_of(path) != owner)
+    others = [path for path in foreign if not _is_shared(path, owner)]
+    if others:
+        whose = name_of(machine.user_of(others[0]))
+        detail = f"{others[0]} belongs to {whose}, the node's key to {name_of(owner)}"
+        more = f"; {len(others) - 1} more are not the node's" if len(others) > 1 else ""
+        mend = words(["chown", "-R", name_of(owner), config.folder])
+        yield Finding("store.no_rights", detail + more, machine.as_root(mend))
+    elif machine.user not in (0, owner):
+        yield found(node, Refused("store.no_rights", f"{config.key_path}: belongs to {name_of(owner)}"))
+
+
+@check(after=(configuration, owners))
+def secrets(node: Examined) -> Iterator[Finding]:
+    """Keys, tokens and passphrases are there, and nobody but their owner can read them."""
+    config = node.config
+    named = [config.custodian.passphrase_file, config.login.client_secret]
+    if config.s3.bucket:
+        named.append(config.s3.secret_file)
+    if config.rooms.relay_urls:
+        named.append(config.rooms.relay_secret_file)
+    for path in (config.key_path, config.token_path, *(config.folder / name for name in named if name)):
+        try:
+            read_secret(path)
+        except Refused as refusal:
+            yield found(node, refusal)
+    for name in (config.rpc.tls_key, config.gateway.tls_key):
+        path = config.folder / name
+        if name and path.exists() and (mode := stat.S_IMODE(path.stat().st_mode)) & 0o007:
+            yield found(node, Refused("config.insecure_file", f"{path}: mode {mode:04o}; expected 0600"))
+
+
+@check(after=(configuration,))
+def genesis(node: Examined) -> Iterator[Finding]:
+    """The node belongs to a network."""
+    _ = node.genesis
+    yield from ()
+
+
+@check(after=(configuration, genesis))
+def contradiction(node: Examined) -> Iterator[Finding]:
+    """The chain is the one that the network agreed on."""
+    note = node.config.data_dir / CHAIN_FOLDER / CONTRADICTED_FILE
+    if note.exists():
+        mend = words(["consilium", "node", "resync", node.folder])
+        yield Finding("chain.contradicted", note.read_text("utf-8", errors="replace").strip(), mend)
+
+
+@check(after=(configuration, owners, secrets, genesis, contradiction))
+def start(node: Examined) -> Iterator[Finding]:
+    """A stopped node could start: all that it opens before it runs can be opened."""
+    if node.runs or node.machine.user != node.machine.user_of(node.config.key_path):
+        return  # another user would leave files that are not the node's
+    try:
+        with ExitStack() as stack:
+            open_parts(node.config, open_stores, stack)
+    except InvariantBroken as broken:
+        raise damage(broken) from None
+    yield from ()
+
+
+def _below(folder: Path) -> Iterator[Path]:
+    walked = (Path(here) / name for here, folders, files in os.walk(folder) for name in (*folders, *files))
+    return islice((path for path in walked if path.name not in NAMES_OF_DISKS), LOOKED_AT_MAX)
+
+
+def _is_shared(path: Path, user: int) -> bool:
+    """Whether a user may read and write a file that is another's: as a member of its group, or as anybody."""
+    found = path.lstat()
+    if stat.S_ISLNK(found.st_mode) or found.st_mode & 0o006 == 0o006:
+        return True
+    return found.st_mode & 0o060 == 0o060 and found.st_gid in groups_of(user)

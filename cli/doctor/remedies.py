@@ -1,0 +1,162 @@
+"""What to type where the node itself refuses to go on, by the code of the refusal.
+
+The catalogue says for people what to do. Here is the same for this very folder, as far as the refusal names enough: its
+file, line and key stand at the beginning of what it says.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from consilium.cli.doctor.examined import Examined
+from consilium.cli.doctor.finding import Finding
+from consilium.cli.doctor.machine import SUDO_FOLDERS, name_of, program, words
+from consilium.config.addresses import GENESIS_FILE
+from consilium.ledger.errors import Refused
+from consilium.ledger.genesis import Genesis
+from consilium.node.app.startup import PASSPHRASE_VARIABLE
+from consilium.node.membership.genesis.ceremony import read_genesis
+from consilium.node.stores.disk import CHAIN_FOLDER, FOLDERS, PROMISE_FOLDER
+from consilium.runtime.clock import CLOCK_VARIABLE
+from consilium.runtime.files import names_in
+from consilium.testkit.cluster.folder import PASSPHRASE_FILE
+
+_FILE: Final = re.compile(r"(?P<file>/.*?): ")
+_KEY: Final = re.compile(r"/.*?: line \d+: \[(?P<section>\w+)\] (?P<key>\w+)")
+_LINE: Final = re.compile(r"(?P<file>/.*?): .*\bline (?P<line>\d+)\b")
+_EMPTY: Final = re.compile(r"; (?P<folder>/.*) is empty, as it is while its disk is not mounted$")
+_VARIABLE: Final = re.compile(r"environment: (?P<variable>\w+): ")
+
+
+def found(node: Examined, refusal: Refused) -> Finding:
+    """A refusal as a finding."""
+    mend = _BY_CODE.get(refusal.code)
+    return Finding(refusal.code, refusal.detail, "" if mend is None else mend(node, refusal.detail))
+
+
+def _private(node: Examined, detail: str) -> str:
+    told = _FILE.match(detail)
+    return words(["chmod", "600", told["file"]]) if told else ""
+
+
+def _default(node: Examined, detail: str) -> str:
+    """Without the line or the variable, the default holds."""
+    if told := _VARIABLE.match(detail):
+        return f"unset {told['variable']}"
+    if told := _KEY.match(detail):
+        return words(["consilium", "node", "set", node.folder, f"{told['section']}.{told['key']}="])
+    return _without_line(node, detail)
+
+
+def _without_line(node: Examined, detail: str) -> str:
+    told = _LINE.match(detail)
+    return words(["sed", "-i.bak", f"{told['line']}s/^/# /", told["file"]]) if told else ""
+
+
+def _mount(node: Examined, detail: str) -> str:
+    """The disk that the system's own table has for a folder that is empty."""
+    told = _EMPTY.search(detail)
+    listed = [line.split()[1:2] for line in node.machine.disks().splitlines() if not line.startswith("#")]
+    if told and [told["folder"]] in listed:
+        return node.machine.as_root(words(["mount", told["folder"]]))
+    return ""
+
+
+def _resync(node: Examined, detail: str) -> str:
+    """Chain and promise can begin anew; nobody can be asked for the rest. What lies on a disk that is not mounted must
+    not."""
+    if _EMPTY.search(detail):
+        return _mount(node, detail)
+    own = [str(node.config.data_dir / name) for name in (CHAIN_FOLDER, PROMISE_FOLDER)]
+    return words(["consilium", "node", "resync", node.folder]) if detail.startswith(tuple(own)) else ""
+
+
+def _elsewhere(node: Examined, detail: str) -> str:
+    """One store of several is lost; or all are where the configuration does not look for them, in a folder beside."""
+    if _EMPTY.search(detail) and (mend := _mount(node, detail)):
+        return mend
+    if {*FOLDERS} & {*names_in(node.config.data_dir)}:
+        return _resync(node, detail.removeprefix("no store in "))
+    for folder in sorted(path for path in node.config.folder.iterdir() if path.is_dir()):
+        if {*FOLDERS} <= {*names_in(folder)}:
+            return words(["consilium", "node", "set", node.folder, f"node.data_dir={folder.name}"])
+    return ""
+
+
+def _migrate(node: Examined, detail: str) -> str:
+    return words(["consilium", "node", "migrate", node.folder])
+
+
+def _own_genesis(node: Examined, detail: str) -> str:
+    """A copy of the network's genesis, where one lies near."""
+    target = node.config.genesis_path
+    for path, genesis in _genesis_files(node):
+        if node.key.public in genesis.validator_set:
+            if target.exists():
+                return words(["cp", path, target])
+            return words(["consilium", "node", "join", node.folder, "--genesis", path])
+    return ""
+
+
+def _genesis_files(node: Examined) -> Iterator[tuple[Path, Genesis]]:
+    here = node.config.folder
+    for path in (here.parent / GENESIS_FILE, *sorted(here.parent.glob(f"*/{GENESIS_FILE}"))):
+        if path != node.config.genesis_path and path.is_file():
+            try:
+                yield path, read_genesis(path)
+            except Refused:
+                continue
+
+
+def _missing(node: Examined, detail: str) -> str:
+    if PASSPHRASE_VARIABLE in detail:
+        if not (node.config.folder / PASSPHRASE_FILE).exists():
+            return f"read -rs {PASSPHRASE_VARIABLE} && export {PASSPHRASE_VARIABLE}"
+        return words(
+            ["consilium", "node", "set", node.folder, f"custodian.passphrase_file={PASSPHRASE_FILE}"]
+        )
+    return _own_genesis(node, detail) if detail.startswith(f"{node.config.genesis_path}: ") else ""
+
+
+def _as_owner(node: Examined, detail: str) -> str:
+    """To ask again as whom the files belong to. What lies in a closed folder cannot even be looked at."""
+    path = Path(detail.partition(": ")[0])
+    while path != path.parent:
+        with suppress(OSError):
+            owner = node.machine.user_of(path)
+            if owner != node.machine.user:
+                return words(
+                    ["sudo", "-u", name_of(owner), program(SUDO_FOLDERS), "doctor", node.folder.absolute()]
+                )
+            return ""
+        path = path.parent
+    return ""
+
+
+def _real_time(node: Examined, detail: str) -> str:
+    return f"unset {CLOCK_VARIABLE}"
+
+
+_BY_CODE: Final[Mapping[str, Callable[[Examined, str], str]]] = {
+    "clock.malformed": _real_time,
+    "clock.other_network": _real_time,
+    "clock.real_network": _real_time,
+    "config.insecure_file": _private,
+    "config.invalid_value": _default,
+    "config.malformed": _without_line,
+    "config.missing": _missing,
+    "config.unknown_key": _default,
+    "config.unreadable": _as_owner,
+    "genesis.malformed": _own_genesis,
+    "promise.corrupt": _resync,
+    "promise.missing": _resync,
+    "store.corrupt": _resync,
+    "store.missing": _elsewhere,
+    "store.no_rights": _as_owner,
+    "store.older_format": _migrate,
+    "store.wrong_chain": _own_genesis,
+}

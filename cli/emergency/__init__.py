@@ -1,0 +1,1 @@
+"""Commands for break-glass access and emergency summaries."""

@@ -1,0 +1,281 @@
+"""`consilium summaries`: sealed emergency summaries, for when no quorum answers."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+import typer
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import identifier, identity_id, open_wallet
+from consilium.appkit.cli.key_files import unless_refused, write_secrets
+from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.signing import Made, anybody, committed, institution, signed
+from consilium.cli.context.nodes import Target, target
+from consilium.cli.emergency.commands import Reason
+from consilium.client.operations.consent import summaries
+from consilium.client.operations.consent.summaries import Given, Person
+from consilium.client.rpc.values import Hex32, Hex64
+from consilium.client.session import Session
+from consilium.client.user_files import SECRET_MODE, read_bounded, read_json, require_free, write_new
+from consilium.client.wallet import Wallet
+from consilium.ledger import codec
+
+SUMMARY_BYTES_MAX = 512 * 1024
+SHARE_BYTES_MAX = 4_096
+
+app = group()
+
+_licence = identifier("a credential's id")
+
+InstitutionOption = Annotated[
+    bytes,
+    typer.Option(
+        "--institution",
+        metavar="ID",
+        parser=identity_id,
+        help="Who may open it in an emergency.",
+        show_default=False,
+    ),
+]
+
+
+class CopyFile(msgspec.Struct, frozen=True):
+    """The entry of the institution's log, as the two who opened keep it."""
+
+    entry: bytes
+    institution_key: Hex32
+    signature: Hex64
+
+
+@app.command(
+    "key",
+    epilog=example("consilium summaries key --node demo/node-0 --holder 9f3e… --holder 5b0c… --out shares"),
+)
+@signed(by=institution)
+async def key(
+    session: Session,
+    report: Report,
+    holders: Annotated[
+        list[bytes],
+        typer.Option(
+            "--holder",
+            metavar="ID",
+            parser=identity_id,
+            help="An employed practitioner; twice at least.",
+            show_default=False,
+        ),
+    ],
+    folder: Annotated[
+        Path, typer.Option("--out", metavar="DIR", help="Where the shares go.", show_default=False)
+    ],
+) -> Answer:
+    """Make the emergency key of the node's institution: any two of the holders open summaries together.
+
+    Each holder gets a file of the folder, sealed to the holder's wallet: no other copy is kept.
+    """
+    with unless_refused(report, {"folder": str(folder)}) as written:
+
+        def keep(made: bytes, parcels: Mapping[bytes, bytes]) -> None:
+            named = {f"{made.hex()[:8]}-{holder.hex()}.share": parcel for holder, parcel in parcels.items()}
+            written.extend(write_secrets(folder, named))
+
+        made, parcels, done = await summaries.make_key(session, holders, keep)
+    return Answer(
+        {
+            "folder": str(folder),
+            "key": made.hex(),
+            "holders": [one.hex() for one in parcels],
+            **committed(done),
+        },
+        f"emergency key {made.hex()}: {len(parcels)} shares in {folder}",
+    )
+
+
+def _payload(
+    file: Annotated[
+        Path, typer.Argument(metavar="FILE", help="The summary, such as a FHIR IPS.", show_default=False)
+    ],
+) -> bytes:
+    return read_bounded(file, SUMMARY_BYTES_MAX)
+
+
+@app.command(
+    "place",
+    epilog=example(
+        "consilium summaries place ips.json --node demo/node-1 --wallet ada.wallet --institution 77a1… --at demo/node-0"
+    ),
+)
+@signed(by=anybody)
+async def place(
+    session: Session,
+    payload: Annotated[bytes, Made(_payload)],
+    institution: InstitutionOption,
+    at: Annotated[
+        Target,
+        typer.Option(
+            "--at", metavar="DIR|URL", parser=target, help="That institution's node.", show_default=False
+        ),
+    ],
+    patient: Annotated[
+        bytes | None,
+        typer.Option(
+            "--patient",
+            metavar="ID",
+            parser=identity_id,
+            show_default="who signs",
+            help="Whose, where another signs.",
+        ),
+    ] = None,
+) -> Answer:
+    """Seal a summary to an institution's emergency key, place it on the chain, hand it to that institution's node.
+
+    By the patient, a guardian or the manager. It replaces the one that was there.
+    """
+    async with at.connect() as (vault, _):
+        made, done = await summaries.place(session, institution, payload, vault, patient=patient)
+    return Answer(
+        {"institution": institution.hex(), "summary": made.hex(), **committed(done)},
+        f"summary {made.hex()} is with {institution.hex()}",
+    )
+
+
+@app.command(
+    "withdraw",
+    epilog=example(
+        "consilium summaries withdraw --node demo/node-1 --wallet ada.wallet --patient 5b0c… --institution 77a1…"
+    ),
+)
+@signed(by=anybody)
+async def withdraw(session: Session, patient: options.Patient, institution: InstitutionOption) -> Answer:
+    """End a summary, as who may place one, or as the institution: its node removes it."""
+    done = await summaries.withdraw(session, patient, institution)
+    return Answer(
+        {"patient": patient.hex(), **committed(done)},
+        f"there is no summary of {patient.hex()} at {institution.hex()} any more",
+    )
+
+
+def _free_for_two(text: str) -> Path:
+    out = Path(text)
+    require_free(out, _copy_beside(out))
+    return out
+
+
+def _copy_beside(out: Path) -> Path:
+    return out.with_name(f"{out.name}.opening")
+
+
+def _persons(
+    wallet_file: options.Wallet,
+    share: Annotated[
+        Path, typer.Option("--share", metavar="FILE", help="The first's share.", show_default=False)
+    ],
+    licence: Annotated[
+        bytes,
+        typer.Option(
+            "--licence", metavar="ID", parser=_licence, help="The first's licence.", show_default=False
+        ),
+    ],
+    second_wallet: Annotated[
+        Path, typer.Option("--second-wallet", metavar="FILE", help="The second's.", show_default=False)
+    ],
+    second_share: Annotated[
+        Path, typer.Option("--second-share", metavar="FILE", help="The second's.", show_default=False)
+    ],
+    second_licence: Annotated[
+        bytes,
+        typer.Option(
+            "--second-licence", metavar="ID", parser=_licence, help="The second's.", show_default=False
+        ),
+    ],
+    speaks_for: options.As = None,
+    second_as: options.SecondAs = None,
+    passphrase_file: options.PassphraseFile = None,
+    second_passphrase_file: options.SecondPassphraseFile = None,
+) -> tuple[Person, Person]:
+    def person(wallet: Wallet, who: bytes | None, licence: bytes, share: Path) -> Person:
+        return Person(wallet, who or wallet.identity, licence, read_bounded(share, SHARE_BYTES_MAX))
+
+    return (
+        person(open_wallet(wallet_file, passphrase_file), speaks_for, licence, share),
+        person(open_wallet(second_wallet, second_passphrase_file), second_as, second_licence, second_share),
+    )
+
+
+@app.command(
+    "open",
+    epilog=example(
+        "consilium summaries open --node demo/node-0 --patient 5b0c… --reason danger-to-life "
+        "--wallet lee.wallet --share lee.share --licence 77a1… "
+        "--second-wallet kim.wallet --second-share kim.share --second-licence 3f20… --out ada.summary"
+    ),
+)
+@signed(by=institution)
+async def open_(
+    session: Session,
+    report: Report,
+    patient: options.Patient,
+    reason: Annotated[Reason, typer.Option("--reason", help="Why.", show_default=False)],
+    persons: Annotated[tuple[Person, Person], Made(_persons)],
+    out: Annotated[
+        Path,
+        typer.Option(
+            "--out",
+            metavar="FILE",
+            parser=_free_for_two,
+            help="Where the summary goes.",
+            show_default=False,
+        ),
+    ],
+) -> Answer:
+    """Open a patient's summary while no quorum answers: two holders, at the institution's own node.
+
+    The node writes its log first, and reports it when blocks come again. A copy of the entry goes to FILE.opening:
+    keep it, either of the two can report it too.
+    """
+    opened = await summaries.open_offline(
+        session.rpc, session.chain_id, session.identity, patient, reason.value, persons, session.clock_ms
+    )
+    entry, copy = opened.given.entry, _copy_beside(out)
+    told = {"emergency": entry.glass.hex(), "sequence": entry.sequence, "opened_ms": entry.opened_ms}
+    report.stands(told)
+    kept = {
+        "entry": codec.encode(entry),
+        "institution_key": opened.given.institution_key.hex(),
+        "signature": opened.given.signature.hex(),
+    }
+    write_new(copy, msgspec.json.encode(kept), SECRET_MODE)
+    write_new(out, opened.payload, SECRET_MODE)
+    return Answer(
+        {"file": str(out), "copy": str(copy), **told},
+        f"{out}; opening {entry.sequence} of the log, to be reported: {copy}",
+    )
+
+
+def _copied(
+    copy: Annotated[
+        Path, typer.Argument(metavar="OPENING", help="The copy of the entry.", show_default=False)
+    ],
+) -> Given:
+    given = read_json(copy, CopyFile)
+    return Given(b"", summaries.entry_from(given.entry), bytes(given.institution_key), bytes(given.signature))
+
+
+@app.command(
+    "report",
+    epilog=example("consilium summaries report ada.summary.opening --node demo/node-1 --wallet lee.wallet"),
+)
+@signed(by=anybody)
+async def report_(session: Session, given: Annotated[Given, Made(_copied)]) -> Answer:
+    """Report an opening from the copy, as one of the two. The institution's node does it by itself."""
+    seen_ms = max(given.entry.opened_ms, await session.tip_ms())
+    done = await summaries.report(session, given, seen_ms)
+    return Answer(
+        {"emergency": given.entry.glass.hex(), **committed(done)},
+        f"opening {given.entry.sequence} is on the chain",
+    )

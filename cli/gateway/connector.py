@@ -1,0 +1,204 @@
+"""`consilium gateway follow`: the hospital's own FHIR server feeds the network."""
+
+from __future__ import annotations
+
+import json
+import ssl
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any, Final
+
+import typer
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.output import Answer, example, reporting, table
+from consilium.appkit.cli.timestamps import when
+from consilium.cli.context.custodians import custodian_targets
+from consilium.cli.context.nodes import node_config, target, wallet_of
+from consilium.config.institution_wallet import InstitutionWallet
+from consilium.config.sections import FollowSection
+from consilium.ledger.errors import Refused
+from consilium.node.membership.genesis import ceremony
+
+if TYPE_CHECKING:
+    from consilium.config.loader import Config
+    from consilium.gateway.connector.source import Source
+
+EPILOG: Final = example(
+    "consilium gateway follow https://ehr.st-anna.example/fhir --node demo/node-0",
+    "consilium gateway follow --node demo/node-0 --status",
+    "consilium gateway follow --node demo/node-0 --new-key follow.jwk",
+)
+
+
+def follow(
+    node: Annotated[
+        Path,
+        typer.Option(
+            "--node", metavar="DIR", envvar="CONSILIUM_NODE", help="The node's folder.", show_default=False
+        ),
+    ],
+    url: Annotated[
+        str,
+        typer.Argument(metavar="[URL]", help="The server's address.", show_default="`url` in `[follow]`"),
+    ] = "",
+    client_id: Annotated[
+        str, typer.Option("--client-id", metavar="ID", help="What we are called there.", show_default=False)
+    ] = "",
+    key: Annotated[
+        Path | None,
+        typer.Option(
+            "--key", metavar="FILE", help="Our private key there, as JWK or PEM.", show_default=False
+        ),
+    ] = None,
+    group: Annotated[
+        str,
+        typer.Option(
+            "--group",
+            metavar="Group/ID",
+            help="Take in this Group's patients alone.",
+            show_default=False,
+        ),
+    ] = "",
+    opted_out: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--opted-out",
+            metavar="Group/ID",
+            help="A Group or List of patients who stay out. May be repeated.",
+            show_default=False,
+        ),
+    ] = None,
+    custodian: options.Custodian = None,
+    once: Annotated[bool, typer.Option("--once", help="End when what is there now is recorded.")] = False,
+    confirm_gone: Annotated[
+        bool, typer.Option("--confirm-gone", help="What the server lacks was deleted, however much it is.")
+    ] = False,
+    status: Annotated[bool, typer.Option("--status", help="Show how it goes, and end.")] = False,
+    new_key: Annotated[
+        Path | None,
+        typer.Option(
+            "--new-key",
+            metavar="FILE",
+            help="Make a key in a new file, show what the server is to know of it, and end.",
+            show_default=False,
+        ),
+    ] = None,
+    as_json: options.Json = False,
+) -> None:
+    """Take what is recorded, corrected and deleted on the hospital's own FHIR server into the network, for ever.
+
+    It goes on where it was, and takes nothing twice. `[follow]` in the node's configuration has the same and more.
+    """
+    with reporting(as_json, is_look_up=status) as report:
+        if new_key is not None:
+            report.answer(_made(new_key))
+            return
+        chosen = target(str(node)) if not status else None
+        config = node_config(node) if chosen is None or chosen.config is None else chosen.config
+        if chosen is None:
+            report.answer(_status(config))
+            return
+        source, tls = _source(config, url, client_id, key, group, opted_out)
+
+        from consilium.gateway.app import connector_process
+        from consilium.gateway.app.sidecar import Beside
+
+        beside = Beside(
+            config,
+            ceremony.read_genesis(config.genesis_path),
+            InstitutionWallet.of(config, wallet_of),
+            chosen,
+            custodian_targets(custodian, chosen),
+        )
+        changed = connector_process.follow(beside, source, tls=tls, is_once=once, is_confirmed=confirm_gone)
+        if once:
+            report.answer(
+                Answer({"url": source.base, "changed": changed}, f"changed since the last time: {changed}")
+            )
+
+
+def _source(
+    config: Config, url: str, client_id: str, key: Path | None, group: str, opted_out: list[str] | None
+) -> tuple[Source, ssl.SSLContext | None]:
+    """Combine the options with `[follow]`, which applies unless its `url` names another server.
+
+    Raises:
+        Refused: `config.*`, or `following.bad_source`, also if a configured patient list would be ignored.
+    """
+    from consilium.gateway.connector import keys
+    from consilium.gateway.connector.source import Source
+
+    section = config.follow
+    if url and section.url and url.rstrip("/") != section.url.rstrip("/"):
+        for setting, given in (("opted_out", opted_out), ("group", group)):
+            if getattr(section, setting) and not given:
+                raise Refused(
+                    "following.bad_source",
+                    f"`{setting}` in `[follow]` applies to {section.url}, not to {url}: omit the address, or give "
+                    f"--{setting.replace('_', '-')}, or set CONSILIUM_FOLLOW_{setting.upper()} to an empty value if "
+                    "this server has no such list",
+                )
+        section = FollowSection()
+    if not (url or section.url):
+        raise Refused("following.bad_source", "give the server's address, or name it as `url` in `[follow]`")
+    key_path = key or (config.folder / section.key_file if section.key_file else None)
+    source = Source(
+        url=section.url or url,
+        client_id=client_id or section.client_id,
+        key=None if key_path is None else keys.read(key_path),
+        token_url=section.token_url,
+        scope=section.scope,
+        hosts=tuple(section.hosts),
+        group=group or section.group,
+        opted_out=tuple(dict.fromkeys([*section.opted_out, *(opted_out or ())])),
+        types=tuple(section.types),
+        by=section.by,
+        every_s=section.every_s,
+    )
+    if not section.ca_file:
+        return source, None
+    path = config.folder / section.ca_file
+    try:
+        return source, ssl.create_default_context(cafile=path)
+    except (OSError, ssl.SSLError) as error:
+        raise Refused("following.bad_source", f"{path}: {error}") from None
+
+
+def _made(path: Path) -> Answer:
+    from consilium.gateway.connector import keys
+
+    try:
+        told = keys.public_set(keys.make(path))
+    except FileExistsError:
+        raise Refused(
+            "following.bad_source", f"{path} is there already: a key is never overwritten"
+        ) from None
+    except OSError as error:
+        raise Refused("following.bad_source", f"{path}: {error.strerror}") from None
+    return Answer(told, json.dumps(told, indent=1))
+
+
+def _status(config: Config) -> Answer:
+    """How it goes with each server that was ever followed from here."""
+    from consilium.gateway.connector.status import statuses
+
+    found = statuses(config.data_dir)
+    rows = [(name, value) for one in found for name, value in _lines(one)]
+    return Answer(found, table(f"FHIR servers that are followed: {len(found)}", ("what", ""), rows))
+
+
+def _lines(one: dict[str, Any]) -> Iterator[tuple[str, str]]:
+    resources, trouble = one["resources"], one.get("trouble")
+    yield "server", one.get("url", "")
+    yield "follows", "yes" if one["runs"] else "no: start `consilium gateway follow`"
+    yield "read to the end", when(one["round_ms"]) if one.get("round_ms") else "not yet"
+    if trouble:
+        again = f"; again at {when(trouble['again_ms'])}" if one["runs"] else ""
+        yield "waits", f"{trouble['code']}: {trouble['detail']}, since {when(trouble['since_ms'])}{again}"
+    yield "resources", ", ".join(f"{fate} {count}" for fate, count in resources.items()) or "none"
+    for what in ("types_left_out", "left_out"):
+        for name, why in one.get(what, {}).items():
+            yield "left out", f"{name}: {why}"
+    for old, kept in one.get("merged", {}).items():
+        yield "merged", f"{old} is {kept} by now"

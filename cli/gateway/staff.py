@@ -1,0 +1,102 @@
+"""`consilium gateway staff`: which practitioner somebody is whom the hospital's login names."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import closing
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import identity_id
+from consilium.appkit.cli.nodes import Node, folder_of
+from consilium.appkit.cli.output import Answer, example, reporting, table
+from consilium.appkit.cli.signing import institution, signed
+from consilium.cli.context.nodes import node_config
+from consilium.cli.gateway.clients import NodeFolder
+from consilium.cli.identity.staff import note_name
+from consilium.client.session import Session
+from consilium.contracts.people import identity
+from consilium.gateway.core.settings import FOLDER
+from consilium.gateway.smart.store import STORE_FILE, Person, Store
+from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_ms
+
+app = group()
+
+SubjectArgument = Annotated[
+    str,
+    typer.Argument(metavar="SUBJECT", help="What the hospital's login calls them.", show_default=False),
+]
+
+
+def _folder(node: Path) -> Path:
+    return node_config(node).data_dir / FOLDER
+
+
+@app.command("add", epilog=example("consilium gateway staff add grace 9f3e… --node demo/node-1"))
+@signed(by=institution)
+async def add(
+    session: Session,
+    chosen: Node,
+    subject: SubjectArgument,
+    practitioner: Annotated[
+        bytes,
+        typer.Argument(
+            metavar="ID",
+            parser=identity_id,
+            help="The practitioner, whom the institution enrolled.",
+            show_default=False,
+        ),
+    ],
+    name: Annotated[str, typer.Option("--name", help="What people call them.", show_default=False)] = "",
+) -> Answer:
+    """Say which practitioner somebody is who logs in at the FHIR endpoint. What was said before no longer holds."""
+    known = await session.identity_of(practitioner)
+    if known.kind != identity.PRACTITIONER or known.sponsor != session.identity:
+        raise Refused("identity.not_the_sponsor", practitioner.hex())
+    folder = folder_of(chosen)
+    if folder is None:
+        raise Refused("cli.bad_value", "give the node's folder: the endpoint's staff is named there")
+
+    def put() -> None:
+        with closing(Store(_folder(folder), wall_ms)) as store:
+            store.put_person(Person(subject, practitioner, name))
+        if name:
+            note_name(chosen, practitioner, name)
+
+    await asyncio.to_thread(put)
+    return Answer(
+        {"subject": subject, "practitioner": practitioner.hex()}, f"{subject} is {practitioner.hex()}"
+    )
+
+
+@app.command("list", epilog=example("consilium gateway staff list --node demo/node-1"))
+def list_(node: NodeFolder, as_json: options.Json = False) -> None:
+    """List who logs in at a node's FHIR endpoint, and which practitioners they are."""
+    with reporting(as_json, is_look_up=True) as report:
+        folder, people = _folder(node), []
+        if (folder / STORE_FILE).exists():
+            with closing(Store(folder, wall_ms)) as store:
+                people = store.people()
+        value = [
+            {"subject": one.subject, "practitioner": one.practitioner.hex(), "name": one.name}
+            for one in people
+        ]
+        rows = [(one.subject, one.practitioner.hex(), one.name) for one in people]
+        report.answer(
+            Answer(value, table(f"{len(people)} people", ("subject", "practitioner", "name"), rows))
+        )
+
+
+@app.command("remove", epilog=example("consilium gateway staff remove grace --node demo/node-1"))
+def remove(subject: SubjectArgument, node: NodeFolder, as_json: options.Json = False) -> None:
+    """Let somebody log in no more, and end their tokens. `consilium staff suspend` stops them everywhere."""
+    with reporting(as_json) as report:
+        with closing(Store(_folder(node), wall_ms)) as store:
+            if not store.forget_person(subject):
+                raise Refused("smart.unknown_person", f"the endpoint knows nobody called {subject}")
+        report.answer(Answer({"subject": subject}, f"{subject} logs in no more"))

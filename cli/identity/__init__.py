@@ -1,0 +1,1 @@
+"""Commands for wallets, credentials, staff and teams."""

@@ -1,0 +1,82 @@
+"""`consilium attestation`: second signatures, on another computer than the sender's."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import open_wallet
+from consilium.appkit.cli.output import Answer, example, reporting
+from consilium.appkit.cli.signing import Made, anybody, committed, signed
+from consilium.client.format_version import with_unknown
+from consilium.client.operations.identity import attestation
+from consilium.client.operations.identity.attestation import Draft
+from consilium.client.session import Session
+from consilium.client.user_files import write_over
+from consilium.runtime.edited_files import read_edited
+
+app = group()
+
+
+DraftArgument = Annotated[
+    Path, typer.Argument(metavar="DRAFT", help="The file that --draft wrote.", show_default=False)
+]
+
+
+def _raw(draft_file: Path) -> bytes:
+    return read_edited(draft_file, attestation.DRAFT_BYTES_MAX)
+
+
+def _read(draft_file: DraftArgument) -> Draft:
+    return attestation.draft_from_json(_raw(draft_file))
+
+
+def _value(draft: Draft) -> dict[str, Any]:
+    signed = draft.attestation
+    return {
+        "operation": draft.operation,
+        "sender": bytes(draft.sender).hex(),
+        "signed_by": None if signed is None else bytes(signed.identity).hex(),
+        "words": attestation.describe_draft(draft),
+    }
+
+
+@app.command("show", epilog=example("consilium attestation show mandate.draft"))
+def show(draft_file: DraftArgument, as_json: options.Json = False) -> None:
+    """Show in words what a draft would do, who sends it and who signed beside. Needs no node."""
+    with reporting(as_json) as report:
+        value = _value(_read(draft_file))
+        report.answer(Answer(value, "\n".join(value["words"])))
+
+
+@app.command("sign", epilog=example("consilium attestation sign mandate.draft --wallet court.wallet"))
+def sign(
+    draft_file: DraftArgument,
+    wallet_file: options.Wallet,
+    speaks_for: options.As = None,
+    passphrase_file: options.PassphraseFile = None,
+    as_json: options.Json = False,
+) -> None:
+    """Put the second signature into a draft, as a witness, second person or countersigner. Read it first: `show`."""
+    with reporting(as_json) as report:
+        raw = _raw(draft_file)
+        draft = attestation.draft_from_json(raw)
+        signed = attestation.sign_draft(draft, open_wallet(wallet_file, passphrase_file), speaks_for)
+        write_over(draft_file, with_unknown(raw, attestation.draft_to_json(signed)))
+        value = {"file": str(draft_file), **_value(signed)}
+        report.answer(Answer(value, "\n".join([*value["words"], f"{draft_file} is signed"])))
+
+
+@app.command("submit", epilog=example("consilium attestation submit mandate.draft --node demo/node-3"))
+@signed(by=anybody)
+async def submit(session: Session, draft: Annotated[Draft, Made(_read)]) -> Answer:
+    """Submit a draft that was signed beside, as its sender."""
+    done = await attestation.submit_draft(session, draft)
+    return Answer(
+        {**committed(done), "operation": draft.operation},
+        f"{draft.operation} is committed, at height {done.height}",
+    )

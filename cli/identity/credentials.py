@@ -1,0 +1,202 @@
+"""`consilium credentials`: what accredited institutions say about others, and take back."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from pathlib import Path
+from typing import Annotated, NamedTuple
+
+import msgspec
+import typer
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import identifier, identity_id, open_wallet, when
+from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.signing import Made, committed, institution, person, signed, unsigned
+from consilium.client.operations.network import credentials as credentialing
+from consilium.client.operations.network.credentials import Holder
+from consilium.client.rpc.values import Hex16, Hex32, Hex64
+from consilium.client.session import Session, new_id
+from consilium.client.user_files import read_json, write_json
+from consilium.client.wallet import Wallet
+from consilium.contracts.people.credentials import CREDENTIALS
+from consilium.ledger.errors import Refused
+
+app = group()
+
+CredentialArgument = Annotated[
+    bytes,
+    typer.Argument(
+        metavar="CREDENTIAL",
+        parser=identifier("a credential's id"),
+        help="The credential's id.",
+        show_default=False,
+    ),
+]
+
+
+SubjectOption = Annotated[
+    bytes,
+    typer.Option(
+        "--subject", metavar="ID", parser=identity_id, help="Of whom it speaks.", show_default=False
+    ),
+]
+
+
+class Kind(StrEnum):
+    """What a credential says."""
+
+    licence = "licence"
+    part2 = "part2"
+    auditor = "auditor"
+
+
+class ProofFile(msgspec.Struct, frozen=True):
+    """What a holder signed, as a file."""
+
+    credential: Hex16
+    issuer: Hex16
+    subject: Hex16
+    holder: Hex32
+    proof: Hex64
+
+
+class Bound(NamedTuple):
+    """To whose key a credential is bound: somebody here, or who signed for it elsewhere, and as which credential."""
+
+    holder: Wallet | Holder
+    credential: bytes | None = None
+
+
+def _bound(
+    subject: SubjectOption,
+    holder_wallet: Annotated[
+        Path | None,
+        typer.Option(
+            "--holder-wallet",
+            metavar="FILE",
+            show_default=False,
+            help="Bind it to this wallet's key: the person is here, and types the passphrase.",
+        ),
+    ] = None,
+    proof_file: Annotated[
+        Path | None,
+        typer.Option(
+            "--proof", metavar="FILE", show_default=False, help="Bind it to the key that signed this file."
+        ),
+    ] = None,
+    holder_passphrase_file: Annotated[
+        Path | None,
+        typer.Option(
+            "--holder-passphrase-file", metavar="FILE", show_default=False, help="As --passphrase-file."
+        ),
+    ] = None,
+) -> Bound | None:
+    if holder_wallet is not None and proof_file is not None:
+        raise typer.BadParameter("give --holder-wallet or --proof")
+    if holder_wallet is not None:
+        return Bound(open_wallet(holder_wallet, holder_passphrase_file))
+    if proof_file is None:
+        return None
+    given = read_json(proof_file, ProofFile)
+    if given.subject != subject:
+        raise Refused("cli.bad_value", f"{proof_file} was signed for {given.subject.hex()}")
+    return Bound(Holder(bytes(given.holder), bytes(given.proof)), bytes(given.credential))
+
+
+@app.command(
+    "issue",
+    epilog=example(
+        "consilium credentials issue --node demo/node-3 --subject 9f3e… --until 1y --holder-wallet lee.wallet",
+        "consilium credentials issue --node demo/node-3 --subject 9f3e… --until 1y --proof lee.proof",
+    ),
+)
+@signed(by=institution)
+async def issue(
+    session: Session,
+    subject: SubjectOption,
+    until: options.Until,
+    bound: Annotated[Bound | None, Made(_bound)],
+    kind: Annotated[Kind, typer.Option("--kind", help="What it says.")] = Kind.licence,
+) -> Answer:
+    """Issue a credential, as the node's institution, which must be an issuer and not the subject's employer.
+
+    A licence that is to break a glass must be bound to a key in the person's own hand: check who stands before you.
+    """
+    holder, known_as = (None, None) if bound is None else bound
+    credential, done = await credentialing.issue(
+        session, subject, kind.value, until, holder=holder, identifier=known_as
+    )
+    return Answer(
+        {
+            "credential": credential.hex(),
+            **committed(done),
+            "subject": subject.hex(),
+            "kind": kind.value,
+            "bound": bound is not None,
+        },
+        f"{kind.value} {credential.hex()} of {subject.hex()} until {when(until)}",
+    )
+
+
+@app.command(
+    "prove",
+    epilog=example(
+        "consilium credentials prove --node demo/node-0 --issuer 77a1… --wallet lee.wallet --out lee.proof"
+    ),
+)
+@signed(by=person)
+async def prove(
+    session: Session,
+    issuer: Annotated[
+        bytes,
+        typer.Option(
+            "--issuer", metavar="ID", parser=identity_id, help="Who is to issue it.", show_default=False
+        ),
+    ],
+    out: Annotated[Path, typer.Option("--out", metavar="FILE", help="Where it goes.", show_default=False)],
+) -> Answer:
+    """Sign for a credential to come, with the key that it is to be bound to, and hand the file to its issuer."""
+    credential, subject = new_id(), session.identity
+    made = credentialing.prove_holder(session.chain_id, issuer, credential, session.wallet, subject)
+    proof = {
+        "credential": credential.hex(),
+        "issuer": issuer.hex(),
+        "subject": subject.hex(),
+        "holder": made.key.hex(),
+        "proof": made.proof.hex(),
+    }
+    write_json(out, proof)
+    return Answer({"file": str(out), **proof}, f"{out}: hand it to {issuer.hex()}")
+
+
+@app.command("revoke", epilog=example("consilium credentials revoke 5b0c… --node demo/node-3"))
+@signed(by=institution)
+async def revoke(session: Session, credential: CredentialArgument) -> Answer:
+    """Take a credential back, as the node's institution, which issued it: from then on it is worth nothing."""
+    done = await credentialing.revoke(session, credential)
+    return Answer(
+        {"credential": credential.hex(), **committed(done)},
+        f"credential {credential.hex()} is revoked, at height {done.height}",
+    )
+
+
+@app.command("show", epilog=example("consilium credentials show 5b0c… --node demo/node-0"))
+@unsigned
+async def show(session: Session, credential: CredentialArgument) -> Answer:
+    """Show a credential: who issued it to whom, until when, to which key it is bound, whether it was revoked."""
+    found = await session.state(CREDENTIALS, credential)
+    if found is None:
+        raise Refused("credential.unknown", credential.hex())
+    value = {
+        "credential": credential.hex(),
+        "kind": found.kind,
+        "issuer": found.issuer.hex(),
+        "subject": found.subject.hex(),
+        "issued_ms": found.issued_ms,
+        "not_after_ms": found.not_after,
+        "revoked_ms": found.revoked_ms,
+        "holder": None if found.holder is None else found.holder.hex(),
+    }
+    return Answer(value, table(credential.hex(), ("what", "value"), list(value.items())))

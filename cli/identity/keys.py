@@ -1,0 +1,516 @@
+"""`consilium keys`: wallets, enrolling their owners, and keys that change while the identity stays."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from enum import StrEnum
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+from rich.json import JSON
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import (
+    digits,
+    identifier,
+    identity_id,
+    open_wallet,
+    passphrase,
+    secret_words,
+    wall_ms,
+)
+from consilium.appkit.cli.nodes import Node
+from consilium.appkit.cli.output import Answer, Report, example, reporting, table
+from consilium.appkit.cli.signing import Made, Signer, anybody, committed, institution, signed, unsigned
+from consilium.cli.context.custodians import custodian_targets, custodians
+from consilium.cli.context.nodes import Target, node_config, target, wallet_passphrase
+from consilium.cli.identity.staff import note_name
+from consilium.client import wallet as wallets
+from consilium.client.operations.identity import identity
+from consilium.client.operations.records import epochs, records
+from consilium.client.session import RefusedByLedger, Session
+from consilium.client.wallet import Wallet
+from consilium.client.wallet.did import did_of_encryption_key
+from consilium.client.wallet.pseudonyms import Pseudonym, discover, institutions_of, pseudonym
+from consilium.client.wallet.recovery_words import Restored, restore as recover, words_of
+from consilium.config.layout import wallet_path
+from consilium.contracts.kernel.classes import NAMES
+from consilium.ledger.crypto import KEY_BYTES
+from consilium.ledger.errors import Refused
+from consilium.node.membership.keys.rotation import replace_signing_key
+from consilium.runtime.files import SECRET_MODE, write_atomically
+from consilium.runtime.hardening import NEW_VARIABLE
+
+app = group()
+
+
+class Role(StrEnum):
+    """What a wallet is used for."""
+
+    patient = "patient"
+    practitioner = "practitioner"
+    institution = "institution"
+    application = "application"
+
+
+@app.command("create", epilog=example("consilium keys create --out ada.wallet --role patient --label 'Ada'"))
+def create(
+    out: Annotated[
+        Path, typer.Option("--out", metavar="FILE", help="The new wallet's file.", show_default=False)
+    ],
+    role: Annotated[Role, typer.Option("--role", help="What it is used for.")] = Role.patient,
+    label: Annotated[
+        str,
+        typer.Option("--label", help="What its owner calls it; it stays inside.", show_default="the role"),
+    ] = "",
+    passphrase_file: options.PassphraseFile = None,
+    as_json: options.Json = False,
+) -> None:
+    """Make a wallet: an identity's keys, encrypted under a passphrase (Argon2id). Nothing is overwritten."""
+    with reporting(as_json) as report:
+        if out.exists():
+            raise Refused("wallet.exists", f"{out} exists")
+        secret = passphrase(passphrase_file, f"the new wallet {out}", confirm=True)
+        try:
+            wallet = Wallet.create(label or role.value, role.value)
+        except ValueError as error:
+            raise Refused("cli.bad_value", str(error)) from None
+        wallets.save(wallet, out, secret)
+        value = {"file": str(out), **_public(wallet)}
+        report.answer(Answer(value, table(str(out), ("what", "value"), list(value.items()))))
+
+
+@app.command("show", epilog=example("consilium keys show ada.wallet"))
+def show(
+    file: Annotated[Path, typer.Argument(metavar="FILE", help="The wallet.", show_default=False)],
+    passphrase_file: options.PassphraseFile = None,
+    as_json: options.Json = False,
+) -> None:
+    """Show a wallet's public side: its identity, its did:key, its public keys."""
+    with reporting(as_json) as report:
+        wallet = open_wallet(file, passphrase_file)
+        value = {"file": str(file), "label": wallet.label, "role": wallet.role, **_public(wallet)}
+        value["compartments"] = [
+            {"compartment": kept.compartment.hex(), "epoch": kept.epoch} for kept in wallet.compartments
+        ]
+        rows = [(name, item if isinstance(item, str) else len(item)) for name, item in value.items()]
+        report.answer(Answer(value, table(str(file), ("what", "value"), rows)))
+
+
+def _newcomer(wallet_file: options.Wallet, passphrase_file: options.PassphraseFile = None) -> Wallet:
+    return open_wallet(wallet_file, passphrase_file)
+
+
+@app.command(
+    "enrol",
+    epilog=example("consilium keys enrol --node demo/node-1 --wallet dr-lee.wallet --role practitioner"),
+)
+@signed(by=institution)
+async def enrol(
+    session: Session,
+    newcomer: Annotated[Wallet, Made(_newcomer)],
+    role: Annotated[
+        Role, typer.Option("--role", help="patient, practitioner or application.", show_default=False)
+    ],
+    name: Annotated[
+        str,
+        typer.Option(
+            "--name",
+            metavar="NAME",
+            help="What patients read of a practitioner, as by `consilium staff name`.",
+            show_default=False,
+        ),
+    ] = "",
+    *,
+    chosen: Node,
+) -> Answer:
+    """Enrol the owner of a wallet on the ledger, as the node's institution. Doing it again is no error."""
+    if name and role is not Role.practitioner:
+        raise Refused("cli.bad_value", "--name is for practitioners: nobody else has a name here")
+    if role is Role.institution:
+        raise Refused("contract.founding_only", "institutions are founded by the genesis")
+    who = (await records.enrol(session, role.value, newcomer)).hex()  # type: ignore[arg-type]
+    if name:
+        await asyncio.to_thread(note_name, chosen, newcomer.identity, name)
+    return Answer(
+        {"identity": who, "did": newcomer.did, "role": role.value},
+        f"{role.value} {who} is enrolled",
+    )
+
+
+@app.command(
+    "deliver",
+    epilog=example("consilium keys deliver --node demo/node-0 --wallet ada.wallet --custodian demo"),
+)
+def deliver(
+    node: options.Node,
+    wallet_file: options.Wallet,
+    custodian: options.Custodian = None,
+    speaks_for: options.As = None,
+    passphrase_file: options.PassphraseFile = None,
+    as_json: options.Json = False,
+) -> None:
+    """Hand custodians their shares of a patient's compartments, from the patient's wallet. Again is no error."""
+    with reporting(as_json) as report:
+        chosen = target(node)
+        targets = custodian_targets(custodian, chosen) or [chosen]
+        patient = open_wallet(wallet_file, passphrase_file)
+        whose = speaks_for or patient.identity
+        served = asyncio.run(_deliver(report, chosen, targets, custodian is not None, patient, whose))
+        said = f"{len(served)} custodians have the shares that are theirs"
+        report.answer(Answer(_served(whose, served), said))
+
+
+async def _deliver(
+    report: Report, chosen: Target, targets: Sequence[Target], named: bool, patient: Wallet, whose: bytes
+) -> list[bytes]:
+    served: list[bytes] = []
+    silent: list[Refused] = []
+    async with (
+        chosen.connect() as (rpc, genesis),
+        custodians(targets, named=named, silent=silent) as known,
+    ):
+        session = Session(rpc, genesis, patient, sender=whose)
+        for institution, custodian in {one.institution: one.rpc for one in known}.items():
+            await records.deliver_shares(session, patient, {institution: custodian})
+            served.append(institution)
+            report.stands(_served(whose, served))
+    if silent:
+        told = f"{silent[0].detail}; {len(served)} others have their shares"
+        raise Refused(silent[0].code, told)
+    return served
+
+
+def _served(patient: bytes, custodians: Sequence[bytes]) -> dict[str, Any]:
+    return {"patient": patient.hex(), "custodians": [one.hex() for one in custodians]}
+
+
+def _asked(
+    did: Annotated[
+        str | None,
+        typer.Option(
+            "--did",
+            metavar="DID",
+            show_default=False,
+            help="did:consilium:…, or the did:key of a signing key.",
+        ),
+    ] = None,
+    wallet_file: Annotated[
+        Path | None,
+        typer.Option(
+            "--wallet", metavar="FILE", show_default=False, help="In place of --did: whose wallet it is."
+        ),
+    ] = None,
+    passphrase_file: options.PassphraseFile = None,
+) -> str:
+    if did is not None and wallet_file is None:
+        return did
+    if wallet_file is not None and did is None:
+        return open_wallet(wallet_file, passphrase_file).did
+    raise Refused("cli.bad_value", "give --did or --wallet")
+
+
+@app.command("resolve", epilog=example("consilium keys resolve --node demo/node-0 --wallet ada.wallet"))
+@unsigned
+async def resolve(session: Session, did: Annotated[str, Made(_asked)]) -> Answer:
+    """Show the DID document of an identity: its keys in force, and what each is for."""
+    value = await session.rpc.resolve(did)
+    return Answer(value, JSON.from_data(value))
+
+
+def _owner(node: Node, wallet_file: options.Wallet, passphrase_file: options.PassphraseFile = None) -> Signer:
+    return Signer(open_wallet(wallet_file, passphrase_file))
+
+
+@app.command("classes", epilog=example("consilium keys classes --node demo/node-0 --wallet ada.wallet"))
+@signed(by=_owner)
+async def classes(session: Session) -> Answer:
+    """Show a patient's compartments by class: what only the patient's wallet tells."""
+    known = await records.class_map_from(session, session.wallet)
+    entries = sorted(known.entries, key=lambda one: one.class_code)
+    value = [{"class": NAMES[one.class_code], "compartment": one.compartment.hex()} for one in entries]
+    rows = [(one["class"], one["compartment"]) for one in value]
+    return Answer(value, table("Compartments", ("class", "compartment"), rows))
+
+
+@app.command("words", epilog=example("consilium keys words ada.wallet"))
+def words(
+    file: Annotated[Path, typer.Argument(metavar="FILE", help="The wallet.", show_default=False)],
+    passphrase_file: options.PassphraseFile = None,
+    as_json: options.Json = False,
+) -> None:
+    """Print a wallet's 24 recovery words, for paper. Whoever has them is the owner."""
+    with reporting(as_json) as report:
+        said = words_of(open_wallet(file, passphrase_file))
+        report.answer(Answer({"words": said}, said))
+
+
+@app.command(
+    "restore",
+    epilog=example("consilium keys restore --node demo/node-0 --words-file words.txt --out ada-again.wallet"),
+)
+def restore(
+    node: options.Node,
+    out: Annotated[
+        Path, typer.Option("--out", metavar="FILE", help="The new wallet's file.", show_default=False)
+    ],
+    words_file: Annotated[
+        Path | None,
+        typer.Option(
+            "--words-file",
+            metavar="FILE",
+            show_default=False,
+            help="The words, in a file of mode 0600. Else you are asked.",
+        ),
+    ] = None,
+    label: Annotated[str, typer.Option("--label", help="What its owner calls it.")] = "",
+    passphrase_file: options.PassphraseFile = None,
+    as_json: options.Json = False,
+) -> None:
+    """Make a wallet anew from its recovery words and the chain. Nothing is overwritten."""
+    with reporting(as_json) as report:
+        if out.exists():
+            raise Refused("wallet.exists", f"{out} exists")
+        said = secret_words(words_file)
+        secret = passphrase(passphrase_file, f"the new wallet {out}", confirm=True)
+        found, pseudonyms = asyncio.run(_restore(target(node), said, label))
+        wallets.save(found.wallet, out, secret)
+        value = {
+            "file": str(out),
+            **_public(found.wallet),
+            "enrolled": found.known,
+            "pseudonyms": [
+                {"institution": one.institution.hex(), "identity": one.wallet.identity.hex()}
+                for one in pseudonyms
+            ],
+        }
+        rows = [(name, item if isinstance(item, str) else str(item)) for name, item in value.items()]
+        report.answer(Answer(value, table(str(out), ("what", "value"), rows)))
+
+
+async def _restore(chosen: Target, said: str, label: str) -> tuple[Restored, list[Pseudonym]]:
+    async with chosen.connect() as (rpc, genesis):
+        found = await recover(rpc, said, label)
+        institutions = await institutions_of(rpc)
+        return found, await discover(rpc, found.wallet, genesis.chain_id, institutions)
+
+
+@app.command(
+    "pseudonym",
+    epilog=example("consilium keys pseudonym --node demo/node-1 --wallet ada.wallet --out ada-at-1.wallet"),
+)
+def as_pseudonym(
+    node: options.Node,
+    wallet_file: options.Wallet,
+    out: Annotated[
+        Path, typer.Option("--out", metavar="FILE", help="The pseudonym's file.", show_default=False)
+    ],
+    where: Annotated[
+        bytes | None,
+        typer.Option(
+            "--institution",
+            metavar="ID",
+            parser=identity_id,
+            show_default="the node's",
+            help="At which institution it is used.",
+        ),
+    ] = None,
+    passphrase_file: options.PassphraseFile = None,
+    as_json: options.Json = False,
+) -> None:
+    """Derive the wallet of the same person at one institution: an identity that nobody else can link to the others."""
+    with reporting(as_json) as report:
+        if out.exists():
+            raise Refused("wallet.exists", f"{out} exists")
+        chosen = target(node)
+        at = where or chosen.institution().identity
+        wallet = open_wallet(wallet_file, passphrase_file)
+        derived = pseudonym(wallet, asyncio.run(_chain_id(chosen)), at)
+        wallets.save(derived, out, passphrase(passphrase_file, f"the new wallet {out}", confirm=True))
+        value = {"file": str(out), "institution": at.hex(), **_public(derived)}
+        report.answer(Answer(value, table(str(out), ("what", "value"), list(value.items()))))
+
+
+async def _chain_id(chosen: Target) -> bytes:
+    async with chosen.connect() as (_, genesis):
+        return genesis.chain_id
+
+
+def _added(
+    new_wallet: Annotated[
+        Path,
+        typer.Option("--new-wallet", metavar="FILE", help="Whose key is added.", show_default=False),
+    ],
+    new_passphrase_file: Annotated[
+        Path | None,
+        typer.Option("--new-passphrase-file", metavar="FILE", show_default=False, help="Of the new wallet."),
+    ] = None,
+) -> Wallet:
+    return open_wallet(new_wallet, new_passphrase_file)
+
+
+@app.command(
+    "add",
+    epilog=example("consilium keys add --node demo/node-0 --wallet lee.wallet --new-wallet card.wallet"),
+)
+@signed(by=anybody)
+async def add(session: Session, newcomer: Annotated[Wallet, Made(_added)]) -> Answer:
+    """Let another wallet's key speak for the signer's identity too. Commands then take `--wallet NEW --as ID`."""
+    done = await identity.add_key(session, newcomer)
+    key, who = newcomer.signing.public.hex(), session.identity.hex()
+    return Answer({"key": key, "identity": who, **committed(done)}, f"key {key} speaks for {who}")
+
+
+@app.command("revoke", epilog=example("consilium keys revoke 3a… --node demo/node-0 --wallet lee.wallet"))
+@signed(by=anybody)
+async def revoke(
+    session: Session,
+    key: Annotated[
+        bytes,
+        typer.Argument(
+            metavar="KEY",
+            parser=digits(KEY_BYTES, "a key"),
+            help="One of the signer's keys.",
+            show_default=False,
+        ),
+    ],
+) -> Answer:
+    """End one of the signer's own keys, for ever. The last one stays."""
+    done = await identity.revoke_key(session, key)
+    return Answer({"key": key.hex(), **committed(done)}, f"key {key.hex()} speaks no more")
+
+
+@app.command(
+    "renew",
+    epilog=example("consilium keys renew 5b0c… --node demo/node-0 --wallet ada.wallet --custodian demo"),
+)
+def renew(
+    compartment: Annotated[
+        str, typer.Argument(metavar="COMPARTMENT", help="The compartment's id.", show_default=False)
+    ],
+    node: options.Node,
+    wallet_file: options.Wallet,
+    custodian: options.Custodian = None,
+    speaks_for: options.As = None,
+    passphrase_file: options.PassphraseFile = None,
+    as_json: options.Json = False,
+) -> None:
+    """Begin a compartment's next epoch, with a fresh secret that the wallet keeps: after a compromise.
+
+    What was sealed before stays with its custodians. Those that are named get their new shares at once, the others by
+    `consilium keys deliver`.
+    """
+    with reporting(as_json) as report:
+        chosen, which = target(node), identifier("a compartment's id")(compartment)
+        targets = custodian_targets(custodian, chosen) or [chosen]
+        secret = passphrase(passphrase_file, str(wallet_file))
+        patient = wallets.load(wallet_file, secret)
+
+        async def run() -> dict[str, Any]:
+            async with (
+                chosen.connect() as (rpc, genesis),
+                custodians(targets, named=custodian is not None) as known,
+            ):
+                session = Session(rpc, genesis, patient, sender=speaks_for)
+
+                saved = patient
+
+                def save(made: Wallet) -> None:
+                    nonlocal saved
+                    wallets.save_change(saved, made, wallet_file, secret)
+                    saved = made
+
+                try:
+                    renewed, done = await epochs.begin_epoch(session, patient, which, save)
+                except RefusedByLedger:
+                    # Another wallet may begin this epoch yet: this one must not hold a secret that is not the epoch's.
+                    await asyncio.to_thread(save, patient)
+                    raise
+                value = {"compartment": which.hex(), **committed(done)}
+                report.stands(value)
+                to = {one.institution: one.rpc for one in known}
+                await records.deliver_begun(session, renewed, done, to)
+            return value
+
+        value = asyncio.run(run())
+        words = f"compartment {which.hex()} has a new epoch; its secret is in {wallet_file}"
+        report.answer(Answer(value, words))
+
+
+@app.command("replace", epilog=example("consilium keys replace --node demo/node-0"))
+def replace(node: options.Node, as_json: options.Json = False) -> None:
+    """Give the institution another signing key, while its node runs: after a theft, or once a year.
+
+    The node takes the new key by itself, and the old one is revoked. If the command is stopped half-way, run it again.
+    """
+    with reporting(as_json) as report:
+        chosen = target(node)
+        if chosen.config is None:
+            raise Refused("cli.bad_value", f"{node}: give the node's folder: it has the institution's wallet")
+        path, secret = wallet_path(chosen.config), wallet_passphrase(chosen.config)
+        wallet = wallets.HeldWallet(wallets.load(path, secret))
+
+        async def run() -> tuple[bytes, bytes]:
+            async with chosen.connect() as (rpc, genesis):
+                session = Session(rpc, genesis, wallet, clock_ms=wall_ms, certified=True)
+                return await replace_signing_key(
+                    session, wallet, lambda before, after: wallets.save_change(before, after, path, secret)
+                )
+
+        old, new = asyncio.run(run())
+        value = {"identity": wallet.identity.hex(), "revoked": old.hex(), "key": new.hex()}
+        words = f"{new.hex()} signs for the institution, and {old.hex()} no more: back up {path}"
+        report.answer(Answer(value, words))
+
+
+@app.command("passphrase", epilog=example("consilium keys passphrase demo/node-0"))
+def change_passphrase(
+    place: Annotated[
+        Path,
+        typer.Argument(
+            metavar="FILE|DIR",
+            help="The wallet, or the folder of a node: its institution's wallet.",
+            show_default=False,
+        ),
+    ],
+    passphrase_file: options.PassphraseFile = None,
+    new_passphrase_file: Annotated[
+        Path | None,
+        typer.Option(
+            "--new-passphrase-file",
+            metavar="FILE",
+            show_default=False,
+            help=f"The new one, in a file of mode 0600. Else {NEW_VARIABLE}, else you are asked.",
+        ),
+    ] = None,
+    as_json: options.Json = False,
+) -> None:
+    """Change the passphrase of a wallet. A running node goes on, and where its configuration names a file with the
+    passphrase, that is changed too. If the command is stopped half-way, run it again."""
+    with reporting(as_json) as report:
+        config = node_config(place) if place.is_dir() else None
+        path = place if config is None else wallet_path(config)
+        old = passphrase(passphrase_file, str(path)) if config is None else wallet_passphrase(config)
+        new = passphrase(new_passphrase_file, f"{path}, the new one", confirm=True, variable=NEW_VARIABLE)
+        file = "" if config is None else config.custodian.passphrase_file
+        if file and not (new.isascii() and new.isprintable() and new == new.strip()):
+            raise Refused("wallet.weak_passphrase", "in a node's file it has ASCII characters alone")
+        wallets.change_passphrase(path, old, new)
+        if config is not None and file:
+            write_atomically(config.folder / file, f"{new}\n".encode(), SECRET_MODE)
+        value = {"file": str(path), "passphrase_file": str(config.folder / file) if config and file else None}
+        report.answer(Answer(value, f"{path} has another passphrase"))
+
+
+def _public(wallet: Wallet) -> dict[str, Any]:
+    return {
+        "identity": wallet.identity.hex(),
+        "did": wallet.did,
+        "key": wallet.signing.public.hex(),
+        "encryption_key": wallet.encryption_public.hex(),
+        "encryption_did": did_of_encryption_key(wallet.encryption_public),
+        "author_point": wallet.point.hex(),
+    }

@@ -1,0 +1,113 @@
+"""`consilium names`: whom this computer's user calls what, and whom a node knows by name."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Annotated
+
+import typer
+from rich.text import Text
+
+from consilium.appkit.cli import naming, options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import identity_id, open_wallet, wall_ms
+from consilium.appkit.cli.output import Answer, example, reporting, table
+from consilium.cli.context.display_names import get_to_know_readers
+from consilium.cli.context.nodes import Target, target
+from consilium.client.address_book import AddressBook, book_path
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.ledger.errors import Refused
+from consilium.node.membership.genesis import ceremony
+from consilium.runtime.display_names import cleaned
+
+app = group()
+
+
+async def _get_to_know(chosen: Target, wallet: Wallet) -> None:
+    async with chosen.connect() as (rpc, genesis):
+        await get_to_know_readers(Session(rpc, genesis, wallet, clock_ms=wall_ms))
+
+
+def _whom(text: str) -> bytes:
+    """An identity, or that of a founding card, whose signatures are verified."""
+    path = Path(text)
+    return ceremony.read_card(path).institution if path.suffix == ".json" else identity_id(text)
+
+
+@app.command("list", epilog=example("consilium names list", "consilium names list --node demo/node-0"))
+def list_(
+    node: Annotated[
+        str | None,
+        typer.Option(
+            "--node",
+            metavar="DIR|URL",
+            envvar=naming.NODE_VARIABLE,
+            show_default=False,
+            help="Also whom this node knows: its folder, or its RPC's address.",
+        ),
+    ] = None,
+    wallet_file: options.Onlooker = None,
+    passphrase_file: options.PassphraseFile = None,
+    as_json: options.Json = False,
+    long: options.Long = False,
+) -> None:
+    """List who can be named in place of an id, and who vouches for the name. Anybody may call themselves anything.
+
+    With a patient's wallet also who asked for the patient's records.
+    """
+    with reporting(as_json) as report:
+        called = naming.current()
+        if wallet_file is not None:
+            if node is None:
+                raise Refused("cli.bad_value", "give --node with --wallet: it asks who read the records")
+            asyncio.run(_get_to_know(target(node), open_wallet(wallet_file, passphrase_file)))
+        found = called.names.named()
+        value = [
+            {"name": cleaned(one.name), "id": one.id.hex(), "vouched_by": one.voucher or None}
+            for one in found
+        ]
+        rows = [(cleaned(one.name), called.digits(one.id), one.voucher or "nobody") for one in found]
+        report.answer(Answer(value, table(f"{len(value)} names", ("name", "id", "vouched for by"), rows)))
+
+
+@app.command(
+    "add",
+    epilog=example(
+        "consilium names add 'Dr Lee' 9f3e4c21b7d05a68e1f2039c4d7a8b56",
+        "consilium names add 'St. Anna' card.json",
+    ),
+)
+def add(
+    name: Annotated[str, typer.Argument(metavar="NAME", help="What you call them.", show_default=False)],
+    whom: Annotated[
+        bytes,
+        typer.Argument(
+            metavar="ID|CARD", parser=_whom, help="Their id, or their founding card.", show_default=False
+        ),
+    ],
+    as_json: options.Json = False,
+) -> None:
+    """Call somebody by a name of your own, in place of an earlier one. It stays in your address book on this computer.
+
+    Compare the id with them first: from then on the name means it, and no command asks whether it is the right one.
+    """
+    with reporting(as_json) as report:
+        book = AddressBook(book_path())
+        book.call(whom, name)
+        value = {"name": cleaned(name), "id": whom.hex(), "book": str(book.path)}
+        report.answer(Answer(value, Text(f"{value['name']} is {whom.hex()}")))
+
+
+@app.command("remove", epilog=example("consilium names remove 'Dr Lee'"))
+def remove(
+    whom: Annotated[
+        bytes, typer.Argument(metavar="NAME|ID", parser=identity_id, help="Whom.", show_default=False)
+    ],
+    as_json: options.Json = False,
+) -> None:
+    """Take a name out of your address book."""
+    with reporting(as_json, is_look_up=True) as report:
+        AddressBook(book_path()).forget(whom)
+        report.answer(Answer({"id": whom.hex()}, Text(f"{whom.hex()} has no name of yours")))

@@ -1,0 +1,101 @@
+"""`consilium sessions`: a practitioner's shift, opened by the employer."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Annotated, NamedTuple
+
+import typer
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import digits, identity_id, passphrase, when
+from consilium.appkit.cli.key_files import unless_refused
+from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.signing import Made, anybody, committed, institution, signed
+from consilium.client import wallet as wallets
+from consilium.client.operations.identity import sessions
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.ledger.crypto import KEY_BYTES
+from consilium.ledger.errors import Refused
+
+app = group()
+
+PractitionerOption = Annotated[
+    bytes,
+    typer.Option("--practitioner", metavar="ID", parser=identity_id, help="Who works.", show_default=False),
+]
+
+
+class Shift(NamedTuple):
+    """A fresh wallet, and the file that it will be kept in, under which passphrase."""
+
+    wallet: Wallet
+    file: Path
+    passphrase: str
+
+
+def _new_shift(
+    out: Annotated[
+        Path, typer.Option("--out", metavar="FILE", help="The shift's new wallet.", show_default=False)
+    ],
+    passphrase_file: options.PassphraseFile = None,
+) -> Shift:
+    if out.exists():
+        raise Refused("wallet.exists", f"{out} exists")
+    secret = passphrase(passphrase_file, f"the new wallet {out}", confirm=True)
+    wallets.require_passphrase(secret, str(out))
+    return Shift(Wallet.create("shift", "practitioner"), out, secret)
+
+
+@app.command(
+    "begin",
+    epilog=example(
+        "consilium sessions begin --node demo/node-1 --practitioner 9f3e… --until 8h --out shift.wallet"
+    ),
+)
+@signed(by=institution)
+async def begin(
+    session: Session,
+    report: Report,
+    practitioner: PractitionerOption,
+    until: options.Until,
+    shift: Annotated[Shift, Made(_new_shift)],
+) -> Answer:
+    """Log a practitioner in, as the node's institution: a fresh wallet speaks for the practitioner, at most 12 hours.
+
+    Commands then take `--wallet shift.wallet --as ID`. It breaks no glass and changes no keys.
+    """
+    with unless_refused(report, {"file": str(shift.file)}) as written:
+        await asyncio.to_thread(wallets.save, shift.wallet, shift.file, shift.passphrase)
+        written.append(shift.file)
+        done = await sessions.begin(session, practitioner, shift.wallet, until)
+    return Answer(
+        {
+            "practitioner": practitioner.hex(),
+            "key": shift.wallet.signing.public.hex(),
+            "file": str(shift.file),
+            "not_after_ms": until,
+            **committed(done),
+        },
+        f"{shift.file} speaks for {practitioner.hex()} until {when(until)}",
+    )
+
+
+@app.command("end", epilog=example("consilium sessions end 3a… --node demo/node-1 --practitioner 9f3e…"))
+@signed(by=anybody)
+async def end(
+    session: Session,
+    key: Annotated[
+        bytes,
+        typer.Argument(
+            metavar="KEY", parser=digits(KEY_BYTES, "a key"), help="The shift's key.", show_default=False
+        ),
+    ],
+    practitioner: PractitionerOption,
+) -> Answer:
+    """End a session key before its time, as the employer or the practitioner."""
+    done = await sessions.end(session, practitioner, key)
+    return Answer({"key": key.hex(), **committed(done)}, f"key {key.hex()} speaks no more")

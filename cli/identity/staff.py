@@ -1,0 +1,86 @@
+"""`consilium staff`: what an institution calls those whom it enrolled; stopping them, and letting them act again."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Annotated
+
+import typer
+
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import identity_id
+from consilium.appkit.cli.nodes import Node, folder_of
+from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.signing import committed, institution, signed
+from consilium.client.operations.identity import identity
+from consilium.client.session import Session
+from consilium.config.staff_names import book_of
+from consilium.contracts.people import identity as identities
+from consilium.ledger.errors import Refused
+from consilium.runtime.display_names import cleaned
+
+app = group()
+
+WhoArgument = Annotated[
+    bytes,
+    typer.Argument(
+        metavar="ID", parser=identity_id, help="A practitioner or application.", show_default=False
+    ),
+]
+
+
+@app.command("name", epilog=example("consilium staff name 9f3e… 'Dr. Ada Miller' --node demo/node-1"))
+@signed(by=institution)
+async def name(
+    session: Session,
+    chosen: Node,
+    who: WhoArgument,
+    text: Annotated[
+        str,
+        typer.Argument(
+            metavar="NAME", help="What patients read; left out, it is taken back.", show_default=False
+        ),
+    ] = "",
+) -> Answer:
+    """Say what a practitioner of the node's institution is called: to patients whose records they asked for.
+
+    The name stays in the node's folder, in staff.txt, and never reaches the chain.
+    """
+    known = await session.identity_of(who)
+    if known.kind != identities.PRACTITIONER or known.sponsor != session.identity:
+        raise Refused("identity.not_the_sponsor", who.hex())
+    called = await asyncio.to_thread(note_name, chosen, who, text)
+    return Answer(
+        {"identity": who.hex(), "name": called or None},
+        f"{who.hex()} is {called}" if called else f"{who.hex()} has no name",
+    )
+
+
+def note_name(chosen: Node, who: bytes, text: str) -> str:
+    """Write somebody into the institution's list, or out of it where there is no text. Returns what they are called.
+    Raises Refused `cli.*`."""
+    folder = folder_of(chosen)
+    if folder is None:
+        raise Refused("cli.bad_value", "give the node's folder: the institution's staff is named there")
+    book = book_of(folder)
+    if text:
+        book.call(who, text)
+    else:
+        book.forget(who)
+    return cleaned(text)
+
+
+@app.command("suspend", epilog=example("consilium staff suspend 9f3e… --node demo/node-1"))
+@signed(by=institution)
+async def suspend(session: Session, who: WhoArgument) -> Answer:
+    """Stop a practitioner or application of the node's institution: it may not act from that block on."""
+    done = await identity.suspend(session, who)
+    return Answer({"identity": who.hex(), **committed(done)}, f"{who.hex()} is suspended")
+
+
+@app.command("reinstate", epilog=example("consilium staff reinstate 9f3e… --node demo/node-1"))
+@signed(by=institution)
+async def reinstate(session: Session, who: WhoArgument) -> Answer:
+    """Let a suspended practitioner or application of the node's institution act again."""
+    done = await identity.reinstate(session, who)
+    return Answer({"identity": who.hex(), **committed(done)}, f"{who.hex()} may act again")

@@ -1,0 +1,87 @@
+"""`consilium teams`: teams of practitioners, to which a consent can speak."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Annotated
+
+import typer
+
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import identifier, identity_id
+from consilium.appkit.cli.nodes import require_known
+from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.signing import anybody, committed, institution, signed
+from consilium.client.operations.identity import teams
+from consilium.client.session import Session
+
+app = group()
+
+TeamArgument = Annotated[
+    bytes,
+    typer.Argument(
+        metavar="TEAM", parser=identifier("a team's id"), help="The team's id.", show_default=False
+    ),
+]
+MemberOption = Annotated[
+    bytes,
+    typer.Option("--member", metavar="ID", parser=identity_id, help="A practitioner.", show_default=False),
+]
+
+
+class Kind(StrEnum):
+    """What a team is."""
+
+    role = "role"
+    care_team = "care-team"
+
+
+@app.command("form", epilog=example("consilium teams form --node demo/node-1 --kind role"))
+@signed(by=institution)
+async def form(
+    session: Session,
+    kind: Annotated[Kind, typer.Option("--kind", help="A role of own staff, or a care team with guests.")],
+) -> Answer:
+    """Form a team of the node's institution. What it is for stays off the chain."""
+    team, done = await teams.form(session, kind.value)
+    return Answer({"team": team.hex(), "kind": kind.value, **committed(done)}, f"{kind.value} {team.hex()}")
+
+
+@app.command("admit", epilog=example("consilium teams admit 5b0c… --node demo/node-1 --member 9f3e…"))
+@signed(by=institution)
+async def admit(session: Session, team: TeamArgument, member: MemberOption) -> Answer:
+    """Admit a practitioner to a team of the node's institution: own staff at once, others once they join."""
+    done = await teams.admit(session, team, member)
+    return Answer(
+        {"team": team.hex(), "member": member.hex(), **committed(done)},
+        f"{member.hex()} is admitted to {team.hex()}",
+    )
+
+
+@app.command("join", epilog=example("consilium teams join 5b0c… --node demo/node-0 --wallet lee.wallet"))
+@signed(by=anybody)
+async def join(session: Session, team: TeamArgument) -> Answer:
+    """Join a team that admitted this practitioner, who works for another institution."""
+    done = await teams.join(session, team)
+    member = session.identity.hex()
+    return Answer({"team": team.hex(), "member": member, **committed(done)}, f"{member} is in {team.hex()}")
+
+
+@app.command("remove", epilog=example("consilium teams remove 5b0c… --node demo/node-1 --member 9f3e…"))
+@signed(by=anybody)
+async def remove(session: Session, team: TeamArgument, member: MemberOption) -> Answer:
+    """Remove a member, as the institution that formed the team, or leave: no consent to the team counts any more."""
+    done = await teams.remove(session, team, member)
+    return Answer(
+        {"team": team.hex(), "member": member.hex(), **committed(done)},
+        f"{member.hex()} is not in {team.hex()} any more",
+    )
+
+
+@app.command("list", epilog=example("consilium teams list --node demo/node-0 --member 9f3e…"))
+@signed(by=institution)
+async def list_(session: Session, member: MemberOption) -> Answer:
+    """List the teams that a practitioner is a member of. Asked with the folder of a node."""
+    await require_known(session.rpc, member)
+    found = [one.hex() for one in await teams.members_teams(session, member)]
+    return Answer(found, table(f"{len(found)} teams", ("team",), [(one,) for one in found]))

@@ -1,0 +1,90 @@
+"""A block out of a node: from its store while it is stopped, and from the node itself while it runs."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any, Final
+
+from consilium.cli.inspect import reading
+from consilium.client.rpc import RpcClient
+from consilium.config.loader import Config
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.node.stores.disk import CHAIN_FOLDER
+from consilium.storage import schema
+from consilium.storage.leveldb import LevelKV
+
+VERDICTS_MAX: Final = 256
+"""Asked for one by one, of a running node; of further transactions their ids are shown."""
+
+
+def stored(config: Config, height: int | None) -> dict[str, Any]:
+    """The block at a height, or the newest, with its batches, verdicts and events. Raises Refused `store.*`,
+    `chain.unknown_height`."""
+    _require_own(config)
+    store = LevelKV(config.data_dir / CHAIN_FOLDER)
+    try:
+        if height is None:
+            height = next((schema.height_in(key) for key, _ in store.iterate(schema.BLOCK, reverse=True)), 0)
+        block = store.get(schema.at_height(schema.BLOCK, height))
+        if block is None:
+            raise Refused("chain.unknown_height", f"height {height}")
+        certificate = store.get(schema.at_height(schema.CERTIFICATE, height))
+        batches = [raw for _, raw in store.iterate(schema.at_height(schema.BATCH, height))]
+        leaves = reading.unpacked(store.get(schema.at_height(schema.LEAVES, height)) or b"\x90")
+        events = [
+            raw
+            for _, row in store.iterate(schema.at_height(schema.EVENT, height))
+            for raw in reading.unpacked(row)
+        ]
+    finally:
+        store.close()
+    shown = [reading.named("Batch", one) for one in batches]
+    transactions = {one["id"]: one for batch in shown for one in batch["transactions"]}
+    return {
+        "kind": "block",
+        "height": height,
+        "value": {
+            "block": reading.named("Block", block),
+            "certificate": None if certificate is None else reading.named("CommitCertificate", certificate),
+            "batches": shown,
+            "verdicts": [_verdict(one, transactions) for one in leaves],
+            "events": [reading.named("Event", one) for one in events],
+        },
+    }
+
+
+def _require_own(config: Config) -> None:
+    """LevelDB writes when it opens a store. Files that root leaves there would keep the node from starting. Raises
+    Refused `store.no_rights`."""
+    with suppress(FileNotFoundError):
+        if config.key_path.stat().st_uid != os.geteuid():
+            raise Refused("store.no_rights", f"{config.folder}: its stores are opened by its own user alone")
+
+
+def _verdict(leaf: bytes, transactions: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
+    """Genesis has a verdict, and no transaction."""
+    said = reading.named("ReceiptLeaf", leaf)
+    transaction = transactions.get(said["transaction"])
+    return said if transaction is None else reading.verdict(leaf, transaction)
+
+
+async def answered(rpc: RpcClient, height: int | None) -> dict[str, Any]:
+    """The same from a running node, which gives out verdicts but no batches. Raises Refused `chain.*`, `rpc.*`."""
+    if height is None:
+        height = int((await rpc.status())["height"])
+    found = await rpc.block(height)
+    verdicts = [(await rpc.transaction(one)).leaf for one in found.transactions[:VERDICTS_MAX]]
+    certificate = None if found.certificate is None else codec.encode(found.certificate)
+    return {
+        "kind": "block",
+        "height": height,
+        "value": {
+            "block": reading.named("Block", codec.encode(found.block)),
+            "certificate": None if certificate is None else reading.named("CommitCertificate", certificate),
+            "transactions": [one.hex() for one in found.transactions],
+            "verdicts": [reading.named("ReceiptLeaf", codec.encode(one)) for one in verdicts],
+        },
+    }

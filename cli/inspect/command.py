@@ -1,0 +1,98 @@
+"""`consilium inspect`: any file of ours, or a node's block, as readable JSON."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+import sys
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+import typer
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.output import example, reporting
+from consilium.ledger.errors import Refused
+
+EPILOG = example("consilium inspect demo/node-0/genesis.json", "consilium inspect demo/node-0 --height 1")
+STANDARD_INPUT: Final = "-"
+_FOREIGN: Final = re.compile(r"[^\x20-\x7e\n]")
+
+
+def inspect(
+    what: Annotated[
+        str,
+        typer.Argument(
+            metavar="FILE|-|NODE",
+            help="A file, `-` for standard input, or a node: its folder, or its RPC's address.",
+            show_default=False,
+        ),
+    ],
+    height: Annotated[
+        int | None,
+        typer.Option("--height", min=0, help="Of a node: which block.", show_default="the newest"),
+    ] = None,
+    as_json: options.Json = False,
+) -> None:
+    """Show a block, batch, transaction, receipt, card, genesis, backup, invite, wallet or other file as JSON.
+
+    Bytes are hexadecimal, long ones base64; a time has its date beside it. Nothing is decrypted, and nothing is
+    verified: `consilium receipt verify` and `consilium node check` do that.
+    """
+    with reporting(as_json, is_look_up=True) as report:
+        value = _of_file(what) if _is_file(what) and height is None else _of_node(what, height)
+        report.result(value, lambda console: _show(value))
+
+
+def _is_file(what: str) -> bool:
+    if what == STANDARD_INPUT:
+        return True
+    is_address = what.startswith(("http://", "https://")) or re.fullmatch(r"\S+:[0-9]{1,5}", what)
+    return not Path(what).is_dir() and (Path(what).exists() or not is_address)
+
+
+def _of_file(what: str) -> dict[str, Any]:
+    from consilium.cli.inspect import files
+
+    if what == STANDARD_INPUT:
+        return files.inspect(sys.stdin.buffer)
+    try:
+        with Path(what).open("rb") as file:
+            return files.inspect(file)
+    except OSError as error:
+        raise Refused("cli.unreadable", f"{what}: {error.strerror}") from None
+
+
+def _of_node(what: str, height: int | None) -> dict[str, Any]:
+    from consilium.cli.context.nodes import node_config, target
+    from consilium.cli.inspect import blocks
+    from consilium.client.rpc import RpcClient
+
+    async def ask() -> dict[str, Any]:
+        node = target(what)
+        async with RpcClient(node.url, tls=node.tls) as rpc:
+            return await blocks.answered(rpc, height)
+
+    if Path(what).is_file():
+        raise Refused("cli.bad_value", f"--height is for nodes, and {what} is a file")
+    if not Path(what).is_dir():
+        return asyncio.run(ask())
+    try:
+        return blocks.stored(node_config(Path(what)), height)
+    except Refused as refusal:
+        if refusal.code not in ("store.locked", "store.no_rights"):
+            raise
+        closed = refusal
+    try:
+        return asyncio.run(ask())
+    except Refused as silent:
+        if silent.code == "rpc.unreachable" and closed.code == "store.no_rights":
+            raise closed from None
+        raise
+
+
+def _show(value: dict[str, Any]) -> None:
+    """As with `--json`; but what would change a terminal is escaped."""
+    text = json.dumps(value, ensure_ascii=False, indent=2)
+    typer.echo(_FOREIGN.sub(lambda one: one[0] if one[0].isprintable() else json.dumps(one[0])[1:-1], text))

@@ -1,0 +1,1 @@
+"""Commands that create and govern a network, publish documents and verify receipts."""

@@ -1,0 +1,207 @@
+"""`consilium documents`: what institutions publish for everybody. Whoever looks needs no token and no wallet."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import digits, identity_id, when
+from consilium.appkit.cli.listing import plain
+from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.signing import committed, institution, signed, unsigned
+from consilium.client.operations.network import documents
+from consilium.client.session import Session
+from consilium.client.user_files import free_path, write_new
+from consilium.contracts.network.documents import DOCUMENT_BYTES_MAX, NAME_CHARS_MAX, NAME_PATTERN, MediaType
+from consilium.ledger.crypto import DIGEST_BYTES
+from consilium.ledger.errors import Refused
+
+app = group()
+
+MEDIA_TYPES: Final[dict[str, MediaType]] = {
+    ".csv": "text/csv",
+    ".json": "application/json",
+    ".md": "text/markdown",
+    ".pdf": "application/pdf",
+    ".txt": "text/plain",
+}
+"""By the ending of a file's name."""
+FHIR: Final[MediaType] = "application/fhir+json"
+
+DigestArgument = Annotated[
+    bytes,
+    typer.Argument(
+        metavar="DIGEST",
+        parser=digits(DIGEST_BYTES, "a digest"),
+        help="The document's digest.",
+        show_default=False,
+    ),
+]
+
+
+def _name(text: str) -> str:
+    if len(text) > NAME_CHARS_MAX or not re.match(NAME_PATTERN, text):
+        raise Refused(
+            "cli.bad_value",
+            f"{text!r} is no name: at most {NAME_CHARS_MAX} small letters, digits, dots and hyphens",
+        )
+    return text
+
+
+def _media_type(file: Path, is_fhir: bool) -> MediaType:
+    found = FHIR if is_fhir else MEDIA_TYPES.get(file.suffix.lower())
+    if found is None:
+        raise Refused("cli.bad_value", f"{file}: its name ends in none of {', '.join(MEDIA_TYPES)}")
+    return found
+
+
+def _content(file: Path) -> bytes:
+    """What it has, or as much as shows that it is too long."""
+    try:
+        with file.open("rb") as opened:
+            return opened.read(DOCUMENT_BYTES_MAX + 1)
+    except OSError as error:
+        raise Refused("cli.unreadable", f"{file}: {error.strerror}") from None
+
+
+@app.command(
+    "publish",
+    epilog=example(
+        "consilium documents publish rules.json --node demo/node-0 --name claims.rules --version 3"
+    ),
+)
+@signed(by=institution)
+async def publish(
+    session: Session,
+    file: Annotated[
+        Path,
+        typer.Argument(
+            metavar="FILE",
+            help=f"At most {DOCUMENT_BYTES_MAX:,} bytes: {', '.join(MEDIA_TYPES)}.",
+            show_default=False,
+        ),
+    ],
+    name: Annotated[
+        str,
+        typer.Option(
+            "--name",
+            metavar="NAME",
+            parser=_name,
+            help="The same for all versions: small letters, digits, dots and hyphens.",
+            show_default=False,
+        ),
+    ],
+    version: Annotated[
+        int, typer.Option("--version", min=1, help="Higher than that of the newest.", show_default=False)
+    ],
+    is_fhir: Annotated[bool, typer.Option("--fhir", help="The file is a FHIR resource in JSON.")] = False,
+) -> Answer:
+    """Publish a file for everybody, as the node's institution: all nodes serve it, without a token. Never publish
+    anything of a patient: you can withdraw a document, but not take it back from who has it."""
+    media_type = _media_type(file, is_fhir)
+    content = _content(file)
+    digest, done = await documents.publish(session, content, name, version, media_type)
+    path = f"/documents/{digest.hex()}"
+    value = {"digest": digest.hex(), "name": name, "version": version, "path": path, **committed(done)}
+    return Answer(value, f"{name}, version {version}: every node has it under {path}")
+
+
+@app.command("list", epilog=example("consilium documents list --node demo/node-1"))
+@unsigned
+async def list_(
+    session: Session,
+    publisher: Annotated[
+        bytes | None,
+        typer.Option("--by", metavar="ID", parser=identity_id, help="The institution.", show_default="all"),
+    ] = None,
+    name: Annotated[
+        str | None, typer.Option("--name", metavar="NAME", help="The name.", show_default="all")
+    ] = None,
+) -> Answer:
+    """List published documents, each in its newest version."""
+    found = await documents.find(session.rpc, publisher, name)
+    value = [{"digest": one.digest.hex(), **plain(one.about)} for one in found]
+    rows = [
+        (
+            one.about.name,
+            one.about.version,
+            one.about.publisher.hex(),
+            when(one.about.published_ms) if one.about.withdrawn_ms is None else "withdrawn",
+            one.digest.hex(),
+        )
+        for one in found
+    ]
+    columns = ("name", "version", "institution", "published", "digest")
+    return Answer(value, table(f"{len(found)} documents", columns, rows))
+
+
+@app.command("get", epilog=example("consilium documents get 3f9a… --node demo/node-1 --out rules.json"))
+@unsigned
+async def get(
+    session: Session,
+    digest: DigestArgument,
+    out: Annotated[
+        Path,
+        typer.Option("--out", metavar="FILE", parser=free_path, help="Where it goes.", show_default=False),
+    ],
+) -> Answer:
+    """Fetch a document from any node, and check that it is what the digest stands for."""
+    about, content = await documents.fetch(session.rpc, digest)
+    write_new(out, content)
+    value = {"file": str(out), "digest": digest.hex(), **plain(about)}
+    return Answer(value, f"{out}: {about.name}, version {about.version}, by {about.publisher.hex()}")
+
+
+@app.command("withdraw", epilog=example("consilium documents withdraw 3f9a… --node demo/node-0"))
+@signed(by=institution)
+async def withdraw(session: Session, digest: DigestArgument) -> Answer:
+    """Withdraw a document of the node's institution: nodes stop serving it. Name and version stay taken."""
+    done = await documents.withdraw(session, digest)
+    return Answer({"digest": digest.hex(), **committed(done)}, f"{digest.hex()} is withdrawn")
+
+
+@app.command("adopt", epilog=example("consilium documents adopt prescription.de 3f9a… --node demo/node-0"))
+@signed(by=institution)
+async def adopt(
+    session: Session,
+    name: Annotated[
+        str,
+        typer.Argument(
+            metavar="NAME",
+            parser=_name,
+            help="What it is for, as programs look for it: small letters, digits, dots and hyphens.",
+            show_default=False,
+        ),
+    ],
+    digest: Annotated[
+        bytes | None,
+        typer.Argument(
+            metavar="[DIGEST]",
+            parser=digits(DIGEST_BYTES, "a digest"),
+            help="The document's digest.",
+            show_default="no document any more",
+        ),
+    ] = None,
+) -> Answer:
+    """Say which published document the network is to hold to under a name. It is in force once a quorum of the
+    institutions that run validators say the same."""
+    counted = await documents.adopt(session, name, digest)
+    is_agreed = counted.wanting >= counted.needed
+    value = {**plain(counted), "is_agreed": is_agreed}
+    stands = "agreed" if is_agreed else "not agreed yet"
+    return Answer(value, f"{name}: {counted.wanting} want this, and {counted.needed} must: {stands}")
+
+
+@app.command("adopted", epilog=example("consilium documents adopted --node demo/node-1"))
+@unsigned
+async def adopted(session: Session) -> Answer:
+    """List the documents that the network has adopted, by name."""
+    found = await documents.adopted(session.rpc)
+    rows = [(one.name, when(one.since_ms), one.document.hex()) for one in found]
+    return Answer(
+        [plain(one) for one in found], table(f"{len(found)} adopted", ("name", "since", "digest"), rows)
+    )

@@ -1,0 +1,459 @@
+"""`consilium governance`: what the institutions that run validators propose to each other, and vote on; and which
+validators contradicted themselves."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from enum import StrEnum
+from functools import partial
+from pathlib import Path
+from typing import Annotated, Any
+
+import msgspec
+import typer
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import digits, identifier, identity_id, when
+from consilium.appkit.cli.output import Answer, example, reporting, table
+from consilium.appkit.cli.signing import Made, institution, signed, unsigned
+from consilium.cli.context.nodes import node_config, wallet_of
+from consilium.cli.network import upgrades
+from consilium.cli.records import writing
+from consilium.client.operations.network import governance
+from consilium.client.operations.network.contradictions import Contradiction, contradictions
+from consilium.client.operations.network.governance import ProposalLine
+from consilium.client.operations.network.history import said_last
+from consilium.client.rpc import RpcClient
+from consilium.client.rpc.values import Hex32, Hex64
+from consilium.client.session import Session
+from consilium.client.user_files import read_json, require_free, write_json
+from consilium.contracts.kernel import settings
+from consilium.contracts.network import ballot, quotas
+from consilium.ledger.crypto import KEY_BYTES
+from consilium.ledger.errors import Refused
+from consilium.node.membership.genesis import ceremony, terms
+from consilium.runtime.display_names import cleaned
+
+Amendment = Callable[[RpcClient], Awaitable[ballot.Change]]
+"""A change of some of the values that the network has now."""
+
+app = group()
+app.add_typer(upgrades.app)
+app.add_typer(writing.network)
+
+
+_key = digits(KEY_BYTES, "a validator's key")
+ProposalArgument = Annotated[
+    bytes,
+    typer.Argument(
+        metavar="PROPOSAL",
+        parser=identifier("a proposal's id"),
+        help="The proposal's id.",
+        show_default=False,
+    ),
+]
+
+
+class Role(StrEnum):
+    """What an institution may be."""
+
+    author = "author"
+    authority = "authority"
+    custodian = "custodian"
+    issuer = "issuer"
+    manager = "manager"
+
+
+class Application(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """An institution's signed wish to be admitted, as a file: `ballot.AdmitInstitution` in hexadecimal."""
+
+    key: Hex32
+    encryption_key: Hex32
+    author_point: Hex32
+    roles: list[Role]
+    proof: Hex64
+
+
+@app.command("apply", epilog=example("consilium governance apply ./node --out st-anna.application"))
+def apply(
+    folder: Annotated[
+        Path, typer.Argument(metavar="DIR", help="The newcomer's folder, joined.", show_default=False)
+    ],
+    out: Annotated[
+        Path, typer.Option("--out", metavar="FILE", help="Where the application goes.", show_default=False)
+    ],
+    roles: Annotated[
+        list[Role] | None,
+        typer.Option(
+            "--role", help="What it is to be; may be given again.", show_default="author, custodian, manager"
+        ),
+    ] = None,
+    as_json: options.Json = False,
+) -> None:
+    """Sign an institution's application to a network that others founded. One of them proposes it.
+
+    The network's other institutions need the node's founding card too, for `--add-validator`.
+    """
+    with reporting(as_json) as report:
+        config = node_config(folder)
+        require_free(out)
+        chain_id = ceremony.read_genesis(config.genesis_path).chain_id
+        wallet = wallet_of(config)
+        named = _roles(roles) if roles else sorted(terms.ROLES)
+        admitted = governance.admission(chain_id, wallet, named)
+        write_json(
+            out,
+            {
+                "key": admitted.key.hex(),
+                "encryption_key": admitted.encryption_key.hex(),
+                "author_point": admitted.author_point.hex(),
+                "roles": named,
+                "proof": admitted.proof.hex(),
+            },
+        )
+        value = {"file": str(out), "institution": wallet.identity.hex(), "roles": named}
+        report.answer(Answer(value, f"{out}: institution {wallet.identity.hex()}"))
+
+
+def _roles(named: Iterable[Role]) -> list[Any]:
+    return sorted({role.value for role in named})
+
+
+# --- propose and vote -----------------------------------------------------------------------------------------------
+
+
+def _admission(path: str) -> ballot.AdmitInstitution:
+    given = read_json(Path(path), Application)
+    return ballot.AdmitInstitution(
+        bytes(given.key),
+        bytes(given.encryption_key),
+        bytes(given.author_point),
+        _roles(given.roles),
+        bytes(given.proof),
+    )
+
+
+def _validator(path: str) -> ballot.AddValidator:
+    card = ceremony.read_card(Path(path))
+    return ballot.AddValidator(bytes(card.node_key), card.institution)
+
+
+def _change(
+    admit: Annotated[
+        ballot.AdmitInstitution | None,
+        typer.Option(
+            "--admit", metavar="FILE", parser=_admission, help="Admit an institution: its application."
+        ),
+    ] = None,
+    add: Annotated[
+        ballot.AddValidator | None,
+        typer.Option(
+            "--add-validator",
+            metavar="CARD",
+            parser=_validator,
+            help="Make a node a validator: its founding card.",
+        ),
+    ] = None,
+    remove: Annotated[
+        ballot.RemoveValidator | None,
+        typer.Option(
+            "--remove-validator",
+            metavar="KEY",
+            parser=lambda text: ballot.RemoveValidator(_key(text)),
+            help="By the key of its node.",
+        ),
+    ] = None,
+    suspend: Annotated[
+        ballot.SuspendInstitution | None,
+        typer.Option(
+            "--suspend",
+            metavar="ID",
+            parser=lambda text: ballot.SuspendInstitution(identity_id(text)),
+            help="An institution, and the staff it enrolled.",
+        ),
+    ] = None,
+    reinstate: Annotated[
+        ballot.ReinstateInstitution | None,
+        typer.Option(
+            "--reinstate",
+            metavar="ID",
+            parser=lambda text: ballot.ReinstateInstitution(identity_id(text)),
+            help="A suspended institution.",
+        ),
+    ] = None,
+    change_roles: Annotated[
+        bytes | None,
+        typer.Option(
+            "--change-roles",
+            metavar="ID",
+            parser=identity_id,
+            help="An institution: it is then what --role says.",
+        ),
+    ] = None,
+    roles: Annotated[
+        list[Role] | None, typer.Option("--role", help="With --change-roles: all that it is to be.")
+    ] = None,
+    settings_file: Annotated[
+        Path | None,
+        typer.Option(
+            "--settings", metavar="FILE", help="Change settings of the network: those that differ, as TOML."
+        ),
+    ] = None,
+    member_quota: Annotated[
+        int | None,
+        typer.Option("--member-quota", metavar="BYTES", help="Of state, that a member adds in a day."),
+    ] = None,
+    patient_quota: Annotated[
+        int | None,
+        typer.Option(
+            "--patient-quota", metavar="BYTES", help="Of state, that a patient adds in thirty days."
+        ),
+    ] = None,
+) -> ballot.Change | Amendment:
+    """The one change that the options name. What is to stay of settings and quotas only the node can tell."""
+    named: list[ballot.Change | Amendment] = [
+        one for one in (admit, add, remove, suspend, reinstate) if one is not None
+    ]
+    if change_roles is not None:
+        named.append(ballot.ChangeRoles(change_roles, _roles(roles or [])))
+    if settings_file is not None:
+        named.append(partial(_settings, terms.changes_from(settings_file)))
+    if (member_quota, patient_quota) != (None, None):
+        named.append(partial(_quotas, member_quota, patient_quota))
+    if len(named) != 1:
+        raise typer.BadParameter(
+            "give one of --admit, --add-validator, --remove-validator, --suspend, --reinstate, "
+            "--change-roles, --settings, or the quotas"
+        )
+    if (roles is None) != (change_roles is None):
+        raise typer.BadParameter("--change-roles and --role belong together")
+    return named[0]
+
+
+async def _settings(changes: Mapping[str, Any], rpc: RpcClient) -> ballot.ChangeSettings:
+    """The network's settings as they are now, with what the file changes."""
+    return ballot.ChangeSettings(terms.settings_from(changes, await _current(rpc)))
+
+
+async def _quotas(member: int | None, patient: int | None, rpc: RpcClient) -> ballot.ChangeQuotas:
+    """The network's quotas as they are now, with what is given changed."""
+    raw, height = await rpc.state(quotas.QUOTAS.key())
+    certified = quotas.DEFAULTS if raw is None else quotas.QUOTAS.decode(raw)
+    current = await said_last(rpc, quotas.CHANGED, quotas.Quotas, height) or certified
+    wanted = [
+        current.member_bytes if member is None else member,
+        current.patient_bytes if patient is None else patient,
+    ]
+    try:
+        return ballot.ChangeQuotas(msgspec.convert(wanted, quotas.Quotas))
+    except msgspec.ValidationError as error:
+        raise Refused("cli.bad_value", str(error)) from None
+
+
+async def _current(rpc: RpcClient) -> settings.Settings:
+    raw, height = await rpc.state(settings.SETTINGS.key())
+    certified = settings.DEFAULTS if raw is None else settings.SETTINGS.decode(raw)
+    return await said_last(rpc, settings.CHANGED, settings.Settings, height) or certified
+
+
+@app.command(
+    "propose",
+    epilog=example(
+        "consilium governance propose --node demo/node-0 --admit st-anna.application",
+        "consilium governance propose --node demo/node-0 --add-validator st-anna.json",
+        "consilium governance propose --node demo/node-0 --change-roles 9f3e… --role author --role issuer",
+    ),
+)
+@signed(by=institution)
+async def propose(session: Session, wanted: Annotated[ballot.Change | Amendment, Made(_change)]) -> Answer:
+    """Propose one change, as the node's institution, which approves it by that. The others vote on its id."""
+    change = await wanted(session.rpc) if callable(wanted) else wanted
+    return _counted(*await governance.propose(session, change))
+
+
+@app.command("vote", epilog=example("consilium governance vote 77a1… --node demo/node-1"))
+@signed(by=institution)
+async def vote(
+    session: Session,
+    proposal: ProposalArgument,
+    reject: Annotated[bool, typer.Option("--reject", help="Vote against it.")] = False,
+) -> Answer:
+    """Approve or reject a proposal, as the node's institution. Its last vote counts while the proposal is open."""
+    return _counted(proposal, await governance.vote(session, proposal, approve=not reject))
+
+
+@app.command("withdraw", epilog=example("consilium governance withdraw 77a1… --node demo/node-0"))
+@signed(by=institution)
+async def withdraw(session: Session, proposal: ProposalArgument) -> Answer:
+    """Take back a proposal of the node's institution, while it is open. Another can be made at once."""
+    await governance.withdraw(session, proposal)
+    value = {"proposal": proposal.hex(), "outcome": "withdrawn"}
+    return Answer(value, f"proposal {proposal.hex()} is withdrawn")
+
+
+def _counted(proposal: bytes, counted: ballot.VoteCounted) -> Answer:
+    value = {
+        "proposal": proposal.hex(),
+        "approving": counted.approving,
+        "needed": counted.needed,
+        "outcome": counted.outcome,
+    }
+    words = f"{counted.approving} of {counted.needed} validators that it needs"
+    return Answer(value, f"proposal {proposal.hex()} is {counted.outcome}: {words}")
+
+
+# --- list -----------------------------------------------------------------------------------------------------------
+
+
+@app.command("list", epilog=example("consilium governance list --node demo/node-0"))
+@unsigned
+async def list_(
+    session: Session,
+    everything: Annotated[bool, typer.Option("--all", help="Also those that are decided or lapsed.")] = False,
+) -> Answer:
+    """List the proposals that are open: what each would change, and who approves."""
+    lines, time_ms = await governance.proposals(session.rpc), await session.tip_ms()
+    current = await _current(session.rpc)
+    shown = [one for one in lines if everything or one.standing(time_ms) == "open"]
+    rows = [
+        (
+            line.proposal.hex(),
+            _words(line.value.change, current if line.standing(time_ms) == "open" else None),
+            line.value.proposer.hex(),
+            len(line.value.approvals),
+            len(line.value.rejections),
+            when(line.value.expires_ms),
+            line.standing(time_ms),
+        )
+        for line in shown
+    ]
+    columns = ("proposal", "change", "proposer", "for", "against", "until", "standing")
+    return Answer([_value(line, time_ms) for line in shown], table(f"{len(shown)} proposals", columns, rows))
+
+
+def _words(change: ballot.Votable, current: settings.Settings | None = None) -> str:
+    """What would change; of settings those that differ from the `current` ones, or all by name."""
+    match change:
+        case ballot.AddValidator(key, institution):
+            return f"add validator {key.hex()} of {institution.hex()}"
+        case ballot.RemoveValidator(key):
+            return f"remove validator {key.hex()}"
+        case ballot.SuspendInstitution(institution):
+            return f"suspend {institution.hex()}"
+        case ballot.ReinstateInstitution(institution):
+            return f"reinstate {institution.hex()}"
+        case ballot.AdmitInstitution():
+            return f"admit institution {governance.admitted(change).hex()}"
+        case ballot.AdmitMember(name, admission, validator):
+            what = f"admit {cleaned(name)}, institution {governance.admitted(admission).hex()}"
+            return what if validator is None else f"{what}, and its validator {validator.hex()}"
+        case ballot.ChangeRoles(institution, roles):
+            return f"{institution.hex()} is {', '.join(roles) or 'nothing'} from then on"
+        case ballot.ChangeQuotas(allowed):
+            return f"quotas: {allowed.member_bytes} bytes a day for members, {allowed.patient_bytes} in 30 for patients"
+        case ballot.ChangeSettings(settled):
+            told = [
+                f"{name} = {msgspec.json.encode(value).decode()}"
+                for name, value in msgspec.structs.asdict(settled).items()
+                if current is None or value != getattr(current, name)
+            ]
+            return f"settings: {', '.join(told) or 'as they are'}"
+
+
+def _value(line: ProposalLine, time_ms: int) -> dict[str, Any]:
+    return {
+        "proposal": line.proposal.hex(),
+        "change": _words(line.value.change),
+        "proposer": line.value.proposer.hex(),
+        "approvals": [one.hex() for one in line.value.approvals],
+        "rejections": [one.hex() for one in line.value.rejections],
+        "expires_ms": line.value.expires_ms,
+        "standing": line.standing(time_ms),
+    }
+
+
+# --- evidence -------------------------------------------------------------------------------------------------------
+
+
+@app.command(
+    "evidence",
+    epilog=example(
+        "consilium governance evidence --node demo/node-0",
+        "consilium governance evidence 5c1d… --node demo/node-0 --json",
+    ),
+)
+@unsigned
+async def evidence(
+    session: Session,
+    validator: Annotated[
+        bytes | None,
+        typer.Argument(
+            metavar="[KEY]",
+            parser=_key,
+            help="A validator's key: shows what it signed, with the signatures.",
+            show_default=False,
+        ),
+    ] = None,
+) -> Answer:
+    """List the validators that are proved to have contradicted themselves, where, and whether that was acted upon.
+
+    The signatures are verified again here. To remove such a validator it takes fewer votes than otherwise.
+    """
+    found = await contradictions(session.rpc, session.chain_id, await session.tip_ms())
+    if validator is not None:
+        found = [one for one in found if one.fault.evidence.validator == validator]
+        told = "\n".join(map(_told, found)) or "nothing is proved against this validator"
+        return Answer([_proved(one) for one in found], told)
+    columns = ("validator", "institution", "height", "view", "signed twice", "reported at", "standing")
+    return Answer(
+        [_proved(one) for one in found],
+        table(f"{len(found)} contradictions", columns, [_row(one) for one in found]),
+    )
+
+
+def _row(one: Contradiction) -> tuple[object, ...]:
+    said = one.fault.evidence
+    who = (said.validator.hex(), one.institution.hex())
+    return (*who, said.height, said.view, one.kind, one.fault.reported_height, one.standing)
+
+
+def _told(one: Contradiction) -> str:
+    said = one.fault.evidence
+    lines = [
+        one.words,
+        f"  first   {said.first.hex()}",
+        f"  signed  {said.first_signature.hex()}",
+        f"  second  {said.second.hex()}",
+        f"  signed  {said.second_signature.hex()}",
+        f"  both signatures verify; reported by {one.fault.reporter.hex()} at height {one.fault.reported_height}",
+        f"  {one.standing}{_since(one)}",
+    ]
+    return "\n".join(lines)
+
+
+def _since(one: Contradiction) -> str:
+    if one.removed_height is not None:
+        return f": it votes no more from height {one.removed_height} on"
+    if one.removal is not None:
+        return f": proposal {one.removal.proposal.hex()}"
+    return ": whoever runs a validator may propose --remove-validator"
+
+
+def _proved(one: Contradiction) -> dict[str, Any]:
+    said = one.fault.evidence
+    return {
+        "words": one.words,
+        "validator": said.validator.hex(),
+        "institution": one.institution.hex(),
+        "height": said.height,
+        "view": said.view,
+        "kind": one.kind,
+        "first": {"content": said.first.hex(), "signature": said.first_signature.hex()},
+        "second": {"content": said.second.hex(), "signature": said.second_signature.hex()},
+        "reporter": one.fault.reporter.hex(),
+        "reported_height": one.fault.reported_height,
+        "standing": one.standing,
+        "removed_height": one.removed_height,
+        "removal": None if one.removal is None else one.removal.proposal.hex(),
+    }

@@ -1,0 +1,290 @@
+"""`consilium receipt`: get a proof of one fact, and check it with the genesis file alone."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from pathlib import Path
+from typing import Annotated, Any, NamedTuple
+
+import typer
+
+from consilium import applications
+from consilium.appkit.cli import options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import exact, hexadecimal, transaction_id, when
+from consilium.appkit.cli.naming import Whole
+from consilium.appkit.cli.output import Answer, example, reporting
+from consilium.appkit.cli.signing import Made, unsigned
+from consilium.client.session import Session
+from consilium.client.user_files import write_over
+from consilium.contracts.words import describe_entry, describe_operation, describe_receipt
+from consilium.ledger.crypto import DIGEST_BYTES
+from consilium.ledger.errors import Refused
+from consilium.ledger.receipt import Proved, verify_receipt
+from consilium.ledger.receipt_format import RECEIPT_BYTES_MAX, Statement, decode_receipt
+from consilium.ledger.state import STATE_KEY_BYTES_MAX
+from consilium.node.membership.genesis import ceremony
+
+app = group()
+
+_header_hash = exact(DIGEST_BYTES, "a header's hash")
+
+
+class Kind(StrEnum):
+    """What a receipt is to prove."""
+
+    verdict = "verdict"
+    transaction = "transaction"
+    state = "state"
+
+
+class Fact(NamedTuple):
+    """What is to be proved: a transaction by its id, or a state entry by its key, as of a height."""
+
+    kind: Kind
+    key: bytes
+    height: int | None
+
+
+class Ground(NamedTuple):
+    """The header that a proof is to rest on, where that is not the genesis: its height, and its hash, which whoever
+    trusts it has from elsewhere, not from the node."""
+
+    since: int | None
+    header: bytes | None
+
+
+def _fact(
+    subject: Annotated[
+        str,
+        typer.Argument(metavar="ID", help="A transaction's id; for state, the key.", show_default=False),
+    ],
+    kind: Annotated[
+        Kind,
+        typer.Option("--kind", help="What became of a transaction; that it is in a block; or a state entry."),
+    ] = Kind.verdict,
+    height: Annotated[
+        int | None,
+        typer.Option("--height", min=0, help="For state: as of this height.", show_default="newest"),
+    ] = None,
+) -> Fact:
+    if kind is not Kind.state:
+        if height is not None:
+            raise typer.BadParameter("--height is for --kind state")
+        return Fact(kind, transaction_id(subject), None)
+    if not 2 <= len(subject) <= 2 * STATE_KEY_BYTES_MAX or len(subject) % 2:
+        raise Refused("cli.bad_value", f"a state key has 1 to {STATE_KEY_BYTES_MAX} bytes, in hexadecimal")
+    return Fact(kind, hexadecimal(subject, len(subject) // 2, "a state key"), height)
+
+
+def _ground(
+    since: Annotated[
+        int | None,
+        typer.Option(
+            "--since",
+            metavar="HEIGHT",
+            min=0,
+            help="Of a header that the verifier trusts: rest on it.",
+            show_default="genesis",
+        ),
+    ] = None,
+    header: Annotated[
+        bytes | None,
+        typer.Option(
+            "--trusted-header",
+            metavar="HASH",
+            parser=_header_hash,
+            help="The hash of the header at --since.",
+            show_default=False,
+        ),
+    ] = None,
+) -> Ground:
+    if (since is None) != (header is None):
+        raise typer.BadParameter("--since and --trusted-header go together: a height, and that header's hash")
+    return Ground(since, header)
+
+
+def _place(
+    out: Annotated[
+        Path, typer.Option("--out", metavar="FILE", help="Where the receipt goes.", show_default=False)
+    ],
+    force: Annotated[
+        bool, typer.Option("--force", help="Overwrite the file if it is there already.")
+    ] = False,
+) -> Path:
+    if out.exists() and not force:
+        raise Refused("cli.unwritable", f"{out} exists: --force overwrites it")
+    return out
+
+
+@app.command("get", epilog=example("consilium receipt get 41d8… --node demo/node-0 --out decision.receipt"))
+@unsigned
+async def get(
+    session: Session,
+    fact: Annotated[Fact, Made(_fact)],
+    ground: Annotated[Ground, Made(_ground)],
+    out: Annotated[Path, Made(_place)],
+) -> Answer:
+    """Get a receipt from a node and check it. It stays good without the node, or any node."""
+    match fact.kind:
+        case Kind.verdict:
+            raw = await session.rpc.verdict_receipt(fact.key, ground.since)
+        case Kind.transaction:
+            raw = await session.rpc.transaction_receipt(fact.key, ground.since)
+        case Kind.state:
+            raw = await session.rpc.state_receipt(fact.key, fact.height, ground.since)
+    return _kept(out, raw, verify_receipt(raw, session.genesis, ground.header))
+
+
+def _old(
+    file: Annotated[Path, typer.Argument(metavar="FILE", help="The receipt.", show_default=False)],
+) -> tuple[bytes, Statement]:
+    raw = _bytes_of(file)
+    try:
+        return raw, decode_receipt(raw).statement
+    except Refused as refusal:
+        raise Refused("receipt.invalid", f"{file} is no receipt, or was changed ({refusal})") from None
+
+
+@app.command(
+    "extend",
+    epilog=example(
+        "consilium receipt extend decision.receipt --node demo/node-0 --to 120 --out extended.receipt"
+    ),
+)
+@unsigned
+async def extend(
+    session: Session,
+    ground: Annotated[Ground, Made(_ground)],
+    out: Annotated[Path, Made(_place)],
+    old: Annotated[tuple[bytes, Statement], Made(_old)],
+    to_height: Annotated[
+        int | None,
+        typer.Option(
+            "--to", metavar="HEIGHT", min=0, help="Of the header to hang it from.", show_default="newest"
+        ),
+    ] = None,
+) -> Answer:
+    """Let a node hang a receipt's fact from a later header, or from one that the verifier trusts."""
+    before, statement = old
+    raw = await session.rpc.extend_receipt(before, to_height, ground.since)
+    proved = verify_receipt(raw, session.genesis, ground.header)
+    if decode_receipt(raw).statement != statement:
+        raise Refused("receipt.invalid", "the node's answer proves another fact")
+    return _kept(out, raw, proved)
+
+
+def _kept(out: Path, raw: bytes, proved: Proved) -> Answer:
+    write_over(out, raw)
+    value = {"file": str(out), "bytes": len(raw), **_value(proved)}
+    return Answer(value, f"{out}: {len(raw)} bytes, proves: {_title(proved)}")
+
+
+@app.command("verify", epilog=example("consilium receipt verify decision.receipt --genesis genesis.json"))
+def verify(
+    file: Annotated[Path, typer.Argument(metavar="FILE", help="The receipt.", show_default=False)],
+    genesis_file: Annotated[
+        Path, typer.Option("--genesis", metavar="FILE", help="The network's genesis.", show_default=False)
+    ],
+    trusted: Annotated[
+        bytes | None,
+        typer.Option(
+            "--trusted-header",
+            metavar="HASH",
+            parser=_header_hash,
+            help="Demand that it rests on this header, whose hash you know from elsewhere.",
+            show_default="genesis alone is trusted",
+        ),
+    ] = None,
+    as_json: options.Json = False,
+) -> None:
+    """Check a receipt with the genesis file alone, offline, and say what it proves. Status 1: it proves nothing."""
+    with reporting(as_json) as report:
+        genesis = ceremony.read_genesis(genesis_file)
+        raw = _bytes_of(file)
+        try:
+            proved = verify_receipt(raw, genesis, trusted)
+        except Refused as refusal:
+            if refusal.code.startswith("codec."):
+                raise Refused(
+                    "receipt.invalid", f"{file} is no receipt, or was changed ({refusal})"
+                ) from None
+            raise
+        words = _words(proved)
+        value = {"valid": True, "network": genesis.network, **_value(proved), "words": words}
+        said = [f"Proved for {genesis.network}: {_title(proved)}", _basis(proved), *words]
+        report.answer(Answer(value, Whole("\n".join(said))))
+
+
+def _bytes_of(file: Path) -> bytes:
+    try:
+        with file.open("rb") as opened:
+            raw = opened.read(RECEIPT_BYTES_MAX + 1)
+    except OSError as error:
+        raise Refused("cli.unreadable", f"{file}: {error.strerror}") from None
+    if len(raw) > RECEIPT_BYTES_MAX:
+        raise Refused("receipt.invalid", f"{file} has more than {RECEIPT_BYTES_MAX} bytes")
+    return raw
+
+
+def _title(proved: Proved) -> str:
+    place = f"at height {proved.height}, certified {when(proved.time_ms)}"
+    if proved.kind == "state":
+        return f"a state entry {place}"
+    identifier = proved.transaction_id.hex() if proved.transaction_id is not None else "unknown"
+    what = "what became of transaction" if proved.kind == "verdict" else "inclusion of transaction"
+    return f"{what} {identifier} {place}"
+
+
+def _basis(proved: Proved) -> str:
+    """What the proof rests on: docs/receipts.md, "What it rests on"."""
+    if proved.trusted_height is None:
+        rests = "It rests on the genesis file alone"
+    else:
+        rests = f"It rests on the genesis file and on the trusted header at height {proved.trusted_height}"
+    changes = proved.set_changes
+    crossed = f", over {changes} change{'s' if changes > 1 else ''} of the validators" if changes else ""
+    return f"{rests}{crossed}; its newest header is at height {proved.top_height}."
+
+
+def _words(proved: Proved) -> list[str]:
+    """What is proved, in the contracts' words; where this program's contracts have none, it is proved all the same."""
+    if proved.key is not None and proved.value is None:
+        return ["There is no entry under this key."]
+    try:
+        if proved.leaf is not None and proved.transaction is not None:
+            return describe_receipt(
+                proved.leaf, list(proved.transaction.operations), registry=applications.registry()
+            )
+        if proved.transaction is not None:
+            return [
+                line
+                for one in proved.transaction.operations
+                for line in describe_operation(one, registry=applications.registry())
+            ]
+        if proved.key is not None and proved.value is not None:
+            return describe_entry(proved.key, proved.value, registry=applications.registry())
+    except Refused as refusal:
+        return [f"This program has no words for it: {refusal.detail or refusal.entry.cause}"]
+    return []
+
+
+def _value(proved: Proved) -> dict[str, Any]:
+    value: dict[str, Any] = {
+        "kind": proved.kind,
+        "chain_id": proved.chain_id.hex(),
+        "height": proved.height,
+        "certified_height": proved.certified_height,
+        "time_ms": proved.time_ms,
+        "top_height": proved.top_height,
+        "set_changes": proved.set_changes,
+        "trusted_height": proved.trusted_height,
+    }
+    if proved.transaction_id is not None:
+        value["transaction"] = proved.transaction_id.hex()
+    if proved.leaf is not None:
+        value["code"] = proved.leaf.code
+    if proved.key is not None:
+        value["key"] = proved.key.hex()
+        value["value"] = proved.value.hex() if proved.value is not None else None
+    return value

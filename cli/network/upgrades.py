@@ -1,0 +1,186 @@
+"""`consilium governance rules`, `switch`, `agree`: which rules the network runs, and others from a time on."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final
+
+import typer
+
+from consilium import applications
+from consilium.appkit.cli.commands import Subject
+from consilium.appkit.cli.inputs import time_from_now, when
+from consilium.appkit.cli.output import Answer, Report, example, table
+from consilium.appkit.cli.signing import institution, signed, unsigned
+from consilium.client.operations.network import rules
+from consilium.client.operations.network.rules import Overview
+from consilium.client.session import Session
+from consilium.contracts.network.rules import AHEAD_MS_MAX, Switch
+from consilium.ledger.errors import Refused
+
+app = Subject()
+
+KEY_CHARS: Final = 12
+"""Of a node's key, beside its institution: --json has it whole."""
+
+
+@app.command("rules", epilog=example("consilium governance rules --node demo/node-0"))
+@unsigned
+async def show(session: Session) -> Answer:
+    """List the rules that the network runs, those that wait for their time, and those that lapsed."""
+    seen = await rules.overview(session.rpc)
+    validators = (await session.rpc.status())["validators"]
+    waiting = [_value(one, validators) for one in seen.waiting]
+    value = {
+        "in_force": [{"name": one.name, "version": one.version} for one in seen.in_force],
+        "waiting": waiting,
+        "lapsed": [{"name": one.name, "version": one.version, "from_ms": one.from_ms} for one in seen.lapsed],
+        "can_switch": seen.can_switch,
+    }
+    rows = [(one.name, str(one.version), "in force", "") for one in seen.in_force]
+    rows += [
+        (one["name"], _version(one["version"]), f"from {when(one['from_ms'])}", _standing(one, validators))
+        for one in waiting
+    ]
+    rows += [(one.name, _version(one.version), "lapsed", when(one.from_ms)) for one in seen.lapsed]
+    return Answer(value, table("The network's rules", ("rules", "version", "standing", ""), rows))
+
+
+@app.command(
+    "switch",
+    epilog=example(
+        "consilium governance switch prescription --from 7d --node demo/node-0",
+        "consilium governance switch prescription --off --from 7d --node demo/node-0",
+    ),
+)
+@signed(by=institution)
+async def switch(
+    session: Session,
+    report: Report,
+    name: Annotated[
+        str, typer.Argument(metavar="NAME", help="An application, or shared.", show_default=False)
+    ],
+    version: Annotated[
+        int | None,
+        typer.Option(
+            "--version", min=1, help="Of its rules.", show_default="the newest that this program has"
+        ),
+    ] = None,
+    from_ms: Annotated[
+        int | None,
+        typer.Option(
+            "--from",
+            metavar="TIME",
+            parser=time_from_now,
+            help="When it is to come into force: 7d, a date (its end, UTC), or 2026-12-31T18:00:00+01:00.",
+            show_default="when others proposed it for",
+        ),
+    ] = None,
+    off: Annotated[bool, typer.Option("--off", help="Switch it off.")] = False,
+) -> Answer:
+    """Propose other rules from a time on, as the node's institution, or approve what others proposed."""
+    seen = await rules.overview(session.rpc)
+    wanted = _running(name, seen) if off else _version_of(name, version)
+    known = next((one for one in seen.waiting if (one.name, one.version) == (name, wanted)), None)
+    at_ms = _time(from_ms, known, seen.time_ms)
+    if from_ms is not None and at_ms != from_ms:
+        report.note(f"it is proposed for {when(at_ms)}, which stays: you approve that time")
+    told = await rules.switch(session, name, wanted, at_ms)
+    value = {
+        "name": told.name,
+        "version": told.version,
+        "from_ms": told.from_ms,
+        "approving": told.approving,
+        "equipped": told.equipped,
+        "needed": told.needed,
+    }
+    what = f"{name}, version {wanted}," if wanted else f"{name} off"
+    counts = (
+        f"{told.approving} approve and {told.equipped} have it" if wanted else f"{told.approving} approve"
+    )
+    return Answer(
+        value, f"{what} from {when(told.from_ms)}: {counts}, of {told.needed} validators that it needs"
+    )
+
+
+@app.command("agree", epilog=example("consilium governance agree --node demo/node-0"))
+@signed(by=institution)
+async def agree(session: Session) -> Answer:
+    """In a network of the first release: agree that rules can be switched. Upgrade all nodes first."""
+    counted = await rules.agree(session)
+    value = {"approving": counted.approving, "needed": counted.needed, "outcome": counted.outcome}
+    return Answer(
+        value, f"{counted.outcome}: {counted.approving} of {counted.needed} validators that it needs"
+    )
+
+
+def _version_of(name: str, version: int | None) -> int:
+    """The version that is meant, else the newest. Raises Refused `rules.unknown` where this program lacks it: whoever
+    votes for it would be left behind."""
+    known = applications.rulebook().versions()
+    versions = known.get(name, [])
+    if not versions or (version is not None and version not in versions):
+        asked = repr(name) if version is None else f"{name!r}, version {version}"
+        has = ", ".join(f"{one} {max(known[one])}" for one in known)
+        raise Refused("rules.unknown", f"{asked}; this program has {has}")
+    return version or max(versions)
+
+
+def _running(name: str, seen: Overview) -> int:
+    """Version 0, which is none. Raises Refused `rules.not_running` where there is nothing to switch off."""
+    running = {one.name for one in seen.in_force} | {one.name for one in seen.waiting if one.version}
+    if name not in running:
+        raise Refused("rules.not_running", f"{name!r}; the network runs {', '.join(sorted(running))}")
+    return 0
+
+
+def _time(from_ms: int | None, known: Switch | None, now_ms: int) -> int:
+    """When it is to come into force. A time that is counted from now is another one for everybody who types the
+    command, so who approves takes the proposed one."""
+    if known is not None:
+        return known.from_ms
+    if from_ms is None:
+        raise typer.BadParameter("nobody has proposed it: say when it is to come into force, with --from")
+    if not now_ms < from_ms <= now_ms + AHEAD_MS_MAX:
+        raise Refused("rules.bad_time", f"{when(from_ms)}; for the network it is {when(now_ms)}")
+    return from_ms
+
+
+def _value(switch: Switch, validators: list[dict[str, Any]]) -> dict[str, Any]:
+    """`unapproved` are institutions and `unequipped` validators' nodes, of those that validate now."""
+    approvals = [one.hex() for one in switch.approvals]
+    equipped = [one.hex() for one in switch.equipped]
+    institutions = dict.fromkeys(one["institution"] for one in validators)
+    return {
+        "name": switch.name,
+        "version": switch.version,
+        "from_ms": switch.from_ms,
+        "approvals": approvals,
+        "equipped": equipped,
+        "is_accepted": switch.is_accepted,
+        "is_equipped": switch.is_equipped,
+        "unapproved": [one for one in institutions if one not in approvals],
+        "unequipped": [one["key"] for one in validators if one["key"] not in equipped]
+        if switch.version
+        else [],
+    }
+
+
+def _standing(value: dict[str, Any], validators: list[dict[str, Any]]) -> str:
+    """Whether it will come into force, and whom it still waits for: also once it needs nobody else, since a node that
+    lacks the rules by then stands still."""
+    said = [
+        "agreed" if value["is_accepted"] and value["is_equipped"] else "lapses unless a quorum agrees in time"
+    ]
+    if not value["is_accepted"]:
+        said += ["to approve:", *(f"  institution {one}" for one in value["unapproved"])]
+    if value["unequipped"]:
+        of = {one["key"]: one["institution"] for one in validators}
+        said += [
+            "to be upgraded:",
+            *(f"  node {one[:KEY_CHARS]}… of {of[one]}" for one in value["unequipped"]),
+        ]
+    return "\n".join(said)
+
+
+def _version(version: int) -> str:
+    return str(version) if version else "off"

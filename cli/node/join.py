@@ -1,0 +1,119 @@
+"""`consilium node join` with an invitation: from one file to a node whose card was handed in."""
+
+from __future__ import annotations
+
+import asyncio
+import shlex
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+
+from consilium.appkit.cli.inputs import passphrase
+from consilium.appkit.cli.output import Answer
+from consilium.cli.context.nodes import wallet_of
+from consilium.client.rpc.values import encode_json
+from consilium.config.addresses import ALL_INTERFACES, HOST_RPC_PORT, THIS_MACHINE
+from consilium.config.editor import change_config
+from consilium.config.layout import CARD_FILE, CONFIG_FILE
+from consilium.config.loader import Config, load_config
+from consilium.config.sections import host_and_port
+from consilium.ledger.errors import Refused
+from consilium.node.membership.genesis import ceremony
+from consilium.node.membership.genesis.ceremony import Place
+from consilium.node.stores.disk import CHAIN_FOLDER
+from consilium.runtime.locks import folder_lock
+from consilium.runtime.net.ports import first_free
+
+if TYPE_CHECKING:
+    from consilium.node.membership.invitations.invitation import Invitation
+
+NODE_FOLDER: Final = "node"
+
+
+def join_by_invitation(
+    file: Path, folder: Path, address: str | None, passphrase_file: Path | None, *, will_start: bool
+) -> Answer:
+    """Make the folder or go on with it, and hand in its card. Raises Refused, as the steps do."""
+    from consilium.node.membership.invitations import joining_node
+    from consilium.node.membership.invitations.invitation import read_invitation
+
+    invitation = read_invitation(file)
+    if address is None:
+        known = folder / CARD_FILE
+        if not known.exists():
+            raise Refused(
+                "founding.bad_address", "give --address HOST:PORT: where other nodes reach this one"
+            )
+        address = ceremony.read_card(known).address
+    ceremony.check_address(address)
+    with joining_node.as_before_if_refused(folder):
+        return _join(invitation, folder, address, passphrase_file, will_start=will_start)
+
+
+def _join(
+    invitation: Invitation, folder: Path, address: str, passphrase_file: Path | None, *, will_start: bool
+) -> Answer:
+    from consilium.node.membership.invitations import joining_node
+    from consilium.node.membership.invitations.progress import words
+
+    port = host_and_port(address)[1]
+    place = Place(address, (ALL_INTERFACES, port), (THIS_MACHINE, rpc_port(folder)), role=invitation.node)
+    given = None
+    if passphrase_file is not None and not (folder / CARD_FILE).exists():
+        secret = passphrase(passphrase_file, "the institution's wallet", confirm=True)
+        given = secret, str(passphrase_file.resolve())
+    config = joining_node.prepare(folder, invitation, place, given)
+    wallet = wallet_of(config)
+    before = ceremony.read_card(folder / CARD_FILE).address
+    card = joining_node.renew_card(config, wallet, address)
+    if address != before:
+        change_config(folder / CONFIG_FILE, {"p2p.port": str(port)})
+    value: dict[str, Any] = {
+        "folder": str(folder),
+        "network": invitation.network,
+        "chain_id": invitation.document().chain_id.hex(),
+        "institution": wallet.identity.hex(),
+        "progress": None,
+    }
+    lines = [
+        f"{folder} belongs to {invitation.network}, chain {value['chain_id']}",
+        f"{card.name} is institution {value['institution']}",
+    ]
+    try:
+        told = asyncio.run(
+            joining_node.hand_in(invitation, joining_node.arrival_of(card, wallet, invitation))
+        )
+    except Refused as refusal:
+        if refusal.code != "invitation.no_answer":
+            raise
+        lines.append(f"not handed in yet: {refusal.detail}; the node does it by itself once it runs")
+    else:
+        value["progress"] = msgspec.json.decode(encode_json(told))
+        lines.append(words(told))
+        if told.proposal is not None and told.stage == "voting":
+            lines.append(f"they approve by: consilium governance vote {told.proposal.hex()} --node DIR")
+        if told.is_over:
+            (folder / joining_node.KEPT_FILE).unlink(missing_ok=True)
+    if not will_start and not is_running(config):
+        lines.append(f"next: consilium node start {shlex.quote(str(folder))}")
+    return Answer(value, "\n".join(lines))
+
+
+def is_running(config: Config) -> bool:
+    """Whether the folder's node holds its stores."""
+    try:
+        with folder_lock(config.data_dir / CHAIN_FOLDER):
+            return False
+    except Refused:
+        return True
+
+
+def rpc_port(folder: Path) -> int:
+    """The usual port, or the next one that nobody listens at and no node has that was made beside this one."""
+    beside: set[int] = set()
+    for path in sorted(folder.absolute().parent.glob(f"*/{CONFIG_FILE}")):
+        with suppress(Refused):  # another's folder, or a broken one
+            beside.add(load_config(path, {}).rpc.port)
+    return first_free(THIS_MACHINE, HOST_RPC_PORT, beside)

@@ -1,0 +1,61 @@
+"""`consilium node new-key`."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.inputs import wall_ms
+from consilium.appkit.cli.output import Answer, example, reporting
+from consilium.cli.context.nodes import node_config, target, wallet_of
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.config.layout import CARD_FILE
+from consilium.ledger.crypto import SigningKey
+from consilium.ledger.transaction import identity_of
+from consilium.node.membership.genesis.ceremony import card_to_json, make_card, read_card
+from consilium.node.membership.keys.node_key import coming_key
+from consilium.node.membership.keys.rotation import replace_node_key
+from consilium.runtime.files import load_node_key, write_atomically
+
+
+def add_to(app: typer.Typer) -> None:
+    """Put it into the group of `consilium node`."""
+    app.command("new-key", epilog=example("consilium node new-key demo/node-0"))(new_key)
+
+
+def new_key(
+    folder: Annotated[Path, typer.Argument(metavar="DIR", help="The node's folder.", show_default=False)],
+    as_json: options.Json = False,
+) -> None:
+    """Give a running validator another key, by which it votes and other nodes know it: after a theft, or once a year.
+
+    The node goes over to it by itself within seconds, and the others go on meanwhile. If the command is stopped
+    half-way, run it again.
+    """
+    with reporting(as_json) as report:
+        config = node_config(folder)
+        chosen, wallet = target(str(folder)), wallet_of(config)
+        old, new = load_node_key(config.key_path), coming_key(config)
+
+        async def run() -> None:
+            async with chosen.connect() as (rpc, genesis):
+                await replace_node_key(Session(rpc, genesis, wallet, clock_ms=wall_ms), old, new)
+
+        asyncio.run(run())
+        _renew_card(folder / CARD_FILE, new, wallet)
+        value = {"folder": str(folder), "retired": old.public.hex(), "key": new.public.hex()}
+        words = f"{folder} votes with {new.public.hex()}: back up {config.key_path}"
+        report.answer(Answer(value, words))
+
+
+def _renew_card(path: Path, key: SigningKey, wallet: Wallet) -> None:
+    """For whoever is given the node's address later. An institution that signs with another key than its first can make
+    no card: who has the old one learns the node's key from the ledger."""
+    if path.exists() and identity_of(wallet.signing.public) == wallet.identity:
+        old = read_card(path)
+        write_atomically(path, card_to_json(make_card(old.name, old.address, key, wallet)))

@@ -1,0 +1,212 @@
+"""`consilium node backup | restore | resync | migrate | check`: what an operator does with a node's data."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Annotated, Any, BinaryIO, Final
+
+import typer
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.output import Answer, Report, example, reporting
+from consilium.cli.context.nodes import node_config, target
+from consilium.client.rpc.streaming import download
+from consilium.config.loader import Config
+from consilium.ledger.errors import Refused
+from consilium.runtime import files
+
+PART_SUFFIX: Final = ".part"
+MIB: Final = 1024 * 1024
+
+FolderArgument = Annotated[Path, typer.Argument(metavar="DIR", help="The node's folder.", show_default=False)]
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the commands to `consilium node`."""
+    app.command("backup", epilog=example("consilium node backup ./node --to node-2026-11-21.backup"))(backup)
+    app.command("restore", epilog=example("consilium node restore ./node node-2026-11-21.backup"))(restore)
+    app.command("resync", epilog=example("consilium node resync ./node"))(resync)
+    app.command("migrate", epilog=example("consilium node migrate ./node"))(migrate)
+    app.command("check", epilog=example("consilium node check ./node"))(check)
+
+
+def backup(
+    folder: FolderArgument,
+    to: Annotated[Path, typer.Option("--to", metavar="FILE", help="The file to write.", show_default=False)],
+    as_json: options.Json = False,
+) -> None:
+    """Copy a node's data, running or not, into one signed file. Its keys and wallet are not in it: copy these too.
+
+    The file holds ciphertext and public records, no keys; and no promise: see docs/backup.md.
+    """
+    with reporting(as_json) as report:
+        config = node_config(folder)
+        with _whole_file(to) as file, report.progress("MiB copied") as progress:
+            size = _copy(config, folder, file, lambda done: progress(done // MIB, 0))
+        report.answer(Answer({"file": str(to), "bytes": size}, f"{to}: {size} bytes"))
+
+
+def restore(
+    folder: FolderArgument,
+    archive: Annotated[Path, typer.Argument(metavar="FILE", help="The backup.", show_default=False)],
+    as_json: options.Json = False,
+) -> None:
+    """Put a backup in place of a node's missing data; everything in it is checked first.
+
+    The node's folder has its configuration, its key and the genesis; its data folder is empty or missing. The
+    restored node catches up when it starts; a validator does not vote before the others have told it how far they are.
+    """
+    with reporting(as_json) as report:
+        from consilium.node.stores.backup import restore as restore_backup
+
+        config = node_config(folder)
+        with _opened(archive) as source, report.progress("checked") as progress:
+            summary = restore_backup(config, source, lambda _, done: progress(done, 0))
+        head = summary.head
+        report.answer(
+            Answer(
+                {"folder": str(folder), "height": head.height, "time_ms": head.time_ms, "rows": summary.rows},
+                f"{folder}: restored to height {head.height}",
+            )
+        )
+
+
+def resync(
+    folder: FolderArgument,
+    snapshot: Annotated[
+        bool,
+        typer.Option("--snapshot", help="Begin with a snapshot of the state, however short the chain."),
+    ] = False,
+    even_if_sound: Annotated[
+        bool,
+        typer.Option("--even-if-sound", help="Set the chain aside though nothing is damaged."),
+    ] = False,
+    as_json: options.Json = False,
+) -> None:
+    """Begin a stopped node's chain anew in place of a damaged store; it catches up from its peers when it starts.
+
+    All of the chain is read first, and one that is sound stays. The damaged store is renamed, not deleted. Envelopes,
+    shares and a sound promise stay.
+    """
+    with reporting(as_json) as report:
+        from consilium.node.stores.disk import (
+            renew_stores,
+            request_staging,
+        )
+
+        config = node_config(folder)
+        aside: list[str] = []
+        sound = ""
+        try:
+            with report.progress("checked") as progress:
+                renewed = renew_stores(config, even_if_sound=even_if_sound, progress=progress)
+            aside = [str(path) for path in renewed]
+        except Refused as refusal:
+            if refusal.code != "store.sound":
+                raise
+            sound = (
+                f"{refusal.detail}. {refusal.entry.remedy}"  # what was wanted is there: a node that can start
+            )
+        if snapshot:
+            request_staging(config)  # a sound chain serves until the snapshot has come
+        report.answer(
+            Answer(
+                {"folder": str(folder), "set_aside": aside, "sound": bool(sound)},
+                sound or f"{folder}: ready to synchronise; set aside: {', '.join(aside) or 'nothing'}",
+            )
+        )
+
+
+def migrate(folder: FolderArgument, as_json: options.Json = False) -> None:
+    """Bring a stopped node's stores to the formats that this program reads; a call that was interrupted goes on.
+
+    Make a backup with the older program first: no way leads back.
+    """
+    with reporting(as_json) as report:
+        from consilium.node.stores.disk import migrate_stores
+
+        with report.progress("heights rewritten") as progress:
+            stores = migrate_stores(node_config(folder), progress)
+        changed = [f"{name} from format {formats[0]}" for name, formats in stores.items() if formats]
+        text = ", ".join(changed) or "has the present formats already"
+        value = {"folder": str(folder), "formats": stores["chain"], "stores": stores}
+        report.answer(Answer(value, f"{folder}: {text}"))
+
+
+def check(folder: FolderArgument, as_json: options.Json = False) -> None:
+    """Read all data of a stopped node: every checksum, the chain of headers, the state's root, every envelope."""
+    with reporting(as_json) as report:
+        config = node_config(folder)
+        value = _checked(config, report)
+        report.answer(
+            Answer(value, f"{folder}: sound at height {value['height']}, block {value['tip_hash']}")
+        )
+
+
+def _copy(config: Config, folder: Path, file: BinaryIO, progress: Callable[[int], None]) -> int:
+    """From the node itself where it runs, else from its folder. Returns how many bytes were written."""
+    from consilium.node.stores.backup import backup_stopped
+
+    size = 0
+    try:
+        for piece in backup_stopped(config, time.time_ns() // 1_000_000):
+            file.write(piece)
+            size += len(piece)
+            progress(size)
+    except Refused as refusal:
+        if refusal.code != "store.locked":
+            raise
+    else:
+        return size
+    return asyncio.run(_fetch(folder, file, progress))
+
+
+async def _fetch(folder: Path, file: BinaryIO, progress: Callable[[int], None]) -> int:
+    node = target(str(folder))
+    size = 0
+    async for piece in download(node.url, "/backup", node.token, node.tls):
+        await asyncio.to_thread(file.write, piece)
+        size += len(piece)
+        progress(size)
+    return size
+
+
+def _checked(config: Config, report: Report) -> dict[str, Any]:
+    from consilium.node.stores.backup import check_stores
+
+    with report.progress("checked") as progress:
+        return check_stores(config, lambda _, done: progress(done, 0))
+
+
+@contextmanager
+def _whole_file(path: Path) -> Iterator[BinaryIO]:
+    """A new file that gets its name once it is whole and durable."""
+    if path.exists():
+        raise Refused("cli.unwritable", f"{path} exists")
+    part = path.with_name(path.name + PART_SUFFIX)
+    try:
+        with part.open("wb") as file:
+            os.chmod(part, files.SECRET_MODE)
+            yield file
+            file.flush()
+            os.fsync(file.fileno())
+        part.rename(path)
+    except OSError as error:
+        raise Refused("cli.unwritable", f"{path}: {error}") from None
+    finally:
+        part.unlink(missing_ok=True)
+
+
+@contextmanager
+def _opened(path: Path) -> Iterator[BinaryIO]:
+    try:
+        file = path.open("rb")
+    except OSError as error:
+        raise Refused("cli.unreadable", f"{path}: {error}") from None
+    with file:
+        yield file

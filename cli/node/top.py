@@ -1,0 +1,115 @@
+"""`consilium top`: a node at work, live."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Mapping
+from typing import Annotated, Any, Final
+
+import typer
+from rich.console import Console, Group, RenderableType
+from rich.live import Live
+from rich.text import Text
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.output import Answer, example, reporting, table
+from consilium.cli.context.nodes import target
+from consilium.cli.node.commands import summary
+from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_ms
+from consilium.runtime.display_names import cleaned
+
+EPILOG = example("consilium top demo/node-0")
+LOOK_S: Final = 1.0
+RATE_S: Final = 60
+"""Blocks are counted over so long."""
+GIB: Final = 1024**3
+
+
+def top(
+    node: Annotated[
+        str,
+        typer.Argument(
+            metavar="[DIR|URL]", help="The node's folder, or its RPC's address.", show_default="where you are"
+        ),
+    ] = ".",
+    as_json: options.Json = False,
+) -> None:
+    """Show a node at work until Ctrl-C: how it is, who is connected, how fast blocks come, and what fails.
+
+    In a pipe or with --json it shows that once.
+    """
+    with reporting(as_json) as report:
+        if not as_json and report.console.is_terminal:
+            asyncio.run(_follow(node, report.console))
+        else:
+            said = asyncio.run(_ask(node))
+            report.answer(Answer(said, view(said, Pace())))
+
+
+class Pace:
+    """How many blocks came of late."""
+
+    def __init__(self) -> None:
+        self._seen: deque[tuple[float, int]] = deque(maxlen=RATE_S + 1)
+
+    def note(self, at_s: float, height: int) -> None:
+        """A look, at a time of the monotonic clock."""
+        while self._seen and at_s - self._seen[0][0] > RATE_S:
+            self._seen.popleft()
+        self._seen.append((at_s, height))
+
+    def __str__(self) -> str:
+        if len(self._seen) < 2:
+            return "-"
+        (first_s, first), (last_s, last) = self._seen[0], self._seen[-1]
+        return f"{(last - first) * 60 / max(LOOK_S, last_s - first_s):.0f} a minute"
+
+
+def view(said: Mapping[str, Any], pace: Pace) -> RenderableType:
+    """What a node says of itself, as one screen."""
+    programs = {peer["key"]: peer["program"] for peer in said["peers"] if peer["connected"]}
+    rows = [
+        (
+            cleaned(one["name"]) or one["key"][:16],
+            "connected" if one["connected"] else "away",
+            "primary" if one["key"] == said["primary"] else "",
+            "" if programs.get(one["key"], "same") == "same" else "another program",
+        )
+        for one in said["validators"]
+    ]
+    now_ms = wall_ms() + int(said["clock_ahead_ms"])
+    storage, vault = said["storage"], said["vault"]
+    facts = [
+        ("blocks", pace),
+        ("newest block", f"{max(0, now_ms - int(said['tip_time_ms'])) // 1000} s ago"),
+        ("transactions that wait", said["mempool"]["pending"]),
+        ("records kept", vault.get("envelopes", "-")),
+        ("room on the disk", f"{storage.get('free', 0) / GIB:.1f} GiB"),
+        *((f"failing: {one['part']}", one["reason"]) for one in said["failing"]),
+    ]
+    return Group(
+        Text(summary(said), no_wrap=False, overflow="fold"),  # why a chain waits stands at its end
+        table("Validators", ("who", "way", "now", "program"), rows),
+        table("At work", ("what", "value"), facts),
+    )
+
+
+async def _ask(node: str) -> dict[str, Any]:
+    return await target(node).status()
+
+
+async def _follow(node: str, console: Console) -> None:
+    """A node that is started again, at other ports perhaps, is found again."""
+    pace, said = Pace(), await _ask(node)
+    with Live(console=console, auto_refresh=False, screen=True) as live:
+        while True:
+            pace.note(time.monotonic(), int(said["height"]))
+            live.update(view(said, pace), refresh=True)
+            await asyncio.sleep(LOOK_S)
+            try:
+                said = await _ask(node)
+            except Refused as refusal:
+                said = {**said, "healthy": False, "reason": f"does not answer: {refusal.detail}"}

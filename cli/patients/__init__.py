@@ -1,0 +1,1 @@
+"""Commands about a patient's account: discovery, linking, sharing and erasure."""

@@ -1,0 +1,321 @@
+"""`consilium erasure`: what shall be forgotten, what a law keeps, and the certificate of who has destroyed it."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import identifier, identity_id, time_from_now, when
+from consilium.appkit.cli.nodes import require_known
+from consilium.appkit.cli.output import Answer, ExitStatus, example, reporting, table
+from consilium.appkit.cli.signing import Made, anybody, institution, signed, unsigned
+from consilium.cli.context.nodes import target
+from consilium.cli.patients.erasure_output import (
+    certified_value,
+    certified_words,
+    erasure_value,
+    status_words,
+    verdict_value,
+    verdict_words,
+)
+from consilium.client.operations.records import erasure as erasing
+from consilium.client.operations.records.erasure_certificate import CERTIFICATE_BYTES_MAX, verify_certificate
+from consilium.client.rpc import Committed
+from consilium.client.session import Session
+from consilium.client.user_files import free_path, write_new
+from consilium.contracts.erasure.forgetting import ErasureBasis, ErasureVerdict
+from consilium.contracts.erasure.retention import HoldBasis
+from consilium.node.membership.genesis import ceremony
+from consilium.runtime.edited_files import read_edited
+
+COPIES: Final = (
+    "Copies are yours to destroy: backups of intake.sqlite and of the wallets, snapshots of the disk, "
+    "the institution's own systems."
+)
+
+app = group()
+
+ErasureArgument = Annotated[
+    bytes,
+    typer.Argument(
+        metavar="ERASURE",
+        parser=identifier("an erasure's id"),
+        help="The erasure's id.",
+        show_default=False,
+    ),
+]
+PatientOption = Annotated[
+    bytes,
+    typer.Option("--patient", metavar="ID", parser=identity_id, help="Whose.", show_default=False),
+]
+
+
+def _place(
+    compartment: Annotated[
+        bytes | None,
+        typer.Option(
+            "--compartment",
+            metavar="ID",
+            parser=identifier("a compartment's id"),
+            help="A compartment.",
+            show_default="everything",
+        ),
+    ] = None,
+    epoch: Annotated[
+        int | None,
+        typer.Option(
+            "--epoch", min=0, help="With --compartment: through this.", show_default="its current one"
+        ),
+    ] = None,
+) -> tuple[bytes | None, int | None]:
+    if epoch is not None and compartment is None:
+        raise typer.BadParameter("--epoch is for --compartment")
+    return compartment, epoch
+
+
+@app.command(
+    "request",
+    epilog=example(
+        "consilium erasure request --node demo/node-0 --wallet ada.wallet --basis consent-withdrawn",
+        "consilium erasure request --node demo/node-0 --wallet ada.wallet --record 8c1f… --basis objected",
+    ),
+)
+@signed(by=anybody)
+async def request(
+    session: Session,
+    basis: Annotated[ErasureBasis, typer.Option("--basis", help="The ground.", show_default=False)],
+    records: Annotated[
+        list[bytes] | None,
+        typer.Option(
+            "--record",
+            metavar="ID",
+            parser=identifier("a record's id"),
+            help="A record; may be given again.",
+            show_default="everything",
+        ),
+    ] = None,
+    place: Annotated[tuple[bytes | None, int | None], Made(_place)] = (None, None),
+    patient: Annotated[
+        bytes | None,
+        typer.Option("--patient", metavar="ID", parser=identity_id, help="Whose.", show_default="who signs"),
+    ] = None,
+) -> Answer:
+    """Order the erasure of records, of a compartment, or of everything of a patient's.
+
+    The patient orders anything; an institution what it authored, which the patient may contest for 30 days. What a
+    law keeps is not erased: the answer says by whom, why and until when. Status 1: nothing at all is erased.
+    """
+    compartment, epoch = place
+    return _decided(
+        *await erasing.request(
+            session, basis, patient=patient, record_ids=records, compartment=compartment, epoch=epoch
+        )
+    )
+
+
+@app.command(
+    "contest", epilog=example("consilium erasure contest 4be0… --node demo/node-0 --wallet ada.wallet")
+)
+@signed(by=anybody)
+async def contest(session: Session, erasure: ErasureArgument) -> Answer:
+    """Contest an erasure that an institution ordered and that is still pending: nothing is erased."""
+    return _became("is contested", erasure, await erasing.contest(session, erasure))
+
+
+@app.command("enact", epilog=example("consilium erasure enact 4be0… --node demo/node-0"))
+@signed(by=anybody)
+async def enact(session: Session, erasure: ErasureArgument) -> Answer:
+    """Carry out an erasure of one's own that nobody contested in time. Status 1: holds keep all of it."""
+    return _decided(*await erasing.carry_out(session, erasure))
+
+
+@app.command(
+    "hold",
+    epilog=example(
+        "consilium erasure hold --node demo/node-0 --patient 5b0c… --basis legal-obligation --until 10y"
+    ),
+)
+@signed(by=institution)
+async def hold(
+    session: Session,
+    patient: PatientOption,
+    basis: Annotated[HoldBasis, typer.Option("--basis", help="The ground.", show_default=False)],
+    until: Annotated[
+        int,
+        typer.Option(
+            "--until",
+            metavar="TIME",
+            parser=time_from_now,
+            help="When it ends by itself.",
+            show_default=False,
+        ),
+    ],
+    compartment: Annotated[
+        bytes | None,
+        typer.Option(
+            "--compartment",
+            metavar="ID",
+            parser=identifier("a compartment's id"),
+            help="In this compartment.",
+            show_default="all",
+        ),
+    ] = None,
+    everything: Annotated[
+        bool, typer.Option("--everything", help="As an authority: whoever authored it.")
+    ] = False,
+) -> Answer:
+    """Keep what this node's institution authored of a patient's, whatever is ordered, until then."""
+    held, done = await erasing.hold(
+        session, patient, basis, not_after_ms=until, compartment=compartment, everything=everything
+    )
+    return Answer(
+        {"hold": held.hex(), "not_after_ms": until, "transaction": done.id.hex()},
+        f"hold {held.hex()} until {when(until)}",
+    )
+
+
+@app.command("lift", epilog=example("consilium erasure lift 1d77… --node demo/node-0"))
+@signed(by=institution)
+async def lift(
+    session: Session,
+    held: Annotated[
+        bytes,
+        typer.Argument(
+            metavar="HOLD", parser=identifier("a hold's id"), help="The hold's id.", show_default=False
+        ),
+    ],
+) -> Answer:
+    """Lift a hold of this node's institution before its time."""
+    return _became("is lifted", held, await erasing.lift(session, held))
+
+
+@app.command("status", epilog=example("consilium erasure status 4be0… --node demo/node-0"))
+@unsigned
+async def status(session: Session, erasure: ErasureArgument) -> Answer:
+    """Show what became of an erasure: what is kept and why, who has attested, who is missing."""
+    value = erasure_value(erasure, await erasing.status(session, erasure))
+    return Answer(value, status_words(value))
+
+
+@app.command("list", epilog=example("consilium erasure list --node demo/node-0 --patient 5b0c…"))
+@unsigned
+async def list_(session: Session, patient: PatientOption) -> Answer:
+    """List the erasures that were ordered about a patient."""
+    await require_known(session.rpc, patient)
+    values = [erasure_value(*found) for found in await erasing.erasures_of(session, patient)]
+    columns = ("erasure", "ordered", "basis", "outcome", "missing")
+    rows = [
+        (one["erasure"], when(one["requested_ms"]), one["basis"], one["outcome"], len(one["missing"]))
+        for one in values
+    ]
+    return Answer(values, table(f"{len(rows)} erasures", columns, rows))
+
+
+@app.command(
+    "certificate", epilog=example("consilium erasure certificate 4be0… --node demo/node-0 --out ada.erasure")
+)
+@unsigned
+async def certificate(
+    session: Session,
+    erasure: ErasureArgument,
+    out: Annotated[
+        Path,
+        typer.Option("--out", metavar="FILE", parser=free_path, help="Where it goes.", show_default=False),
+    ],
+) -> Answer:
+    """Make the certificate of an erasure as of now, and check it. It verifies without any node.
+
+    Who has not attested yet is named in it as missing: make it anew when they have.
+    """
+    raw = await erasing.certificate(session, erasure)
+    value = certified_value(verify_certificate(raw, session.genesis))
+    write_new(out, raw)
+    return Answer({"file": str(out), **value}, certified_words(value))
+
+
+@app.command("verify", epilog=example("consilium erasure verify ada.erasure --genesis demo/genesis.json"))
+def verify(
+    file: Annotated[Path, typer.Argument(metavar="FILE", help="The certificate.", show_default=False)],
+    genesis: Annotated[
+        Path,
+        typer.Option("--genesis", metavar="FILE", help="The network's genesis file.", show_default=False),
+    ],
+    as_json: options.Json = False,
+) -> None:
+    """Check a certificate with the genesis file alone, and say what it proves. Status 1: it proves nothing."""
+    with reporting(as_json) as report:
+        document = ceremony.read_genesis(genesis)
+        raw = read_edited(file, CERTIFICATE_BYTES_MAX)
+        value = {"valid": True, **certified_value(verify_certificate(raw, document))}
+        report.answer(Answer(value, certified_words(value)))
+
+
+@app.command(
+    "unlink",
+    epilog=example("consilium erasure unlink --node demo/node-0 --patient 5b0c… --patients patients/"),
+)
+def unlink(
+    node: options.Node,
+    patient: PatientOption,
+    patients: Annotated[
+        Path | None,
+        typer.Option(
+            "--patients",
+            metavar="DIR",
+            show_default=False,
+            help="A folder of patients' wallets that `records import` was given, beside [intake] patients_folder.",
+        ),
+    ] = None,
+    as_json: options.Json = False,
+) -> None:
+    """Destroy what this institution keeps of which person a pseudonym is: the journal's notes and the wallet.
+
+    Only where the whole patient was erased, and nothing of it is held by this institution: before, the chart could not
+    be found again. Nothing of theirs comes in by itself any more. It can be done twice. Status 1: it is still needed.
+    """
+    with reporting(as_json) as report:
+        chosen = target(node)
+        wallet = chosen.institution()
+        if chosen.config is None:
+            raise typer.BadParameter("--node must be the node's folder: what is destroyed stands there")
+
+        async def ask() -> None:
+            async with chosen.connect() as (rpc, genesis):
+                await erasing.require_unneeded(Session(rpc, genesis, wallet), patient)
+
+        asyncio.run(ask())
+        # It knows FHIR's models, which take a second to import.
+        from consilium.gateway.app.identity_erasure import unlink as destroy
+
+        done = destroy(chosen.config, wallet, patient, patients)
+        value = {
+            "patient": patient.hex(),
+            "person": done.person,
+            "imports": done.imports,
+            "wallet": None if done.wallet is None else str(done.wallet),
+        }
+        kept = "no wallet of theirs was there" if done.wallet is None else f"{done.wallet} is removed"
+        words = f"{patient.hex()} is nobody's here: {done.imports} imports, {kept}"
+        if not (done.person or done.imports):
+            words = f"nothing here says whose {patient.hex()} was"
+        report.answer(Answer(value, words))
+        report.note(COPIES)
+
+
+# --- within ---------------------------------------------------------------------------------------------------------
+
+
+def _decided(verdict: ErasureVerdict, done: Committed) -> Answer:
+    value = verdict_value(verdict, done.id, done.height)
+    is_refused = verdict.outcome == "refused"
+    return Answer(value, verdict_words(value), ExitStatus.REFUSED if is_refused else ExitStatus.OK)
+
+
+def _became(what: str, identifier: bytes, done: Committed) -> Answer:
+    value = {"id": identifier.hex(), "transaction": done.id.hex(), "height": done.height}
+    return Answer(value, f"{identifier.hex()} {what}")

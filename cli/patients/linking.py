@@ -1,0 +1,497 @@
+"""`consilium patients link`, `link-accept`, `links`, `unlink`: two accounts of one person."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sys
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+import typer
+from rich.console import Group
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.inputs import hexadecimal, identity_id, open_wallet, wall_ms, when
+from consilium.appkit.cli.output import Answer, Report, example, reporting, table
+from consilium.cli.consent.linked_denials import LinkedWallet, in_step
+from consilium.cli.context.custodians import Custodian, custodian_targets
+from consilium.cli.context.managed_wallets import open_kept
+from consilium.cli.context.nodes import target
+from consilium.cli.records.move import desk, moved_value, vaults_of
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.format_version import with_unknown
+from consilium.client.linking import document
+from consilium.client.linking.document import Link, Sealed
+from consilium.client.operations.charts import access as reading, charts, linking, unlinking
+from consilium.client.operations.charts.linking import Held, Linked
+from consilium.client.operations.charts.unlinking import Meanwhile
+from consilium.client.rpc import RpcClient
+from consilium.client.session import Session
+from consilium.client.user_files import free_path, write_new, write_over
+from consilium.client.wallet import Wallet
+from consilium.contracts.kernel.operation import ID_BYTES
+from consilium.formats.json_duplicate_keys import refuse_repeated
+from consilium.ledger.errors import Refused
+from consilium.runtime import files
+from consilium.runtime.edited_files import read_edited
+
+ANSWERS_BYTES_MAX: Final = 16 * 1024 * 1024
+STAYS, MOVES, EACH = "stays", "moves", "each"
+
+STANDINGS: Final = {
+    "linked": "linked",
+    "pending": "not recorded in that account yet: link-accept",
+    "ended": "ended from that account: unlink",
+    "unknown": "unknown: no custodian opened the document",
+}
+
+OwnWallets = Annotated[
+    list[Path] | None,
+    typer.Option(
+        "--wallet",
+        metavar="FILE",
+        help="A wallet of the patient's, who is here; may be given again.",
+        show_default=False,
+    ),
+]
+KeptWallets = Annotated[
+    list[Path] | None,
+    typer.Option(
+        "--kept-wallet",
+        metavar="FILE|DIR/ID",
+        help="An account's wallet that the node's institution keeps for the patient, or its folder and the account's "
+        "id; may be given again.",
+        show_default=False,
+    ),
+]
+AccountWallet = Annotated[
+    Path, typer.Option("--wallet", metavar="FILE", help="The account's wallet.", show_default=False)
+]
+OtherAccount = Annotated[
+    bytes | None,
+    typer.Option(
+        "--account",
+        metavar="ID",
+        parser=identity_id,
+        help="The other account, where its wallet is elsewhere.",
+        show_default=False,
+    ),
+]
+
+
+def join(app: typer.Typer) -> None:
+    """Put the commands into a group."""
+    app.command(
+        "link",
+        epilog=example(
+            "consilium patients link --node demo/node-0 --wallet ada.wallet --wallet ada-2.wallet",
+            "consilium patients link --node demo/node-0 --kept-wallet patients/7c1e… --account 5b0c… --out link",
+        ),
+    )(link)
+    app.command(
+        "link-accept",
+        epilog=example("consilium patients link-accept link --node demo/node-1 --kept-wallet patients/19d3…"),
+    )(accept)
+    app.command("links", epilog=example("consilium patients links --node demo/node-0 --wallet ada.wallet"))(
+        links
+    )
+    app.command(
+        "unlink",
+        epilog=example(
+            "consilium patients unlink --node demo/node-0 --wallet ada.wallet --linked-wallet ada-2.wallet"
+        ),
+    )(unlink)
+
+
+# --- linking --------------------------------------------------------------------------------------------------------
+
+
+def link(
+    node: options.Node,
+    own: OwnWallets = None,
+    kept: KeptWallets = None,
+    account: OtherAccount = None,
+    reason: Annotated[
+        str, typer.Option("--reason", help="How it is known; readers of both charts see it.")
+    ] = "",
+    out: Annotated[
+        Path | None,
+        typer.Option(
+            "--out",
+            metavar="FILE",
+            parser=free_path,
+            help="Where the link goes if somebody else must sign it.",
+            show_default=False,
+        ),
+    ] = None,
+    custodian: options.Custodian = None,
+    passphrase_file: options.PassphraseFile = None,
+    as_json: options.Json = False,
+) -> None:
+    """Link two accounts of one person: readers of one learn of the other, and a denial counts for both.
+
+    The patient's word is enough, with the wallets of both. For accounts whose wallets institutions keep, two
+    institutions sign: the first writes a file, and the other accepts it.
+    """
+    with reporting(as_json) as report:
+        held = _held(node, own, kept, passphrase_file)
+        named = [one.wallet.identity for one in held] + ([] if account is None else [account])
+        if len(named) != 2:
+            raise typer.BadParameter("give two accounts: a wallet for each, or --account for one of them")
+
+        async def run(session: Session, known: Sequence[Custodian]) -> Answer:
+            drawn = await linking.propose(session, named[0], named[1], reason)
+            drawn = await linking.sign(session, drawn, held)
+            if drawn.lacks is not None and out is None:
+                raise Refused("links.incomplete", f"it lacks {drawn.lacks}: say with --out where it goes")
+            return await _signed(session, known, drawn, held, out, write_new)
+
+        _at_desk(report, node, custodian, run)
+
+
+def accept(
+    node: options.Node,
+    file: Annotated[
+        Path,
+        typer.Argument(metavar="FILE", help="The link, as it was handed over.", show_default=False),
+    ],
+    own: OwnWallets = None,
+    kept: KeptWallets = None,
+    custodian: options.Custodian = None,
+    passphrase_file: options.PassphraseFile = None,
+    as_json: options.Json = False,
+) -> None:
+    """Sign a link that somebody else began, and record it in the accounts whose wallets are here.
+
+    FILE is written anew with the signatures: give it back, so that the link is recorded in the other account too.
+    Without a wallet, the node's institution vouches that the two are one person.
+    """
+    with reporting(as_json) as report:
+        raw = read_edited(file, document.DOCUMENT_BYTES_MAX)
+        drawn = document.read_link(raw)
+        held = _held(node, own, kept, passphrase_file)
+
+        def write(path: Path, signed: bytes, mode: int) -> None:
+            write_over(path, with_unknown(raw, signed), mode)
+
+        async def run(session: Session, known: Sequence[Custodian]) -> Answer:
+            return await _signed(session, known, await linking.sign(session, drawn, held), held, file, write)
+
+        _at_desk(report, node, custodian, run)
+
+
+async def _signed(
+    session: Session,
+    known: Sequence[Custodian],
+    drawn: Link,
+    held: Sequence[Held],
+    out: Path | None,
+    write: Callable[[Path, bytes, int], None],
+) -> Answer:
+    """Keep what was signed for the others, and record it here if nothing is missing."""
+    if out is not None:
+        write(out, drawn.to_json(), files.SECRET_MODE)
+    conditional = 0
+    if drawn.lacks is None:
+        done = await linking.enter(session, drawn, held, vaults=vaults_of(known, session))
+        conditional = sum(one.conditional for one in done)
+    here = [one.wallet.identity for one in held] if drawn.lacks is None else []
+    value = {
+        "accounts": [one.hex() for one in drawn.accounts],
+        "lacks": drawn.lacks,
+        "recorded_in": [one.hex() for one in here],
+        "file": None if out is None else str(out),
+        "denials_with_conditions": conditional,
+    }
+    if drawn.lacks is not None:
+        said = f"signed; the link lacks {drawn.lacks}: hand {out} over"
+    elif len(here) == 2:
+        said = "the two accounts are linked"
+    else:
+        missing = [one.hex() for one in drawn.accounts if one not in here]
+        said = f"signed by all; hand {out} over for account {' and '.join(missing)}, then they are linked"
+    if conditional:
+        said += (
+            f"\n{conditional} denials have conditions, which nobody can copy: grant them on the other account"
+        )
+    return Answer(value, said)
+
+
+# --- looking --------------------------------------------------------------------------------------------------------
+
+
+def links(
+    node: options.Node,
+    wallet_file: AccountWallet,
+    linked_wallet: LinkedWallet = None,
+    update: Annotated[
+        bool, typer.Option("--update", help="Bring the denials that were copied up to date.")
+    ] = False,
+    custodian: options.Custodian = None,
+    passphrase_file: options.PassphraseFile = None,
+    as_json: options.Json = False,
+) -> None:
+    """List the accounts that an account is linked with, and keep their denials in step.
+
+    Run it with --update after a consent of either account changed. Without the linked account's wallet, a denial there
+    of one sensitive class counts here for all sensitive ones.
+    """
+    with reporting(as_json) as report:
+        wallet = open_kept(node, wallet_file, passphrase_file)
+        other = None if linked_wallet is None else open_kept(node, linked_wallet, passphrase_file)
+
+        async def run(session: Session, known: Sequence[Custodian]) -> Answer:
+            found = await charts.links_in(session, wallet, [one.rpc for one in known])
+            sealed = await _documents(session, found, [one.rpc for one in known])
+            kept = {}
+            for one in found if update else ():
+                if one.account not in sealed or sealed[one.account].stands:
+                    kept[one.account] = await in_step(session, wallet, one, other)
+            value = [_link_value(one, sealed.get(one.account), kept.get(one.account)) for one in found]
+            rows = [
+                (
+                    one["account"],
+                    when(one["since_ms"]),
+                    STANDINGS[one["standing"]],
+                    one["reason"] or "",
+                )
+                for one in value
+            ]
+            return Answer(
+                value,
+                table(f"{len(found)} linked accounts", ("account", "since", "standing", "reason"), rows),
+            )
+
+        _at_desk(report, node, custodian, run, wallet)
+
+
+async def _documents(
+    session: Session, found: Sequence[Linked], custodians: Sequence[RpcClient]
+) -> Mapping[bytes, Sealed]:
+    """What the documents say, which the patient reads: none where no custodian opens them."""
+    if not found or not custodians:
+        return {}
+    asked = await reading.request(session, "PATRQT", record_ids=[one.record for one in found])
+    try:
+        opened = await reading.fetch(session, asked, *custodians, partial=True)
+    except Refused:
+        return {}
+    return {one.other: one for one in await linking.found(session, opened)}
+
+
+def _standing(sealed: Sealed | None) -> str:
+    if sealed is None:
+        return "unknown"
+    if sealed.stands:
+        return "linked"
+    return "pending" if sealed.is_pending else "ended"
+
+
+def _link_value(linked: Linked, sealed: Sealed | None, granted: list[str] | None) -> dict[str, Any]:
+    return {
+        "account": linked.account.hex(),
+        "since_ms": linked.since_ms,
+        "record": linked.record.hex(),
+        "standing": _standing(sealed),
+        "reason": None if sealed is None else sealed.link.reason,
+        "denials_granted": granted,
+    }
+
+
+# --- parting --------------------------------------------------------------------------------------------------------
+
+
+def unlink(
+    node: options.Node,
+    wallet_file: AccountWallet,
+    linked_wallet: LinkedWallet = None,
+    account: OtherAccount = None,
+    only_list: Annotated[
+        bool, typer.Option("--list", help="Only list what happened since; part nothing.")
+    ] = False,
+    answers_file: Annotated[
+        Path | None,
+        typer.Option(
+            "--answers",
+            metavar="FILE",
+            help='Whose each new record or bundle is, in JSON: {"ID": "stays", "ID": "moves"}.',
+            show_default="you are asked",
+        ),
+    ] = None,
+    keep_denials: Annotated[
+        bool, typer.Option("--keep-denials", help="Let the copied denials stand.")
+    ] = False,
+    custodian: options.Custodian = None,
+    passphrase_file: options.PassphraseFile = None,
+    as_json: options.Json = False,
+) -> None:
+    """Part two accounts, after saying of each record that was made meanwhile whose it is.
+
+    First it lists who read either chart since they were linked, and what was recorded. A record that belongs to the
+    other account is moved there. One side alone ends the link for everybody.
+    """
+    with reporting(as_json) as report:
+        if (linked_wallet is None) == (account is None):
+            raise typer.BadParameter("give either --linked-wallet or --account")
+        wallet = open_kept(node, wallet_file, passphrase_file)
+        other = account or open_kept(node, linked_wallet or Path(), passphrase_file)
+        answers = {} if answers_file is None else _answers(answers_file)
+
+        async def run(session: Session, known: Sequence[Custodian]) -> Answer:
+            happened = await unlinking.since(session, wallet, other, [one.rpc for one in known])
+            held = [wallet] if isinstance(other, bytes) else [wallet, other]
+            headers = await unlinking.headers_of(session, held, happened, [one.rpc for one in known])
+            value = {"meanwhile": [_meanwhile_value(one, headers) for one in happened]}
+            shown = Group(*(part for one in happened for part in _meanwhile_shown(one, headers)))
+            if only_list:
+                return Answer(value, shown)
+            if answers_file is None and not as_json and sys.stdin.isatty():
+                report.console.print(shown)
+                answers.update(_asked(happened))
+            else:
+                report.stands(value, lambda console: console.print(shown))
+            moved = await unlinking.unlink(
+                session,
+                wallet,
+                other,
+                _by_record(happened, answers),
+                keep_denials=keep_denials,
+                custodians=[one.rpc for one in known],
+                vaults=vaults_of(known, session),
+            )
+            said = f"the accounts are no longer linked; records moved: {len(moved)}"
+            return Answer({**value, "moved": [moved_value(one) for one in moved]}, said)
+
+        # Only moving takes an institution: a patient at home can do the rest.
+        _at_desk(report, node, custodian, run, wallet if "://" in node else None)
+
+
+def _answers(path: Path) -> dict[bytes, bool]:
+    raw = read_edited(path, ANSWERS_BYTES_MAX)
+    refuse_repeated(raw, str(path))
+    try:
+        said = json.loads(raw)
+        if not isinstance(said, dict) or not {*map(str, said.values())} <= {STAYS, MOVES}:
+            raise ValueError(f"it takes an object of record ids, each with {STAYS!r} or {MOVES!r}")
+    except (ValueError, RecursionError) as error:
+        raise Refused("cli.bad_value", f"{path}: {error}") from None
+    return {hexadecimal(one, ID_BYTES, "a record's id"): answer == MOVES for one, answer in said.items()}
+
+
+def _by_record(happened: Sequence[Meanwhile], answers: Mapping[bytes, bool]) -> dict[bytes, bool]:
+    """An answer for a bundle counts for each of its records that has none of its own."""
+    lines = [line for one in happened for line in one.written]
+    return {
+        line.record: answers[line.record if line.record in answers else line.bundle]
+        for line in lines
+        if line.record in answers or line.bundle in answers
+    }
+
+
+def _asked(happened: Sequence[Meanwhile]) -> dict[bytes, bool]:
+    """Ask whoever sits at the terminal: for each bundle, and for its records where they are not all one person's."""
+    answers: dict[bytes, bool] = {}
+    for one in happened:
+        bundles: dict[bytes, list[bytes]] = {}
+        for line in one.written:
+            bundles.setdefault(line.bundle, []).append(line.record)
+        for bundle, found in bundles.items():
+            question = (
+                f"{len(found)} records of bundle {bundle.hex()}: do they stay, or move to the other account?"
+            )
+            said = _choice(question, STAYS, MOVES, EACH)
+            if said != EACH:
+                answers[bundle] = said == MOVES
+                continue
+            for record in found:
+                said = _choice(f"Record {record.hex()}", STAYS, MOVES)
+                answers[record] = said == MOVES
+    return answers
+
+
+def _choice(question: str, *choices: str) -> str:
+    while True:
+        said = str(typer.prompt(f"{question} [{'/'.join(choices)}]", err=True)).strip().lower()
+        if said in choices:
+            return said
+
+
+def _meanwhile_value(one: Meanwhile, headers: Mapping[bytes, HeaderFields]) -> dict[str, Any]:
+    return {
+        "account": one.account.hex(),
+        "read": [
+            {
+                "reader": line.reader.hex(),
+                "purpose": line.purpose,
+                "basis": line.basis,
+                "time_ms": line.time_ms,
+                "transaction": line.transaction.hex(),
+            }
+            for line in one.read
+        ],
+        "written": [
+            {
+                "record": line.record.hex(),
+                "bundle": line.bundle.hex(),
+                "author": line.author.hex(),
+                "anchored_ms": line.anchored_ms,
+                "resource_type": headers[line.record].resource_type if line.record in headers else None,
+                "resource_id": headers[line.record].resource_id if line.record in headers else None,
+            }
+            for line in one.written
+        ],
+    }
+
+
+def _meanwhile_shown(one: Meanwhile, headers: Mapping[bytes, HeaderFields]) -> list[Any]:
+    account = one.account.hex()
+    read = [(when(line.time_ms), line.reader.hex(), line.purpose, line.basis) for line in one.read]
+    written = [
+        (
+            when(line.anchored_ms),
+            line.record.hex(),
+            headers[line.record].resource_type if line.record in headers else "not opened",
+            line.bundle.hex(),
+            line.author.hex(),
+        )
+        for line in one.written
+    ]
+    return [
+        table(f"{account}: who was allowed to read", ("when", "reader", "purpose", "basis"), read)
+        if read
+        else f"{account}: nobody was allowed to read",
+        table(f"{account}: new records", ("when", "record", "type", "bundle", "author"), written)
+        if written
+        else f"{account}: no new records",
+    ]
+
+
+# --- inside ---------------------------------------------------------------------------------------------------------
+
+
+def _held(
+    node: str, own: Sequence[Path] | None, kept: Sequence[Path] | None, passphrase: Path | None
+) -> list[Held]:
+    held = [Held(open_wallet(path, passphrase)) for path in own or ()]
+    return held + [Held(open_kept(node, path, passphrase), kept=True) for path in kept or ()]
+
+
+def _at_desk(
+    report: Report,
+    node: str,
+    custodian: Sequence[str] | None,
+    run: Callable[[Session, Sequence[Custodian]], Awaitable[Answer]],
+    signer: Wallet | None = None,
+) -> None:
+    """Run with a session of the node's institution, or of another signer, and the custodians that answer."""
+    chosen = target(node)
+    wallet = signer or chosen.institution()
+    targets = custodian_targets(custodian, chosen)
+
+    async def connected() -> Answer:
+        async with desk(chosen, targets, named=custodian is not None) as (rpc, genesis, known):
+            return await run(Session(rpc, genesis, wallet, clock_ms=wall_ms, certified=True), known)
+
+    report.answer(asyncio.run(connected()))

@@ -1,0 +1,70 @@
+"""`consilium portal`: where patients open their page, and the page as a file."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.output import Answer, example, reporting
+from consilium.client.user_files import write_new
+from consilium.ledger.errors import Refused
+
+EPILOG = example(
+    "consilium portal demo/node-0",
+    "consilium portal --save portal.html",
+    "consilium portal --check portal.html",
+)
+
+
+def portal(
+    node: Annotated[
+        Path | None, typer.Argument(metavar="[NODE]", help="The node's folder.", show_default=False)
+    ] = None,
+    save: Annotated[
+        Path | None,
+        typer.Option(
+            "--save",
+            metavar="FILE",
+            help="Save the page as one file, to be opened from disk or served elsewhere, and say its SHA-256.",
+            show_default=False,
+        ),
+    ] = None,
+    check: Annotated[
+        Path | None,
+        typer.Option(
+            "--check",
+            metavar="FILE",
+            help="Say whether a saved page is the one of this version, byte for byte.",
+            show_default=False,
+        ),
+    ] = None,
+    as_json: options.Json = False,
+) -> None:
+    """Say where patients open their records in a browser, and decide who reads them.
+
+    The node serves the page itself. Other devices reach it by HTTPS, under a name.
+    """
+    with reporting(as_json) as report:
+        from consilium.cli.context.nodes import node_config
+        from consilium.config.portal_address import address
+        from consilium.node.portal.pages import require_same, single_file
+
+        if node is None and save is None and check is None:
+            raise Refused("cli.bad_value", "name a node's folder, or a file with --save or --check")
+        told = {}
+        if check is not None:
+            told = {"checked": str(check), "sha256": require_same(check)}
+        if save is not None:
+            page = single_file()
+            write_new(save, page)
+            told = {"file": str(save), "sha256": hashlib.sha256(page).hexdigest()}
+        if node is not None:
+            told["address"] = asyncio.run(address(node_config(node)))
+        lines = [f"{check} is the page of this version."] if check is not None else []
+        lines += [f"{told['sha256']}  {save}"] if save is not None else []
+        report.answer(Answer(told, "\n".join([*lines, *([told["address"]] if node is not None else [])])))

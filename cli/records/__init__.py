@@ -1,0 +1,1 @@
+"""Commands that import, list, read and move records."""

@@ -1,0 +1,101 @@
+"""`consilium records import --check`: of which class each record would be, by which rule, and what nobody knows."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from rich.console import Console
+
+from consilium.appkit.cli.output import Report, table
+from consilium.appkit.cli.runner import complete
+from consilium.cli.context.nodes import Target
+from consilium.client.session import Session
+from consilium.contracts.kernel.classes import NAMES
+from consilium.ingest.classification.institution_table import table_of
+from consilium.ingest.classification.survey import Survey
+from consilium.ingest.intake import Checked
+from consilium.ingest.intake_classifier import Classing
+from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
+from consilium.ingest.validation.patient_identifiers import says_who
+
+ROWS_MAX: Final = 20
+"""So many unknown codes and systems are shown to people, the most frequent first; JSON has all."""
+
+
+def answer(report: Report, node: Target, files: Sequence[Checked]) -> None:
+    """Classify checked files as the import would, and tell the result. Nothing is sealed or sent."""
+    survey = complete(survey_of(report, node, files))
+    report.result(value_of(survey, len(files)), lambda console: show(survey, console))
+
+
+async def survey_of(report: Report, node: Target, files: Sequence[Checked]) -> Survey:
+    """What becomes of the records of all files."""
+    config = node.config
+    journal = IntakeJournal((config.folder if config is not None else Path()) / JOURNAL_FILE)
+    systems = () if config is None else config.intake.record_number_systems
+    survey = Survey()
+    async with node.connect() as (rpc, genesis):
+        classing = Classing(Session(rpc, genesis, node.institution()), journal, table_of(config))
+        with report.progress("classifying") as bar:
+            for count, file in enumerate(files, 1):
+                patient = await asyncio.to_thread(_patient, file, journal, systems)
+                prepared = await classing.prepare(file.bundle, patient)
+                classing.remember(file.bundle, patient, prepared)
+                resources = [json.loads(entry.raw) for entry in file.bundle.entries]
+                survey.add(resources, prepared.classified, classing.table)
+                bar(count, len(files))
+    return survey
+
+
+def _patient(file: Checked, journal: IntakeJournal, systems: Sequence[str]) -> bytes:
+    """The account that the file's record number leads to; where there is none yet, what stands for it in this run."""
+    entry = file.bundle.patient
+    keys = says_who(json.loads(entry.raw), entry.full_url, systems).keys
+    known = {one.identity for key in keys for one in journal.known_by(key)}
+    return known.pop() if len(known) == 1 else (keys[0].encode() if keys else file.sha256)
+
+
+def value_of(survey: Survey, files: int) -> dict[str, Any]:
+    """The result in JSON."""
+    return {
+        "files": files,
+        "records": survey.records,
+        "classes": {
+            name: {"records": survey.classes[name], "rules": dict(survey.rules[name].most_common())}
+            for name in NAMES.values()
+            if survey.classes[name]
+        },
+        "unknown_systems": [
+            {"system": system, "count": count} for system, count in survey.systems.most_common()
+        ],
+        "unknown_codes": [
+            {"system": one.system, "code": one.code, "has_name": one.named, "count": count}
+            for one, count in survey.codes.most_common()
+        ],
+    }
+
+
+def show(survey: Survey, console: Console) -> None:
+    """The result for people."""
+    rows = [
+        (name, survey.classes[name], ", ".join(f"{rule} {n}" for rule, n in survey.rules[name].most_common()))
+        for name in NAMES.values()
+        if survey.classes[name]
+    ]
+    console.print(
+        table(f"{survey.records} records; nothing was imported", ("class", "records", "by rule"), rows)
+    )
+    if survey.systems:
+        found = survey.systems.most_common(ROWS_MAX)
+        console.print(table(f"systems that nobody knows: {len(survey.systems)}", ("system", "used"), found))
+    if survey.codes:
+        codes = [
+            (one.system, one.code, "its name" if one.named else "nothing", count)
+            for one, count in survey.codes.most_common(ROWS_MAX)
+        ]
+        title = f"codes that nobody knows: {len(survey.codes)}"
+        console.print(table(title, ("system", "code", "classified by", "used"), codes))

@@ -1,0 +1,89 @@
+"""`consilium records list`: what is anchored for a patient."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any
+
+import typer
+
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import identity_id, when
+from consilium.appkit.cli.nodes import require_known
+from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.signing import unsigned
+from consilium.cli.context.write_reasons import reason_value
+from consilium.client.operations.network.history import RecordLine, records_of
+from consilium.client.session import Session
+from consilium.contracts.words import describe_written
+
+app = group()
+
+
+@app.command("list", epilog=example("consilium records list --node demo/node-1 --patient 5b0c…"))
+@unsigned
+async def list_(
+    session: Session,
+    patient: Annotated[
+        bytes,
+        typer.Option(
+            "--patient",
+            metavar="ID",
+            parser=identity_id,
+            help="The patient's id or did:key.",
+            show_default=False,
+        ),
+    ],
+    hidden: Annotated[bool, typer.Option("--hidden", help="Also what the patient hid.")] = False,
+) -> Answer:
+    """List a patient's records: ids and commitments. What they are about, only their readers know.
+
+    What somebody recorded without a reason comes last, and is not confirmed until the patient confirms it.
+    """
+    await require_known(session.rpc, patient)
+    found = await records_of(session.rpc, patient)
+    lines = [line for line in found if hidden or line.written is None or not line.written.is_hidden]
+    rows = [
+        (
+            line.record.hex(),
+            when(line.anchored_ms),
+            line.author.hex(),
+            line.bundle.hex(),
+            _place(line),
+            describe_written(line.written) if line.visible else "",
+        )
+        for line in lines
+    ]
+    title = f"{len(lines)} records"
+    if len(lines) < len(found):
+        title += f"; {len(found) - len(lines)} that were hidden are left out (--hidden)"
+    columns = ("record", "anchored", "author", "bundle", "place", "why")
+    return Answer([_record_value(line) for line in lines], table(title, columns, rows))
+
+
+def _place(line: RecordLine) -> str:
+    place = f"{line.position + 1} of {line.count}"
+    if line.erased:
+        return f"{place}, erased"
+    if line.later is not None:
+        return f"{place}, corrected by {line.later.hex()}"
+    if line.kept:
+        return f"{place}, kept by a hold"
+    return place if line.visible else f"{place}, bundle incomplete"
+
+
+def _record_value(line: RecordLine) -> dict[str, Any]:
+    return {
+        "record": line.record.hex(),
+        "compartment": line.compartment.hex(),
+        "bundle": line.bundle.hex(),
+        "position": line.position,
+        "count": line.count,
+        "author": line.author.hex(),
+        "anchored_ms": line.anchored_ms,
+        "transaction": line.transaction.hex(),
+        "visible": line.visible,
+        "erased": line.erased,
+        "kept": line.kept,
+        "later": None if line.later is None else line.later.hex(),
+        **reason_value(line.written),
+    }

@@ -1,0 +1,189 @@
+"""`consilium records move`: a record in the wrong class or account is sealed anew where it belongs."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+import typer
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.inputs import hexadecimal, identity_id, wall_ms, when
+from consilium.appkit.cli.output import example, reporting, table
+from consilium.cli.consent.commands import class_codes
+from consilium.cli.context.custodians import Custodian, custodian_targets, custodians
+from consilium.cli.context.managed_wallets import open_kept
+from consilium.cli.context.nodes import Target, target
+from consilium.client.operations.charts import moving
+from consilium.client.operations.charts.moving import Moved, ReadBy
+from consilium.client.rpc import RpcClient
+from consilium.client.session import Session
+from consilium.contracts.kernel.classes import NAMES
+from consilium.contracts.kernel.operation import ID_BYTES
+from consilium.ledger.errors import Refused
+
+EXAMPLE: Final = example(
+    "consilium records move 8c1f… --to psychiatry --node demo/node-0 --patient-wallet ada.wallet",
+    "consilium records move 8c1f… --account 5b0c… --node demo/node-0",
+)
+
+app = group()
+
+
+@app.command("move", epilog=EXAMPLE)
+def move(
+    node: options.Node,
+    record: Annotated[str, typer.Argument(metavar="RECORD", help="The record's id.", show_default=False)],
+    to: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--to",
+            metavar="CLASS",
+            help=f"Its class, one of {', '.join(NAMES.values())}; may be given again.",
+            show_default="the classes that it has",
+        ),
+    ] = None,
+    patient_wallet: Annotated[
+        Path | None,
+        typer.Option(
+            "--patient-wallet",
+            metavar="FILE",
+            help="The patient's wallet: needed for sensitive classes, and to erase the old record at once.",
+            show_default=False,
+        ),
+    ] = None,
+    account: Annotated[
+        bytes | None,
+        typer.Option(
+            "--account",
+            metavar="ID",
+            parser=identity_id,
+            help="Another account of the same person.",
+            show_default="the same",
+        ),
+    ] = None,
+    account_wallet: Annotated[
+        Path | None,
+        typer.Option(
+            "--account-wallet",
+            metavar="FILE",
+            help="The wallet of the other account, for sensitive records.",
+            show_default=False,
+        ),
+    ] = None,
+    custodian: options.Custodian = None,
+    passphrase_file: options.PassphraseFile = None,
+    as_json: options.Json = False,
+) -> None:
+    """Move a record to the class or account where it belongs, and list who read it where it was.
+
+    It is recorded anew by the node's institution, under a new id, and the old record is erased: at once with the
+    patient's wallet, else after 30 days in which the patient may contest it. Until then it can be read where it was;
+    run the same command again when they are over. Status 1: the old record is still there.
+    """
+    with reporting(as_json) as report:
+        if account is not None and account_wallet is not None:
+            raise typer.BadParameter("give either --account or --account-wallet")
+        identifier = hexadecimal(record, ID_BYTES, "a record's id")
+        codes = None if to is None else class_codes(to)
+        if to is not None and codes is None:
+            raise typer.BadParameter("a record is of one class or several, not of all")
+        chosen = target(node)
+        institution = chosen.institution()
+        wallet = None if patient_wallet is None else open_kept(node, patient_wallet, passphrase_file)
+        other = account if account_wallet is None else open_kept(node, account_wallet, passphrase_file)
+        targets = custodian_targets(custodian, chosen)
+
+        async def run() -> Moved:
+            async with desk(chosen, targets, named=custodian is not None) as (rpc, genesis, known):
+                session = Session(rpc, genesis, institution, clock_ms=wall_ms, certified=True)
+                return await moving.move(
+                    session,
+                    identifier,
+                    codes,
+                    wallet=wallet,
+                    to=other,
+                    custodians=[one.rpc for one in known],
+                    vaults=vaults_of(known, session),
+                )
+
+        moved = asyncio.run(run())
+        report.result(moved_value(moved), lambda console: console.print(*moved_words(moved), sep="\n"))
+        if not moved.is_done:
+            raise typer.Exit(1)
+
+
+@asynccontextmanager
+async def desk(
+    node: Target, targets: Sequence[Target], *, named: bool
+) -> AsyncIterator[tuple[RpcClient, Any, list[Custodian]]]:
+    """A client of the node with its network's genesis, and the custodians that answer: records are read from as many as
+    it takes. Raises Refused `rpc.unreachable` where some were `named` and none answers."""
+    async with AsyncExitStack() as stack:
+        rpc, genesis = await stack.enter_async_context(node.connect())
+        known = await stack.enter_async_context(custodians(targets, named=named and len(targets) == 1))
+        if named and not known:
+            raise Refused("rpc.unreachable", ", ".join(one.url for one in targets))
+        yield rpc, genesis, known
+
+
+def vaults_of(known: Sequence[Custodian], session: Session) -> list[RpcClient]:
+    """The custodians that take envelopes from here, but for the session's own node."""
+    return [one.rpc for one in known if one.takes_envelopes and one.institution != session.identity]
+
+
+def moved_value(moved: Moved) -> dict[str, Any]:
+    """What became of a record, as JSON."""
+    return {
+        "old": moved.old.hex(),
+        "record": moved.record.hex(),
+        "patient": moved.patient.hex(),
+        "erasure": moved.erasure.erasure.hex(),
+        "outcome": moved.erasure.outcome,
+        "contestable_until_ms": None if moved.is_done else moved.erasure.due_ms,
+        "read_by": [_read_value(one) for one in moved.read_by],
+    }
+
+
+def _read_value(one: ReadBy) -> dict[str, Any]:
+    return {
+        "reader": one.reader.hex(),
+        "institution": None if one.institution is None else one.institution.hex(),
+        "purpose": one.purpose,
+        "basis": one.basis,
+        "time_ms": one.time_ms,
+        "released": one.released,
+        "transaction": one.transaction.hex(),
+    }
+
+
+def moved_words(moved: Moved) -> list[Any]:
+    """What became of a record, for people."""
+    told = f"record {moved.record.hex()} stands in the place of {moved.old.hex()}, "
+    if moved.is_done:
+        told += "which is erased"
+    elif moved.erasure.outcome == "pending":
+        told += (
+            f"which can still be read where it was: the patient may contest until {when(moved.erasure.due_ms)}; "
+            "then run this command again"
+        )
+    else:
+        told += f"which is not erased: {moved.erasure.outcome}"
+    if not moved.read_by:
+        return [told, "Nobody was allowed to read the old record."]
+    rows = [
+        (
+            when(one.time_ms),
+            one.reader.hex(),
+            one.purpose,
+            one.basis,
+            "received something" if one.released else "",
+        )
+        for one in moved.read_by
+    ]
+    title = "Who was allowed to read the old record"
+    return [told, table(title, ("when", "reader", "purpose", "basis", "custodians say"), rows)]

@@ -1,0 +1,68 @@
+"""Commands that stand alone: `consilium demo`, `doctor`, `error`, `inspect`, `portal`, `support`,
+`top` and `version`."""
+
+from __future__ import annotations
+
+import difflib
+from typing import Annotated
+
+import typer
+
+import consilium
+from consilium import applications
+from consilium.appkit.cli import completion, options
+from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.output import Answer, example, reporting, table
+from consilium.cli.demo import command as demo
+from consilium.cli.doctor import command as doctor
+from consilium.cli.inspect import command as inspect
+from consilium.cli.node import top
+from consilium.cli.patients import portal
+from consilium.cli.support import command as support
+from consilium.ledger.catalogue import CATALOGUE
+from consilium.ledger.errors import Refused
+
+app = group()
+app.command("demo", epilog=demo.EPILOG)(demo.demo)
+app.command("doctor", epilog=doctor.EPILOG)(doctor.doctor)
+app.command("inspect", epilog=inspect.EPILOG)(inspect.inspect)
+app.command("support", epilog=support.EPILOG)(support.support)
+app.command("top", epilog=top.EPILOG)(top.top)
+app.command("portal", epilog=portal.EPILOG)(portal.portal)
+
+
+@app.command("error", epilog=example("consilium error access.window_closed"))
+def explain_error(
+    code: Annotated[
+        str | None,
+        typer.Argument(help="The code; without it all are listed.", autocompletion=completion.codes),
+    ] = None,
+    as_json: options.Json = False,
+) -> None:
+    """Say what an error code means and what to do."""
+    with reporting(as_json) as report:
+        for application in applications.names():
+            applications.refusals(application)  # they bring their own codes
+        if code is not None and code not in CATALOGUE:
+            near = difflib.get_close_matches(code, CATALOGUE, 3)
+            raise Refused(
+                "cli.unknown_code", f"{code[:80]!r}" + (f": did you mean {', '.join(near)}?" if near else "")
+            )
+        chosen = sorted(CATALOGUE) if code is None else [code]
+        values = [
+            {"code": one, "cause": CATALOGUE[one].cause, "remedy": CATALOGUE[one].remedy} for one in chosen
+        ]
+        if code is not None:
+            entry = CATALOGUE[code]
+            report.answer(Answer(values[0], f"{code}\ncause: {entry.cause}\nwhat to do: {entry.remedy}"))
+            return
+        rows = [(value["code"], value["cause"]) for value in values]
+        report.answer(Answer(values, table("Errors", ("code", "cause"), rows)))
+
+
+@app.command("version", epilog=example("consilium version"))
+def show_version(as_json: options.Json = False) -> None:
+    """Show the version of this program."""
+    with reporting(as_json) as report:
+        number = consilium.__version__
+        report.answer(Answer({"version": number}, f"consilium {number}"))

@@ -1,0 +1,72 @@
+"""The bundle: a part that fails says so in its place, and the others are there all the same."""
+
+from __future__ import annotations
+
+import gzip
+import io
+import json
+import tarfile
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Final
+
+from consilium.cli.support.parts import PARTS, Node, acquaint
+from consilium.ledger.catalogue import CATALOGUE
+from consilium.ledger.errors import Refused, sole_error
+from consilium.runtime import disk_errors
+
+FOLDER: Final = "consilium-support"
+FILE_MODE: Final = 0o600
+
+
+@dataclass(frozen=True, slots=True)
+class Part:
+    """A file of the bundle, what it has, and why it has nothing: a code, or what was raised."""
+
+    name: str
+    what: str
+    raw: bytes
+    problem: str = ""
+
+
+def gather(node: Node, progress: Callable[[int, int], None] = lambda done, total: None) -> list[Part]:
+    """All parts, whatever is the matter with the node."""
+    parts: list[Part] = []
+    acquaint(node)
+    for number, (name, look) in enumerate(PARTS.items()):
+        progress(number, len(PARTS))
+        what = (look.__doc__ or "").partition("\n")[0]
+        try:
+            parts.append(Part(name, what, _written(look(node))))
+        except Exception as error:  # noqa: BLE001 - of a broken node anything may fail, and the rest is wanted the more
+            problem = _problem(node, sole_error(error))
+            parts.append(Part(name, what, _written(problem), str(problem["code"])))
+    return parts
+
+
+def packed(parts: list[Part]) -> bytes:
+    """The parts as a tar.gz, which names neither this machine nor who made it."""
+    buffer = io.BytesIO()
+    with (
+        gzip.GzipFile(filename="", mode="wb", fileobj=buffer, mtime=0) as zipped,
+        tarfile.open(fileobj=zipped, mode="w") as archive,
+    ):
+        for part in parts:
+            entry = tarfile.TarInfo(f"{FOLDER}/{part.name}")
+            entry.size, entry.mode, entry.mtime = len(part.raw), FILE_MODE, int(time.time())
+            archive.addfile(entry, io.BytesIO(part.raw))
+    return buffer.getvalue()
+
+
+def _problem(node: Node, error: BaseException) -> dict[str, Any]:
+    error = disk_errors.refusal_of(error) or error
+    if isinstance(error, Refused):
+        said = {"code": error.code, "detail": node.harmless.text(error.detail)}
+        return {**said, "cause": CATALOGUE[error.code].cause} if error.code in CATALOGUE else said
+    return {"code": type(error).__name__, "detail": node.harmless.text(str(error))}
+
+
+def _written(value: Any) -> bytes:
+    text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False, indent=1) + "\n"
+    return text.encode("utf-8", "backslashreplace")

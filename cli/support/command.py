@@ -1,0 +1,114 @@
+"""`consilium support`: what helps others with a node's fault, in one file."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import sys
+import time
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, BinaryIO, Final
+
+import typer
+from rich.console import Console
+
+from consilium.appkit.cli import options
+from consilium.appkit.cli.output import example, reporting, say, table
+from consilium.ledger.errors import Refused
+
+if TYPE_CHECKING:
+    from consilium.cli.support.bundle import Part
+
+EPILOG = example("consilium support demo/node-0")
+STANDARD_INPUT: Final = Path("-")
+MODE: Final = 0o600
+
+
+def support(
+    folder: Annotated[
+        Path,
+        typer.Argument(
+            metavar="[NODE]",
+            help="The node's folder.",
+            show_default="the one where you are",
+            readable=False,  # what can be had of another user's folder is gathered
+        ),
+    ] = Path(),
+    out: Annotated[
+        Path | None,
+        typer.Option(
+            "--out", metavar="FILE", help="The file to write.", show_default="consilium-support-TIME.tar.gz"
+        ),
+    ] = None,
+    log: Annotated[
+        Path | None,
+        typer.Option(
+            "--log",
+            metavar="FILE|-",
+            help="The node's log, or `-` for standard input.",
+            show_default="node.log in its folder",
+        ),
+    ] = None,
+    as_json: options.Json = False,
+) -> None:
+    """Gather what helps others with a node's fault: versions, settings, status, findings, metrics, the end of the log.
+
+    No secret and no person is in it: keys and ids are numbered, and texts are left out but for the program's own. It
+    works while the node runs and when it does not start, and sends nothing.
+    """
+    with reporting(as_json, is_look_up=True) as report, ExitStack() as stack:
+        from consilium.cli.support import bundle
+        from consilium.cli.support.parts import Node
+        from consilium.config.layout import require_node
+
+        require_node(folder)
+        path = out or Path(time.strftime("consilium-support-%Y%m%d-%H%M%S.tar.gz", time.gmtime()))
+        with report.progress("gathered") as progress:
+            parts = bundle.gather(Node(folder, _log(log, stack)), progress)
+        raw = bundle.packed(parts)
+        _write(path, raw)
+        value = {
+            "file": str(path),
+            "bytes": len(raw),
+            "parts": [
+                {"name": one.name, "what": one.what, "bytes": len(one.raw), "problem": one.problem}
+                for one in parts
+            ],
+        }
+        report.result(value, partial(_show, path, parts))
+
+
+def _log(path: Path | None, stack: ExitStack) -> BinaryIO | None:
+    if path is None:
+        return None
+    if path == STANDARD_INPUT:
+        return sys.stdin.buffer
+    try:
+        return stack.enter_context(path.open("rb"))
+    except OSError as error:
+        raise Refused("cli.unreadable", f"{path}: {error.strerror}") from None
+
+
+def _write(path: Path, raw: bytes) -> None:
+    """A new file, there whole or not at all."""
+    try:
+        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, MODE)
+    except OSError as error:
+        raise Refused("cli.unwritable", f"{path}: {error.strerror}; name another place with --out") from None
+    try:
+        with open(descriptor, "wb") as file:
+            file.write(raw)
+    except OSError as error:
+        path.unlink(missing_ok=True)
+        raise Refused("cli.unwritable", f"{path}: {error.strerror}; name another place with --out") from None
+
+
+def _show(path: Path, parts: list[Part], console: Console) -> None:
+    rows = [(one.name, one.what, len(one.raw), one.problem) for one in parts]
+    console.print(table("What it has", ("file", "what", "bytes", "missing, because"), rows))
+    say(console, f"{path}: nothing was sent. Read it before you send it:")
+    # Before a colon, tar looks for a machine's name.
+    named = f"./{path}" if ":" in str(path) and not path.is_absolute() else str(path)
+    console.print(f"  {shlex.join(['tar', '-xOzf', named])}", markup=False, soft_wrap=True)

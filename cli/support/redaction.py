@@ -1,0 +1,148 @@
+"""What of a value may leave the institution: see the package.
+
+Ids of patients are persons, and nothing tells them from other ids: so all keys and ids become marks. Validators are
+counted in the order of their keys, so that bundles of two nodes call them alike.
+"""
+
+from __future__ import annotations
+
+import builtins
+import errno
+import os
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from consilium.cli.support.known_messages import own_words
+from consilium.ledger.catalogue import CATALOGUE
+
+LEFT_OUT: Final = "…"
+TEXT_CHARS_MAX: Final = 4_000
+DEPTH_MAX: Final = 6
+ITEMS_MAX: Final = 200
+SMALL: Final = 1_000
+"""Smaller numbers are nobody's: so many of something, a status, a port's error."""
+ID_DIGITS_MIN: Final = 12
+"""So many digits of an id are enough to call it the same."""
+PUBLIC: Final = frozenset({"chain_id", "tip_hash"})
+"""Of the network as a whole: with them two bundles can be compared."""
+COUNTED: Final = re.compile(
+    r"(?:.*_)?(?:ms|s|bytes|height|heights|floor|top|view|lines|lowest|sequence|pending|batches|transactions|"
+    r"blocks|certificates|receipts|state|trie|history|events|chain|promise|vault|p2p|rpc|port|connections|"
+    r"envelopes|compartments|records|letters|releases|shares|files|free|total|dropped|unsaid|rows|snapshots|memory)"
+)
+"""Members whose numbers count or measure something."""
+WORDS: Final = frozenset(
+    {"event", "logger", "level", "role", "phase", "part", "memory", "code", "verdict", "outcome", "store", "lane",
+     "method", "direction", "is"}
+)  # fmt: skip
+"""Members that say one word of a short list."""
+_TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?(?:Z|\+00:00)")
+_VERSION: Final = re.compile(r"\d{1,4}(?:\.\d{1,4}){1,3}(?:\.?(?:dev|rc|post|a|b)\d{1,4})?")
+_RULES: Final = re.compile(r"[a-z]{1,32}=\d{1,4}:[0-9a-f]{16}(?: [a-z]{1,32}=\d{1,4}:[0-9a-f]{16}){0,31}")
+_ID: Final = re.compile(r"([0-9a-f]{12,128})(?:…|\.\.\.)?")
+_SYSTEM: Final = re.compile(r"\[Errno (\d{1,3})\].*", re.DOTALL)
+"""What the operating system says, with the name of a file behind it."""
+_FAILURES: Final = frozenset(os.strerror(number) for number in errno.errorcode)
+_FRAME: Final = re.compile(r'File "[^"\n]*?/consilium/([\w/]+\.py)", line (\d{1,5})')
+_RAISED: Final = re.compile(r"^([\w.]+)(?:: (.*))?$", re.MULTILINE)
+_ERRORS: Final = frozenset(
+    name for name, one in vars(builtins).items() if isinstance(one, type) and issubclass(one, BaseException)
+) | {"Refused", "InvariantBroken", "PeerFault", "StoreFailed", "Contradicted", "CancelledError"}
+
+
+class Harmless:
+    """Marks are given as ids are met; `call` gives one before. One for each bundle."""
+
+    def __init__(self) -> None:
+        self._marks: dict[str, str] = {}
+        self._names: dict[str, str] = {}
+        self._texts: dict[str, str] = {}
+
+    def call(self, mark: str, identifier: str, name: str = "") -> None:
+        """What an id is to be called, and who bears that name."""
+        self._marks.setdefault(identifier[:ID_DIGITS_MIN], mark)
+        if name:
+            self._names.setdefault(name, self._marks[identifier[:ID_DIGITS_MIN]])
+
+    def mark(self, identifier: str) -> str:
+        """The mark of an id, or of its first digits."""
+        return self._marks.setdefault(identifier[:ID_DIGITS_MIN], f"id {len(self._marks) + 1}")
+
+    def members(self, value: Mapping[str, Any], depth: int = DEPTH_MAX) -> dict[str, Any]:
+        """An object: members that have a name of this program's."""
+        return {
+            str(name): self.value(str(name), one, depth)
+            for name, one in value.items()
+            if name in own_words().names
+        }
+
+    def value(self, name: str, value: Any, depth: int = DEPTH_MAX) -> Any:
+        """What a member of this name says."""
+        if value is None or isinstance(value, bool):
+            return value
+        if isinstance(value, int | float):
+            return value if abs(value) < SMALL or COUNTED.fullmatch(name) else LEFT_OUT
+        if isinstance(value, str):
+            return self._member(name, value)
+        if depth and isinstance(value, Mapping):
+            return self.members(value, depth - 1)
+        if depth and isinstance(value, Sequence):
+            return [self.value(name, one, depth - 1) for one in value[:ITEMS_MAX]]
+        return LEFT_OUT
+
+    def _member(self, name: str, text: str) -> str:
+        if name in ("exception", "stack"):
+            return self.trace(text)
+        is_word = name in WORDS and text in own_words().names
+        is_public = name in PUBLIC and len(text) == 64 and _ID.fullmatch(text)
+        is_said = {"timestamp": _TIME, "version": _VERSION, "program": _RULES}.get(name)
+        if (
+            is_word
+            or is_public
+            or (is_said and is_said.fullmatch(text))
+            or (name == "program" and text == "same")
+        ):
+            return text
+        return self.text(text)
+
+    def text(self, text: str) -> str:
+        """A sentence, with what this program did not say by itself left out."""
+        if text not in self._texts:
+            self._texts[text] = self._said(text[:TEXT_CHARS_MAX], DEPTH_MAX)
+        return self._texts[text]
+
+    def trace(self, text: str) -> str:
+        """Where something was raised in this program, and what: no other line, and no path."""
+        lines = [f"{module}:{line}" for module, line in _FRAME.findall(text) if module in own_words().modules]
+        for kind, said in _RAISED.findall(text):
+            known = kind.rpartition(".")[2]
+            if known in _ERRORS:
+                lines.append(f"{known}: {self.text(said)}" if said else known)
+        return "\n".join(lines)
+
+    def _said(self, text: str, depth: int) -> str:
+        if not text or (text.isascii() and text.isdigit() and len(text) < 4):
+            return text
+        if text in self._names:
+            return self._names[text]
+        if found := _ID.fullmatch(text):
+            return self.mark(found[1])
+        if text in CATALOGUE or text in _ERRORS or text in _FAILURES:
+            return text
+        if system := _SYSTEM.fullmatch(text):
+            return f"[Errno {system[1]}] {os.strerror(int(system[1]))}"
+        if not depth:
+            return LEFT_OUT
+        for sentence in own_words().sentences:
+            if sentence.longest in text and (slots := sentence.slots(text)) is not None:
+                between = [self._said(one, depth - 1) for one in slots]
+                return "".join(
+                    part for pair in zip(sentence.pieces, [*between, ""], strict=True) for part in pair
+                )
+        for mark in ("; ", ", ", ": "):
+            if mark in text:
+                parts = [self._said(one, depth - 1) for one in text.split(mark)]
+                if any(part != LEFT_OUT and not part.isdigit() for part in parts):
+                    return mark.join(parts)
+        return LEFT_OUT

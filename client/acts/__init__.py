@@ -1,1 +1,0 @@
-"""What institutions, patients and readers do: a module for each subject."""

@@ -1,0 +1,99 @@
+"""The address book: whom the user of this computer calls what, and which ids commands have shown them.
+
+One file of text, for its owner alone. A line is an id in hexadecimal digits and, behind a space, the name that its
+owner gave it. A line without a name is an id that was shown in short, so that its first digits find it again; the
+oldest of these go when there are SHOWN_MAX. Everything else in the file stays as it is.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from consilium.client.user_files import SECRET_MODE, private_folder, write_over
+from consilium.ledger.errors import Refused
+from consilium.runtime.display_names import Known, cleaned
+from consilium.runtime.edited_files import read_edited
+from consilium.runtime.files import alone
+
+BOOK_VARIABLE: Final = "CONSILIUM_NAMES"
+BOOK_BYTES_MAX: Final = 1024 * 1024
+SHOWN_MAX: Final = 2_000
+YOU: Final = "you"
+
+_LINE: Final = re.compile(r"([0-9a-f]{32}|[0-9a-f]{64})(?:[ \t]+(\S.*))?")
+
+
+def book_path(environment: Mapping[str, str] = os.environ) -> Path:
+    """Where the book is: CONSILIUM_NAMES, else `consilium/names` where the system keeps what programs remember."""
+    if named := environment.get(BOOK_VARIABLE):
+        return Path(named)
+    folder = environment.get("XDG_STATE_HOME") or Path(environment.get("HOME") or "/", ".local", "state")
+    return Path(folder) / "consilium" / "names"
+
+
+class AddressBook:
+    """See the module."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+
+    def known(self) -> list[Known]:
+        """All that it has, those with a name first. Raises Refused `config.*` where the file cannot be read."""
+        found = [known for line in self._lines() if (known := _known(line)) is not None]
+        return sorted(found, key=lambda one: not one.name)
+
+    def is_kept(self) -> bool:
+        """Whether something can be written into it."""
+        folder = next((one for one in self.path.absolute().parents if one.exists()), Path("/"))
+        return os.access(self.path if self.path.exists() else folder, os.W_OK)
+
+    def call(self, identifier: bytes, name: str) -> None:
+        """Name an id, in place of an earlier name. Raises Refused `cli.bad_value`, `cli.unwritable`."""
+        shown = cleaned(name)
+        if not shown:
+            raise Refused("cli.bad_value", f"{name[:100]!r} cannot be a name")
+        self._change(lambda lines: [*_without(lines, identifier), f"{identifier.hex()} {shown}"])
+
+    def forget(self, identifier: bytes) -> None:
+        """Lose an id with its name. Raises Refused `cli.unwritable`."""
+        self._change(lambda lines: _without(lines, identifier))
+
+    def remember(self, identifiers: Iterable[bytes]) -> None:
+        """Ids that were shown in short. Raises Refused `cli.unwritable`."""
+
+        def added(lines: Sequence[str]) -> list[str]:
+            there = {known.id for line in lines if (known := _known(line)) is not None}
+            new = [one.hex() for one in dict.fromkeys(identifiers) if one not in there]
+            shown = [line for line in lines if (known := _known(line)) is not None and not known.name]
+            gone = set(shown[: max(0, len(shown) + len(new) - SHOWN_MAX)])
+            return [*(line for line in lines if line not in gone), *new[-SHOWN_MAX:]]
+
+        self._change(added)
+
+    def _lines(self) -> list[str]:
+        if not self.path.exists():
+            return []
+        return read_edited(self.path, BOOK_BYTES_MAX).decode("utf-8", "replace").splitlines()
+
+    def _change(self, change: Callable[[Sequence[str]], list[str]]) -> None:
+        private_folder(self.path.parent)
+        with alone(self.path.parent):
+            before = self._lines()
+            after = change(before)
+            if after != before:
+                write_over(self.path, "".join(f"{line}\n" for line in after).encode(), SECRET_MODE)
+
+
+def _known(line: str) -> Known | None:
+    matched = _LINE.fullmatch(line.strip())
+    if matched is None:
+        return None
+    return Known(bytes.fromhex(matched[1]), matched[2] or "", YOU, is_own=bool(matched[2]))
+
+
+def _without(lines: Sequence[str], identifier: bytes) -> list[str]:
+    return [line for line in lines if (known := _known(line)) is None or known.id != identifier]

@@ -1,0 +1,1 @@
+"""Exchanges of envelopes and key shares with several custodians."""

@@ -1,0 +1,1 @@
+"""Off-chain documents that accompany records: accountings, share links and notices."""

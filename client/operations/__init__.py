@@ -1,0 +1,1 @@
+"""Functions that submit and query the shared contracts' operations. `consilium.sdk` exports them."""

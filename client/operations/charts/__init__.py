@@ -1,0 +1,1 @@
+"""Operations that read charts, account for disclosures and link accounts."""

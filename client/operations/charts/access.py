@@ -1,0 +1,516 @@
+"""What a reader does: ask, have it decided, fetch what custodians release, open it.
+
+A decision is of the ledger; a release is of a custodian, and needs the decision. The reader checks the custodian as
+much as the custodian checks the reader: every envelope is held against its anchor on the chain, every partial against
+its proof, so that what comes out is what the author sealed, or nothing. One record that does not come out keeps no
+other back: it is named, with the reason.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple, overload
+
+from consilium.client.crypto import boxes, group, records as sealing
+from consilium.client.crypto.envelope import Context, ParsedEnvelope, SignedHeader, parse_anchored
+from consilium.client.crypto.release import Partial
+from consilium.client.crypto.sharing import CompartmentKey
+from consilium.client.custody.quorum_request import Gathering
+from consilium.client.custody.releases import (
+    FETCH_BYTES_MAX as FETCH_BYTES_MAX,
+    FETCH_TIMEOUT_S as FETCH_TIMEOUT_S,
+    PAGES_MAX as PAGES_MAX,
+    WITHHELD_BYTES as WITHHELD_BYTES,
+    Answer,
+    released,
+)
+from consilium.client.documents import part2_notice
+from consilium.client.operations.network.history import in_parts, records_of
+from consilium.client.rpc import RpcClient
+from consilium.client.session import Session, require_at_most
+from consilium.contracts.access import access
+from consilium.contracts.people import identity as identities
+from consilium.contracts.records import records
+from consilium.contracts.registry import operation
+from consilium.contracts.writing import writing
+from consilium.ledger import codec
+from consilium.ledger.crypto import Digest, Tag
+from consilium.ledger.errors import Refused
+from consilium.ledger.execution import RESULT_BYTES_MAX
+
+_RELEASE_TAG: Final = Tag("consilium/release-request/1")
+LARGE: Final = "vault.oversized"
+"""With this code custodians name what does not fit into memory: `files.fetch` reads it in pieces."""
+
+LATE_S: Final = 0.5
+"""Behind others that answered, before the ledger is asked which records there are, to do without whoever is late."""
+OPENING_THREADS: Final = min(4, os.cpu_count() or 1)
+"""Of one reading. More than there are cores only take the interpreter from each other."""
+RECORDS_PER_THREAD_MIN: Final = 16
+RECORDS_TOGETHER_MAX: Final = 32
+"""Their proofs are computed in one call of some milliseconds, during which another thread has the interpreter."""
+
+
+@dataclass(frozen=True, slots=True)
+class Asked:
+    """A decided request. `ephemeral` opens what custodians release for it: it is stored nowhere but sealed to the
+    reader's own wallet (`decisions`)."""
+
+    transaction: bytes
+    height: int
+    decision: access.Decision
+    ephemeral: boxes.BoxKey
+
+    @property
+    def allowed(self) -> bool:
+        """Whether every verdict is an allow."""
+        return all(verdict.allow for verdict in self.decision.verdicts)
+
+
+@dataclass(frozen=True, slots=True)
+class Opened:
+    """A record that was read: the bytes that its author sealed. `written` says why they were written, and whether that
+    is confirmed; None where the network did not ask yet."""
+
+    record: bytes
+    payload: bytes
+    header: SignedHeader
+    written: writing.Written | None = None
+
+    @property
+    def notice(self) -> str | None:
+        """What the law wants to go with the record, wherever it goes, or None."""
+        return part2_notice.notice_of(self.header.fields)
+
+
+@dataclass(frozen=True, slots=True)
+class Withheld:
+    """What was allowed and did not come out: one record, or (None) a whole verdict of the decision, and why."""
+
+    verdict: int
+    record: bytes | None
+    refusal: Refused
+
+
+@dataclass(frozen=True, slots=True)
+class Fetched(Sequence[Opened]):
+    """The records that were opened, in the order of the decision, what is not confirmed behind the others; and what was
+    withheld, by name."""
+
+    opened: tuple[Opened, ...]
+    withheld: tuple[Withheld, ...] = ()
+
+    def __len__(self) -> int:
+        return len(self.opened)
+
+    @overload
+    def __getitem__(self, index: int) -> Opened: ...
+
+    @overload
+    def __getitem__(self, index: slice) -> Sequence[Opened]: ...
+
+    def __getitem__(self, index: int | slice) -> Opened | Sequence[Opened]:
+        return self.opened[index]
+
+
+class _Wanted(NamedTuple):
+    """What it takes to open one record."""
+
+    identifier: bytes
+    record: records.Record
+    key: CompartmentKey
+    envelope: bytes
+    partials: list[Partial]
+
+
+class _Known:
+    """What the ledger says of records and compartments, asked once for a reading."""
+
+    def __init__(self, session: Session) -> None:
+        self.session = session
+        self._records: dict[bytes, records.Record | None] = {}
+        self._keys: dict[tuple[bytes, int], CompartmentKey] = {}
+        self._allowed: list[bytes] | None = None
+
+    async def entries(self, identifiers: Sequence[bytes]) -> dict[bytes, records.Record | None]:
+        """The records' entries in certified state."""
+        unknown = [one for one in identifiers if one not in self._records]
+        found = await self.session.states(records.RECORDS, unknown)
+        self._records.update(zip(unknown, found, strict=True))
+        return {one: self._records[one] for one in identifiers}
+
+    async def key(self, record: records.Record) -> CompartmentKey:
+        """The key that a record is sealed to. Raises Refused `records.unknown_compartment`."""
+        place = (record.compartment, record.epoch)
+        if place not in self._keys:
+            self._keys[place] = await compartment_key(self.session, *place)
+        return self._keys[place]
+
+    async def allowed(self, asked: Asked) -> dict[bytes, records.Record | None]:
+        """Every record that the decision opens: those that it names, and the visible ones of whole compartments."""
+        if self._allowed is None:
+            allows = [one for one in asked.decision.verdicts if one.allow]
+            named = [record for one in allows for record in one.records or ()]
+            for patient in dict.fromkeys(one.patient for one in allows if one.records is None):
+                if patient is not None:
+                    lines = await records_of(self.session.rpc, patient)
+                    visible = await self.entries([line.record for line in lines if line.visible])
+                    named += [
+                        identifier
+                        for identifier, record in visible.items()
+                        if verdict_of(asked, identifier, record) is not None
+                    ]
+            self._allowed = list(dict.fromkeys(named))
+        return await self.entries(self._allowed)
+
+    async def prepare(self, asked: Asked) -> None:
+        """Ask for the entries and keys that opening the decision's records takes. Raises as `key`."""
+        for record in (await self.allowed(asked)).values():
+            if record is not None:
+                await self.key(record)
+
+
+def release_digest(chain_id: bytes, transaction: bytes, operation_index: int) -> Digest:
+    """What a reader signs to ask a custodian for the release of a decision, with the key that asked the ledger."""
+    return _RELEASE_TAG.digest(chain_id, transaction, operation_index.to_bytes(2, "big"))
+
+
+async def request(
+    session: Session,
+    purpose: str,
+    *,
+    record_ids: Sequence[bytes] | None = None,
+    compartments: Sequence[bytes] | None = None,
+    certified: bool = True,
+    application: bytes | None = None,
+    automated: bool = False,
+) -> Asked:
+    """Ask the ledger for records or whole compartments, for one purpose. A denial is an answer, not an error.
+
+    `application` is the identity of the program that asks in the reader's name; `automated` says that no hand did.
+    """
+    way = "`charts.read_records` reads any number"
+    require_at_most(record_ids, access.RECORDS_PER_REQUEST_MAX, "records", way)
+    way = "ask for them in several requests; `charts.read_patient` reads all of a patient"
+    require_at_most(compartments, access.COMPARTMENTS_PER_REQUEST_MAX, "compartments", way)
+    ephemeral = boxes.new_box_key()
+    body = access.AccessRequest(
+        records=None if record_ids is None else list(record_ids),
+        compartments=None if compartments is None else list(compartments),
+        purpose=purpose,
+        ephemeral=ephemeral.public,
+        application=application,
+        automated=automated,
+    )
+    committed = await session.submit([operation("access.request", body)], certified=certified)
+    decision = codec.decode(committed.leaf.results[0], access.Decision, RESULT_BYTES_MAX)
+    return Asked(committed.id, committed.height, decision, ephemeral)
+
+
+async def fetch(session: Session, asked: Asked, *custodians: RpcClient, partial: bool = False) -> Fetched:
+    """Fetch and open everything that the decision allows, from as many custodians as its records take to open.
+
+    The general class is opened by one; give the nodes of several for sensitive ones. A custodian that refuses, lies or
+    is silent does no harm while enough others answer, and is not waited for. Raises Refused with the reason where a
+    record cannot be opened; with `partial` only where none can, and the others are withheld by name. Raises
+    `custodian.incomplete` where a record is left out without any reason. What answers something else than what was
+    asked is as good as a refusal, `sealing.*`.
+    """
+    found = await collect(session, asked, *custodians)
+    if found.withheld and not (partial and found.opened):
+        raise withheld_refusal(found)
+    return found
+
+
+def withheld_refusal(found: Fetched) -> Refused:
+    """The first reason why something was withheld; and how to get what was opened, if anything was."""
+    first = found.withheld[0]
+    if not found.opened:
+        return Refused(first.refusal.code, first.refusal.detail)
+    count = f"{len(found.withheld)} of {len(found.withheld) + len(found.opened)} records could not be opened"
+    told = first.refusal.words.removesuffix(".")
+    return Refused(first.refusal.code, f"{told}. {count}; `partial=True` gives the others")
+
+
+async def collect(
+    session: Session,
+    asked: Asked,
+    *custodians: RpcClient,
+    envelope_bytes_max: int | None = None,
+    opening: Callable[[], None] = lambda: None,
+) -> Fetched:
+    """As `fetch`, and what cannot be opened is withheld by name, be it everything.
+
+    So is an envelope that is longer than `envelope_bytes_max`, with the code LARGE. `opening` is called once, as soon
+    as a custodian has released a record. Raises Refused where every custodian refuses the whole, and as `fetch` for the
+    rest.
+    """
+    known = _Known(session)
+    names_all = all(one.records is not None for one in asked.decision.verdicts if one.allow)
+    answers: dict[int, Answer | Refused] = {}
+    tried = 0
+    signature = session.wallet.signing.sign(release_digest(session.chain_id, asked.transaction, 0))
+    is_opening = False
+
+    async def release(custodian: RpcClient) -> Answer | Refused:
+        nonlocal is_opening
+        answer = await released(asked.transaction, signature, asked.ephemeral, custodian, envelope_bytes_max)
+        if _has_records(answer) and not is_opening:
+            is_opening = True
+            opening()
+        return answer
+
+    async with Gathering[int, Answer | Refused]() as custody:
+        for place, custodian in enumerate(custodians):
+            custody.ask(place, release(custodian))
+        if names_all:
+            with suppress(Refused):  # whoever needs it asks again
+                await known.prepare(asked)  # while custodians are at work
+        while custody.waiting:
+            late_s = None if len(answers) == tried else 0.0 if names_all else LATE_S
+            if (heard := await custody.next(late_s)) is not None:
+                answers[heard[0]] = heard[1]
+                continue
+            tried = len(answers)
+            if (found := await _early(known, asked, _in_order(answers))) is not None:
+                return found
+    return await _read(known, asked, _in_order(answers))
+
+
+def _has_records(answer: Answer | Refused) -> bool:
+    return isinstance(answer, Answer) and bool(answer.partials)
+
+
+def _in_order(answers: Mapping[int, Answer | Refused]) -> list[Answer | Refused]:
+    return [answers[place] for place in sorted(answers)]
+
+
+async def _early(known: _Known, asked: Asked, answers: Sequence[Answer | Refused]) -> Fetched | None:
+    """What the decision allows, where these answers open all of it; None where others may have to say more."""
+    heard = [answer for answer in answers if isinstance(answer, Answer)]
+    if not heard:
+        return None
+    try:
+        for identifier, record in (await known.allowed(asked)).items():
+            given = sum(identifier in answer.partials for answer in heard)
+            if record is None or given < (await known.key(record)).threshold:
+                return None
+        found = await _read(known, asked, answers)
+    except Refused:  # somebody lies
+        return None
+    return None if found.withheld else found
+
+
+async def _read(known: _Known, asked: Asked, answers: Sequence[Answer | Refused]) -> Fetched:
+    """Open what was released, as `collect`."""
+    session = known.session
+    refusals = [answer for answer in answers if isinstance(answer, Refused)]
+    sent = [answer for answer in answers if isinstance(answer, Answer)]
+    named = list(dict.fromkeys(one for answer in sent for one in answer.partials))
+    decided = _decided(asked, await known.entries(named))
+    heard = [answer for answer in sent if all(one in decided for one in answer.partials)]
+    if len(heard) < len(sent):
+        refusals.append(Refused("sealing.wrong_request", "a custodian names what was not decided on"))
+    if not heard:
+        raise refusals[0] if refusals else Refused("sealing.too_few_partials", "no custodian was asked")
+    withheld = _left_out(asked, heard, refusals)
+    wanted: list[_Wanted] = []
+    for identifier, (record, verdict) in decided.items():
+        if not any(identifier in answer.partials for answer in heard):
+            continue
+        key = await known.key(record)
+        given = [answer.partials[identifier] for answer in heard if identifier in answer.partials]
+        if len(given) < key.threshold:
+            withheld.append(Withheld(verdict, identifier, _reason(verdict, identifier, heard, refusals)))
+            continue
+        envelopes = [
+            answer.envelopes[record.envelope] for answer in heard if record.envelope in answer.envelopes
+        ]
+        if not envelopes:
+            missing = Refused("sealing.wrong_anchor", f"the envelope of record {identifier.hex()} is missing")
+            withheld.append(Withheld(verdict, identifier, missing))
+            continue
+        wanted.append(_Wanted(identifier, record, key, envelopes[0], given))
+    opened = await _open_in_threads(session.chain_id, wanted)
+    authors = {one.identifier: one.record.author for one in wanted}
+    vouched = await _vouched(
+        session, [(one, authors[one.record]) for one in opened if isinstance(one, Opened)]
+    )
+    for one, want in zip(opened, wanted, strict=True):
+        problem = one if isinstance(one, Refused) else vouched.get((one.header.key, want.record.author))
+        if problem is not None:
+            withheld.append(Withheld(decided[want.identifier][1], want.identifier, problem))
+    kept = {one.record for one in withheld}
+    sound = [one for one in opened if isinstance(one, Opened) and one.record not in kept]
+    return Fetched(await _with_reasons(session, sound, decided), tuple(withheld))
+
+
+async def _with_reasons(
+    session: Session, opened: Sequence[Opened], decided: Mapping[bytes, tuple[records.Record, int]]
+) -> tuple[Opened, ...]:
+    """The records with why they were written, what is not confirmed behind the others."""
+    bundles = list(
+        dict.fromkeys((decided[one.record][0].author, decided[one.record][0].bundle) for one in opened)
+    )
+    found = await in_parts(bundles, lambda bundle: session.state(writing.WRITTEN, *bundle))
+    known = dict(zip(bundles, found, strict=True))
+    told = [
+        replace(one, written=known[decided[one.record][0].author, decided[one.record][0].bundle])
+        for one in opened
+    ]
+    return tuple(sorted(told, key=lambda one: writing.apart(one.written)))
+
+
+def _decided(
+    asked: Asked, found: Mapping[bytes, records.Record | None]
+) -> dict[bytes, tuple[records.Record, int]]:
+    """Of what custodians named, the records that the decision opens, each with its verdict."""
+    decided: dict[bytes, tuple[records.Record, int]] = {}
+    for identifier, record in found.items():
+        verdict = verdict_of(asked, identifier, record)
+        if record is not None and verdict is not None:
+            decided[identifier] = (record, verdict)
+    return decided
+
+
+def _left_out(asked: Asked, heard: Sequence[Answer], refusals: Sequence[Refused]) -> list[Withheld]:
+    """What nobody released of what is named, with the reasons that were given.
+
+    What the patient's conditions withhold is left out rightly, and nobody here knows what that is. Raises Refused
+    `custodian.incomplete` where another record is left out without any reason.
+    """
+    released = {record for answer in heard for record in answer.partials}
+    withheld: list[Withheld] = []
+    missing: list[bytes] = []
+    for index, verdict in enumerate(asked.decision.verdicts):
+        if not verdict.allow:
+            continue
+        said = _said(index, heard)
+        whole = next((one for one in said if one.record is None), None)
+        if verdict.records is None:
+            found = {one.record: one for one in said if one.record is not None}
+            withheld += [one for record, one in found.items() if record not in released]
+            if sum(one.record is None for one in said) == len(heard) and whole is not None:
+                withheld.append(whole)
+            continue
+        # That it comes in pieces counts before what another custodian says, who may not have it yet.
+        last_first = said[::-1]
+        reasons = {one.record: one for one in sorted(last_first, key=lambda one: one.refusal.code == LARGE)}
+        for record in verdict.records:
+            reason = reasons.get(record) or whole
+            if record in released or (reason is None and verdict.obligations):
+                continue
+            if reason is not None:
+                withheld.append(Withheld(index, record, reason.refusal))
+            elif refusals:
+                withheld.append(Withheld(index, record, refusals[0]))
+            else:
+                missing.append(record)
+    if missing:
+        raise Refused("custodian.incomplete", f"{len(missing)} records, {missing[0].hex()} first")
+    return withheld
+
+
+def _said(verdict: int, heard: Sequence[Answer]) -> list[Withheld]:
+    """What custodians said of a verdict that they withhold."""
+    return [
+        Withheld(verdict, one.record, Refused(one.code, one.detail))
+        for answer in heard
+        for one in answer.withheld
+        if one.verdict == verdict
+    ]
+
+
+def _reason(verdict: int, record: bytes, heard: Sequence[Answer], refusals: Sequence[Refused]) -> Refused:
+    """Why a record has too few partials."""
+    named = [one.refusal for one in _said(verdict, heard) if one.record in (record, None)]
+    if named or refusals:
+        return [*named, *refusals][0]
+    return Refused("sealing.too_few_partials", f"record {record.hex()}")
+
+
+def verdict_of(asked: Asked, identifier: bytes, record: records.Record | None) -> int | None:
+    """The verdict of a decision that opens a record, by its place; None where none does."""
+    if record is None:
+        return None
+    for index, verdict in enumerate(asked.decision.verdicts):
+        if access.opens(verdict, record, identifier):
+            return index
+    return None
+
+
+async def _vouched(
+    session: Session, read: Sequence[tuple[Opened, bytes]]
+) -> dict[tuple[bytes, bytes], Refused]:
+    """The signing keys of headers that do not speak for the author, with the refusal."""
+    found: dict[tuple[bytes, bytes], Refused] = {}
+    for signer in dict.fromkeys((one.header.key, author) for one, author in read):
+        try:
+            await check_author(session, *signer)
+        except Refused as refusal:
+            if refusal.code != "sealing.bad_signature":
+                raise
+            found[signer] = refusal
+    return found
+
+
+async def check_author(session: Session, key: bytes, author: bytes) -> None:
+    """The header's signature is good by now; here, that its key is or was the author's, or of the author's staff."""
+    entry = await session.state(identities.KEYS, key)
+    if entry is not None and entry.identity == author:
+        return
+    signer = None if entry is None else await session.state(identities.IDENTITIES, entry.identity)
+    if signer is None or (signer.kind, signer.sponsor) != (identities.PRACTITIONER, author):
+        raise Refused("sealing.bad_signature", f"key {key.hex()[:16]}… does not speak for the author")
+
+
+async def compartment_key(session: Session, compartment: bytes, number: int) -> CompartmentKey:
+    """The public key of a compartment's epoch. Raises Refused `records.unknown_compartment`."""
+    epoch = await session.state(records.EPOCHS, compartment, records.epoch_bytes(number))
+    if epoch is None:
+        raise Refused("records.unknown_compartment", compartment.hex())
+    return CompartmentKey(session.chain_id, compartment, number, tuple(epoch.commitments))
+
+
+async def _open_in_threads(chain_id: bytes, wanted: Sequence[_Wanted]) -> list[Opened | Refused]:
+    """Each record, or why it does not open. Most of it is curve arithmetic, which lets go of the interpreter."""
+    size = max(RECORDS_PER_THREAD_MIN, -(-len(wanted) // OPENING_THREADS))
+    parts = [wanted[start : start + size] for start in range(0, len(wanted), size)]
+    opened = await asyncio.gather(*(asyncio.to_thread(_open_all, chain_id, part) for part in parts))
+    return [one for part in opened for one in part]
+
+
+def _open_all(chain_id: bytes, wanted: Sequence[_Wanted]) -> list[Opened | Refused]:
+    """Each record, or why it does not open."""
+    starts = range(0, len(wanted), RECORDS_TOGETHER_MAX)
+    return [one for at in starts for one in _open_together(chain_id, wanted[at : at + RECORDS_TOGETHER_MAX])]
+
+
+def _open_together(chain_id: bytes, wanted: Sequence[_Wanted]) -> list[Opened | Refused]:
+    """As `_open_all`, with the arithmetic of all proofs done at once."""
+    read: dict[int, Opened | Refused] = {}
+    anchored: dict[int, tuple[ParsedEnvelope, Context]] = {}
+    for place, (identifier, record, _, envelope, _) in enumerate(wanted):
+        context = Context(chain_id, identifier, record.compartment, record.epoch, record.author)
+        try:
+            anchored[place] = parse_anchored(envelope, context, record.anchor), context
+        except Refused as refusal:
+            read[place] = refusal
+    claims = (
+        claim
+        for place, (parsed, _) in anchored.items()
+        for claim in sealing.claims_of(parsed.head, wanted[place].key, wanted[place].partials)
+    )
+    with group.computed_ahead(claims):
+        for place, (parsed, context) in anchored.items():
+            try:
+                opened = sealing.open_parsed(parsed, context, wanted[place].key, wanted[place].partials)
+            except Refused as refusal:
+                read[place] = refusal
+            else:
+                read[place] = Opened(context.record, opened.payload, opened.header)
+    return [read[place] for place in range(len(wanted))]

@@ -1,0 +1,395 @@
+"""Reading more than one decision has room for: many records, slice by slice, each decided and fetched on its own."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any, Final
+
+from consilium.client.operations.charts import access as reading, linking
+from consilium.client.operations.charts.access import Asked, Fetched, Opened, Withheld
+from consilium.client.operations.charts.decisions import ENDED, FROM_LEDGER, Decisions
+from consilium.client.operations.charts.linking import Linked
+from consilium.client.operations.network.history import records_of
+from consilium.client.operations.records.corrections import newest_lines
+from consilium.client.operations.records.records import general_compartment
+from consilium.client.rpc import RpcClient
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.contracts.access import access
+from consilium.contracts.records import records
+from consilium.ledger.errors import Refused
+from consilium.ledger.transaction import identity_of
+
+Custodians = RpcClient | Sequence[RpcClient]
+"""The node of one custodian, or those of several: sensitive records take several to open."""
+SLICE_RECORDS: Final = access.RECORDS_PER_REQUEST_MAX
+WHOLE_BYTES_MAX: Final = 4 * 1024 * 1024
+"""Of an envelope that is opened in memory where a longer one can be read as a file."""
+WITHHELD_SLICES_MAX: Final = 4
+"""After so many slices of which nothing that was allowed came out, it is the custodian's fault."""
+
+COPIED_S: Final = 15.0
+"""So long a custodian may take to fetch what another institution has just recorded."""
+COPIED_POLL_S: Final = 0.25
+AHEAD_S: Final = 60.0
+"""Files of a slice that was read ahead are fetched on its decision for so long; then the ledger is asked anew, as the
+decision's window may close meanwhile."""
+
+
+@dataclass(frozen=True, slots=True)
+class Chart(Fetched):
+    """All of a patient's records that were opened; what was allowed and withheld; and the verdicts that deny."""
+
+    denied: tuple[access.Verdict, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Slice:
+    """One decided request, and what was opened on it; nothing is fetched where every verdict is a denial.
+
+    `withheld` names what was allowed and could not be opened, with the reasons. `linked` are other accounts of the same
+    person, as a patient's chart tells (`read_patient`). `files` are records that are too large for memory, for who asks
+    `with_files`: `files.fetch` reads them.
+    """
+
+    asked: Asked
+    opened: tuple[Opened, ...]
+    withheld: tuple[Withheld, ...] = ()
+    linked: tuple[bytes, ...] = ()
+    files: tuple[bytes, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Asker:
+    """What the accounting shall say of who asks: through which application, and whether no hand does."""
+
+    application: bytes | None = None
+    automated: bool = False
+
+
+BY_HAND: Final = Asker()
+
+
+async def read_chart(
+    session: Session,
+    custodian: Custodians,
+    purpose: str,
+    patient: bytes,
+    asker: Asker = BY_HAND,
+    *,
+    hidden: bool = False,
+    older: bool = False,
+    patience_s: float = COPIED_S,
+    partial: bool = False,
+) -> Chart:
+    """Every record of a patient that the ledger lets the session's identity read, in memory together; none where it
+    denies all. `read_patient` gives the same slice by slice.
+
+    Raises Refused as `read_patient`: one record that cannot be opened, such as a sensitive one by a single custodian,
+    refuses the chart. With `partial`, `withheld` names it, and the others are given.
+    """
+    slices: list[Slice] = []
+    parts = read_patient(
+        session, custodian, purpose, patient, asker, hidden=hidden, older=older, patience_s=patience_s
+    )
+    try:
+        async for part in parts:
+            slices.append(part)
+    except Refused as refusal:
+        if not partial:
+            opened = sum(len(part.opened) for part in slices)
+            way = f" `partial=True` gives the {opened} that opened." if opened else ""
+            raise Refused(refusal.code, f"{refusal.words}{way}") from None
+        last = slices[-WITHHELD_SLICES_MAX:]
+        given_up = len(last) == WITHHELD_SLICES_MAX and not any(part.opened for part in last)
+        if given_up or not any(part.withheld for part in slices) or not any(part.opened for part in slices):
+            raise
+    return Chart(
+        tuple(one for part in slices for one in part.opened),
+        tuple(one for part in slices for one in part.withheld),
+        tuple(one for part in slices for one in part.asked.decision.verdicts if not one.allow),
+    )
+
+
+async def read_records(
+    session: Session,
+    custodian: Custodians,
+    purpose: str,
+    record_ids: Sequence[bytes],
+    asker: Asker = BY_HAND,
+    *,
+    patience_s: float = 0.0,
+    decisions: Decisions = FROM_LEDGER,
+    with_files: bool = False,
+) -> AsyncIterator[Slice]:
+    """Ask for the records in slices, and fetch what is allowed. A slice that is denied ends nothing: the records of a
+    ward are of many patients, and one denial must not fail the others. Of one that does not fit into memory halves are
+    asked for anew.
+
+    Any author may anchor a record that nobody can open: it must not close the rest of the chart, nor go unnoticed. It
+    is withheld by name in its slice, and at the end, when all others were read, the last reason is raised.
+
+    While a slice is opened, the next one is asked for. For `patience_s` a slice waits for custodians that
+    are still fetching its records from their author. `decisions` may have some of an earlier attempt. Raises Refused as
+    `reading.request` and `reading.collect`.
+    """
+    withheld: list[Withheld] = []
+    in_a_row = 0
+    waiting = [
+        record_ids[start : start + SLICE_RECORDS] for start in range(0, len(record_ids), SLICE_RECORDS)
+    ]
+
+    async def read(part: Sequence[bytes], opening: Callable[[], None]) -> tuple[Asked, Slice | Refused]:
+        asked = await decisions.request(
+            session, purpose, record_ids=part, application=asker.application, automated=asker.automated
+        )
+        try:
+            return asked, await _fetched(
+                session, custodian, asked, patience_s, with_files=with_files, opening=opening
+            )
+        except Refused as refusal:
+            return asked, refusal
+
+    def following() -> Sequence[bytes] | None:
+        # Not where this slice may be the last: a request stands in the patient's access log.
+        return waiting[0] if waiting and in_a_row < WITHHELD_SLICES_MAX - 1 else None
+
+    async with _Ahead(read, following) as ahead:
+        while waiting:
+            part = waiting.pop(0)
+            asked, slice_ = await ahead.read(part)
+            if isinstance(slice_, Refused):
+                if slice_.code in ENDED and decisions.ended(asked, slice_):
+                    waiting.insert(0, part)
+                    continue
+                if slice_.code != "custodian.release_too_large" or len(part) == 1:
+                    raise slice_
+                waiting[:0] = [part[: len(part) // 2], part[len(part) // 2 :]]
+                continue
+            ended = next((one.refusal for one in slice_.withheld if one.refusal.code in ENDED), None)
+            if ended is not None and decisions.ended(asked, ended):
+                waiting.insert(0, part)
+                continue
+            withheld += slice_.withheld
+            in_a_row = in_a_row + 1 if slice_.withheld and not slice_.opened else 0
+            yield slice_
+            if in_a_row == WITHHELD_SLICES_MAX:
+                break
+    if withheld:
+        last = withheld[-1]
+        what = "a verdict" if last.record is None else f"record {last.record.hex()}"
+        told = f"{what}, one of {len(withheld)} withheld: {last.refusal.detail}"
+        raise Refused(last.refusal.code, told)
+
+
+_Outcome = tuple[Asked, Slice | Refused]
+
+
+class _Ahead:
+    """Reads a slice, and begins with the `following` one as soon as custodians have released something of this: at most
+    two are in memory. An async context manager, which ends what nobody waits for any more."""
+
+    def __init__(
+        self,
+        read: Callable[[Sequence[bytes], Callable[[], None]], Coroutine[Any, Any, _Outcome]],
+        following: Callable[[], Sequence[bytes] | None],
+    ) -> None:
+        self._read = read
+        self._following = following
+        self._current: Sequence[bytes] = ()
+        self._next: tuple[Sequence[bytes], asyncio.Task[_Outcome], float] | None = None
+        self._released: Sequence[bytes] | None = None
+
+    async def read(self, part: Sequence[bytes]) -> _Outcome:
+        """What became of a slice, whether or not it was begun before."""
+        self._current = part
+        if self._next is None or self._next[0] is not part:
+            return await self._read(part, partial(self._opening, part))
+        (_, running, begun_s), self._next = self._next, None
+        if self._released is part:
+            self._begin()
+        asked, slice_ = await running
+        is_late = time.monotonic() - begun_s > AHEAD_S
+        if is_late and isinstance(slice_, Slice) and slice_.files:
+            return await self._read(part, partial(self._opening, part))
+        return asked, slice_
+
+    def _opening(self, part: Sequence[bytes]) -> None:
+        self._released = part
+        if part is self._current:
+            self._begin()
+
+    def _begin(self) -> None:
+        part = self._following()
+        if self._next is None and part is not None:
+            running = asyncio.create_task(self._read(part, partial(self._opening, part)))
+            self._next = part, running, time.monotonic()
+
+    async def __aenter__(self) -> _Ahead:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        if self._next is not None:
+            self._next[1].cancel()
+            await asyncio.gather(self._next[1], return_exceptions=True)
+
+
+async def read_patient(
+    session: Session,
+    custodian: Custodians,
+    purpose: str,
+    patient: bytes,
+    asker: Asker = BY_HAND,
+    *,
+    hidden: bool = False,
+    older: bool = False,
+    linked: bool = False,
+    places: Collection[bytes] | None = None,
+    patience_s: float = 0.0,
+    decisions: Decisions = FROM_LEDGER,
+    with_files: bool = False,
+) -> AsyncIterator[Slice]:
+    """Ask for every visible record of a patient: first what is confirmed, then what is not, and what the patient hid
+    only with `hidden`. Of what was corrected that is the newest version, and with `older` all. Where there is none, the
+    compartments are asked for: the request stands in the patient's access log either way. `places` are the compartments
+    that the reader asks for, where that is not all.
+
+    Slices name the accounts that the patient's is linked with; with `linked`, these are read too, each as far as the
+    ledger lets this reader. Raises Refused as `read_records`, once all was read; `records.unknown_compartment` where
+    the patient has no compartments.
+    """
+    accounts, problem = [patient], None
+    for account in accounts:
+        try:
+            parts = _read_account(
+                session,
+                custodian,
+                purpose,
+                account,
+                asker,
+                hidden=hidden,
+                older=older,
+                places=places,
+                patience_s=patience_s,
+                decisions=decisions,
+                with_files=with_files,
+            )
+            async for slice_ in parts:
+                found = [one.other for one in await linking.found(session, slice_.opened) if one.stands]
+                if linked:
+                    accounts.extend(one for one in found if one not in accounts)
+                yield replace(slice_, linked=tuple(found))
+        except Refused as refusal:
+            problem = problem or refusal
+    if problem is not None:
+        raise problem
+
+
+async def _read_account(
+    session: Session,
+    custodian: Custodians,
+    purpose: str,
+    patient: bytes,
+    asker: Asker,
+    *,
+    hidden: bool,
+    older: bool,
+    places: Collection[bytes] | None,
+    patience_s: float,
+    decisions: Decisions,
+    with_files: bool,
+) -> AsyncIterator[Slice]:
+    lines = await records_of(session.rpc, patient)
+    shown = [
+        line
+        for line in lines
+        if line.visible and (hidden or line.written is None or not line.written.is_hidden)
+    ]
+    # What a record elsewhere corrects is outdated here too.
+    standing = shown if older else newest_lines(lines, shown)
+    visible = [line.record for line in standing if places is None or line.compartment in places]
+    if visible:
+        parts = read_records(
+            session,
+            custodian,
+            purpose,
+            visible,
+            asker,
+            patience_s=patience_s,
+            decisions=decisions,
+            with_files=with_files,
+        )
+        async for slice_ in parts:
+            yield slice_
+        return
+    opened = await session.state(records.PATIENTS, patient)
+    if opened is None:
+        raise Refused("records.unknown_compartment", f"patient {patient.hex()} has no compartments")
+    asked = await reading.request(
+        session,
+        purpose,
+        compartments=[one for one in opened.compartments if places is None or one in places],
+        application=asker.application,
+        automated=asker.automated,
+    )
+    slice_ = await _fetched(session, custodian, asked, patience_s)
+    yield slice_
+    if slice_.withheld:
+        raise reading.withheld_refusal(Fetched(slice_.opened, slice_.withheld))
+
+
+async def links_in(
+    session: Session, wallet: Wallet, custodians: Sequence[RpcClient], asker: Asker = BY_HAND
+) -> list[Linked]:
+    """The accounts that a wallet's account is linked with, also from before the wallet took the place of another: these
+    the patient finds by reading the chart, as far as `custodians` open it."""
+    found = await linking.links_of(session, wallet)
+    if identity_of(wallet.signing.public) == wallet.identity or not custodians:
+        return found
+    patient = linking.as_patient(session, wallet)
+    general, _, _ = await general_compartment(session, wallet.identity)
+    alone = [
+        line.record
+        for line in await records_of(session.rpc, wallet.identity)
+        if line.visible and line.count == 1 and line.compartment == general
+    ]
+    known = {one.record for one in found}
+    async for slice_ in read_records(patient, custodians, "PATRQT", alone, asker):
+        for sealed in await linking.found(session, slice_.opened):
+            if sealed.linked is not None and sealed.linked.record not in known:
+                found.append(sealed.linked)
+    return found
+
+
+async def _fetched(
+    session: Session,
+    custodian: Custodians,
+    asked: Asked,
+    patience_s: float,
+    *,
+    with_files: bool = False,
+    opening: Callable[[], None] = lambda: None,
+) -> Slice:
+    """What a decision opens. `opening` is called when custodians have released something of it."""
+    if not any(verdict.allow for verdict in asked.decision.verdicts):
+        return Slice(asked, ())
+    several = custodian if isinstance(custodian, Sequence) else (custodian,)
+    bytes_max = WHOLE_BYTES_MAX if with_files else None
+    deadline = time.monotonic() + patience_s
+    while True:
+        found = await reading.collect(session, asked, *several, envelope_bytes_max=bytes_max, opening=opening)
+        is_copying = any(one.refusal.code == "vault.unknown" for one in found.withheld)
+        if not is_copying or time.monotonic() >= deadline:
+            large = [
+                one for one in found.withheld if one.refusal.code == reading.LARGE and one.record is not None
+            ]
+            if not with_files or not large:
+                return Slice(asked, found.opened, found.withheld)
+            files = tuple(dict.fromkeys(one.record for one in large if one.record is not None))
+            withheld = tuple(one for one in found.withheld if one.record not in files)
+            return Slice(asked, found.opened, withheld, files=files)
+        await asyncio.sleep(COPIED_POLL_S)

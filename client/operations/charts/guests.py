@@ -1,0 +1,264 @@
+"""Sharing by a link, with somebody whom no member enrolled: a guest.
+
+    link = await invite(session, "Dr Miller", not_after_ms=next_week)       # the patient
+    print(link.token, link.passcode)                                        # two ways, never in one message
+
+    opened = await open_link(anybody, token, passcode)                      # whoever has both
+    async for part in read(anybody, custodians, opened): ...
+
+The guest reads as every reader does, in their own name: each request is decided, and is in the patient's access log.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import dataclass
+from typing import Final, Literal
+
+from consilium.client.certified_state import CertifiedState
+from consilium.client.documents import share_link
+from consilium.client.documents.share_link import Own, Shared, SharedClass
+from consilium.client.operations.charts import charts
+from consilium.client.operations.network.history import (
+    ConsentLine,
+    accesses_of,
+    consents_of,
+    events_of,
+    in_parts,
+)
+from consilium.client.operations.records.records import class_map_from, general_compartment
+from consilium.client.private_data import fetch, leave, letter_digest
+from consilium.client.rpc import Committed, RpcClient
+from consilium.client.session import Session, new_id
+from consilium.client.wallet import Wallet
+from consilium.contracts.access import consent
+from consilium.contracts.kernel.classes import GENERAL
+from consilium.contracts.people import guests
+from consilium.contracts.records import tombstones
+from consilium.contracts.registry import operation
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.ledger.execution import EVENT_BYTES_MAX
+from consilium.ledger.state import StateReader
+
+PURPOSE: Final = "PATRQT"
+"""Guests read at the patient's request."""
+
+Standing = Literal["active", "ended", "over"]
+"""`over` where the day came, `ended` where it opened nothing any more before that: the patient ended it, revoked its
+consent, erased everything, or took the account over."""
+
+
+@dataclass(frozen=True, slots=True)
+class Invited:
+    """A link that was made. The `token` goes to the guest in a message, the `passcode` another way; it may be empty."""
+
+    guest: bytes
+    token: str
+    passcode: str
+    done: Committed
+
+
+@dataclass(frozen=True, slots=True)
+class Link:
+    """One of a patient's own links. `own` is None where no node has its letter: then only its end can be said.
+    `opened_ms` is when the guest was last allowed to read something, `opened` how often; `made_ms` when it was made."""
+
+    guest: bytes
+    standing: Standing
+    not_after_ms: int
+    own: Own | None
+    opened: int
+    opened_ms: int | None
+    made_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class Opened:
+    """What somebody with a link has: the guest's wallet, and what was shared until when."""
+
+    wallet: Wallet
+    shared: Shared
+    not_after_ms: int
+
+
+async def invite(
+    session: Session,
+    label: str,
+    *,
+    not_after_ms: int,
+    classes: Sequence[int] = (GENERAL,),
+    name: str | None = None,
+    passcode: str | None = None,
+    clients: Sequence[RpcClient] = (),
+) -> Invited:
+    """Let whoever has the link and the passcode read the patient's records of these classes, for at most 90 days.
+
+    `label` is whom the link is for, and `name` who shares, as the wallet's label has it where none is given: the guest
+    reads both, and the ledger neither. Without `passcode` six digits are drawn; an empty one is none. `clients` are
+    further nodes that shall keep the letter.
+    """
+    named = await _compartments(session, classes)
+    own = Own(share_link.new_secret(), share_link.new_passcode() if passcode is None else passcode, label)
+    wallet = Wallet.create("", "guest")
+    shared = Shared(
+        wallet.root,
+        session.identity,
+        named,
+        label,
+        session.wallet.label[: share_link.TEXT_CHARS_MAX] if name is None else name,
+    )
+    patient = await session.identity_of(session.identity)
+    letter = share_link.seal(own, shared, patient.encryption_key)
+    door = share_link.door_of(own.secret).public
+    digest = guests.guest_digest(
+        chain_id=session.chain_id,
+        patient=session.identity,
+        key=wallet.signing.public,
+        encryption_key=wallet.encryption_public,
+        not_after=not_after_ms,
+    )
+    inviting = guests.Invite(
+        key=wallet.signing.public,
+        encryption_key=wallet.encryption_public,
+        proof=wallet.signing.sign(digest),
+        not_after=not_after_ms,
+        door=door,
+        sealed=letter_digest(letter),
+    )
+    permitting = consent.Provision(
+        depth=0,
+        effect=consent.PERMIT,
+        actors=[wallet.identity],
+        purposes=[PURPOSE],
+        compartments=sorted(one.compartment for one in named),
+        not_before=0,
+        not_after=not_after_ms,
+        conditional=False,
+    )
+    granting = consent.GrantConsent(new_id(), session.identity, [permitting])
+    operations = [operation("guest.invite", inviting), operation("consent.grant", granting)]
+    done = await session.submit(operations, certified=True)  # nodes keep what certified state names
+    try:
+        await leave(session, clients, guests.LETTER, guests.door_id(door), letter)
+    except Refused:
+        await dismiss(session, wallet.identity)  # it would open nothing
+        raise
+    return Invited(wallet.identity, share_link.token_of(own.secret), own.passcode, done)
+
+
+async def dismiss(session: Session, guest: bytes) -> Committed:
+    """End a link: from that block on nothing is decided, and nothing released, for the guest."""
+    operations = [operation("guest.dismiss", guests.Dismiss(guest))]
+    grants = await session.state(consent.GRANTS, session.identity, guest)
+    for identifier in grants.consents if grants is not None else []:
+        operations.append(operation("consent.revoke", consent.RevokeConsent(identifier)))
+    return await session.submit(operations)
+
+
+async def links(session: Session, clients: Sequence[RpcClient] = ()) -> list[Link]:
+    """The patient's own links, oldest first, with those that are over."""
+    invited = [
+        (codec.decode(item.event.data, guests.GuestChanged, EVENT_BYTES_MAX), item.event.time_ms)
+        async for item in events_of(session.rpc, (guests.INVITED.name,), session.identity)
+    ]
+    if not invited:
+        return []
+    read = [one for one in await accesses_of(session.rpc, session.identity) if one.allow]
+    now_ms, erased_ms = await session.tip_ms(), await _erased_ms(session, session.identity)
+    granted = await consents_of(session.rpc, session.identity)
+
+    async def link_of(made: tuple[guests.GuestChanged, int]) -> Link:
+        one, made_ms = made
+        known = await session.state(guests.GUESTS, one.door)
+        shut_ms = await _shut_ms(session, one.guest, granted, now_ms)
+        end_ms = min(one.not_after if known is None else known.not_after, erased_ms, shut_ms)
+        standing: Standing = (
+            "ended" if end_ms < one.not_after else "active" if now_ms < one.not_after else "over"
+        )
+        times = [line.time_ms for line in read if line.reader == one.guest]
+        is_kept = known is not None and now_ms < end_ms + guests.LABELS_MS
+        own = await _own(session, clients, one.door, known.sealed) if known is not None and is_kept else None
+        return Link(one.guest, standing, end_ms, own, len(times), max(times, default=None), made_ms)
+
+    return await in_parts(invited, link_of)
+
+
+async def open_link(
+    session: Session, link: str, passcode: str = "", clients: Sequence[RpcClient] = ()
+) -> Opened:
+    """What lies behind a link, for whoever has it and the passcode; the session may be anybody's.
+
+    Raises Refused `guest.bad_link`, `guest.unknown`, `guest.over`, `letters.wrong_answer`, `letters.locked`, and as
+    `letters.fetch`.
+    """
+    secret = share_link.secret_in(link)
+    door, answer = share_link.door_of(secret), share_link.answer_of(secret, passcode)
+    place = guests.door_id(door.public)
+    known = await session.state(guests.GUESTS, place)
+    if known is None:
+        raise Refused("guest.unknown", "the link is of another network, or older than its patient's decision")
+    if min(known.not_after, await _erased_ms(session, known.patient)) <= await session.tip_ms():
+        raise Refused("guest.over")
+    try:
+        letter = await fetch(session, clients, guests.LETTER, place, door, digest=known.sealed, answer=answer)
+    except Refused as refusal:
+        if refusal.code == "letters.not_yours":  # nodes go by their newest block, which is not certified yet
+            raise Refused("guest.over") from refusal
+        raise
+    shared = share_link.open_shared(letter, secret, answer)
+    return Opened(Wallet.of_root(shared.root, shared.label, "guest"), shared, known.not_after)
+
+
+async def read(
+    session: Session, custodian: charts.Custodians, opened: Opened, *, with_files: bool = False
+) -> AsyncIterator[charts.Slice]:
+    """The records behind a link, slice by slice, as `charts.read_patient`; the session may be anybody's."""
+    guest = Session(session.rpc, session.genesis, opened.wallet, clock_ms=lambda: session.clock_ms)
+    places = {one.compartment for one in opened.shared.compartments}
+    parts = charts.read_patient(
+        guest, custodian, PURPOSE, opened.shared.patient, places=places, with_files=with_files
+    )
+    async for part in parts:
+        yield part
+
+
+async def _compartments(session: Session, classes: Sequence[int]) -> tuple[SharedClass, ...]:
+    if list(classes) == [GENERAL]:  # which the chain itself tells
+        general, _, _ = await general_compartment(session, session.identity)
+        return (SharedClass(general, GENERAL),)
+    known = await class_map_from(session, session.wallet)
+    return tuple(SharedClass(known.compartment(code), code) for code in sorted({*classes}))
+
+
+async def _erased_ms(session: Session, patient: bytes) -> int:
+    """When all of the patient was erased, and every link of theirs ended with it; beyond all times where it was not."""
+    found = await session.state(tombstones.ERASED_PATIENTS, patient)
+    return codec.UINT_MAX if found is None else found.stones[0].until_ms
+
+
+async def _shut_ms(session: Session, guest: bytes, granted: Sequence[ConsentLine], now_ms: int) -> int:
+    """Since when no consent opens anything to a guest; beyond all times while one does, as state proves it."""
+
+    def opens(state: StateReader) -> bool:
+        return any(
+            consent.stands(state, one)
+            and consent.opens(state, one)
+            and any(provision.effect == consent.PERMIT for provision in one.provisions)
+            for _, one in consent.consents_between(state, session.identity, guest)
+        )
+
+    if await CertifiedState(session.rpc).judge(opens):
+        return codec.UINT_MAX
+    revoked = [one.revoked_ms for one in granted if one.grantee == guest and one.revoked_ms is not None]
+    return max(revoked, default=now_ms)
+
+
+async def _own(session: Session, clients: Sequence[RpcClient], place: bytes, digest: bytes) -> Own | None:
+    try:
+        letter = await fetch(session, clients, guests.LETTER, place, digest=digest)
+        return share_link.open_own(letter, session.wallet.encryption)
+    except Refused as refusal:
+        if refusal.code.partition(".")[0] not in ("letters", "sealing"):
+            raise
+        return None  # it was never left, nodes have dropped it, or an earlier wallet made it

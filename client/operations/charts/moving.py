@@ -1,0 +1,330 @@
+"""Moving a record that stands in the wrong place: another class, or another account of the same person.
+
+What was sealed to a compartment stays sealed to it. So the record is sealed anew, under a new id, and the old one is
+erased. Beside the new one stands a note, a FHIR Provenance sealed like it, that names the old one. In another account
+it names it by a mark that only readers of the old one can tell: whose chart a record stood in by mistake is nobody
+else's business. Nothing on the chain connects the two: they are anchored and erased by acts of their own, with ids that
+look random.
+
+The new record comes first. Whoever is cut off has both or only the old one, and the same call goes on from there: the
+new record's id follows from the institution's wallet and the old id, so that it is never made twice. Until the old one
+is gone, `replaced` tells readers of both which one counts.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Any, Final
+
+from consilium.client.certified_state import CertifiedState
+from consilium.client.crypto import records as sealing
+from consilium.client.crypto.envelope import Context, HeaderFields, verify_anchor
+from consilium.client.linking.accounts import as_patient
+from consilium.client.operations.charts import access as reading
+from consilium.client.operations.charts.access import Opened
+from consilium.client.operations.records import erasure as erasing, records as recording, writing
+from consilium.client.operations.records.readers import ReadBy as ReadBy, readers_of
+from consilium.client.operations.records.records import Payload
+from consilium.client.rpc import RpcClient
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.client.wallet.classes import ClassMap
+from consilium.client.wallet.did_document import IDENTITY_SYSTEM
+from consilium.client.wallet.own_ids import own_id
+from consilium.contracts.erasure import forgetting, retention
+from consilium.contracts.kernel.classes import GENERAL
+from consilium.contracts.kernel.operation import ID_BYTES
+from consilium.contracts.records import records
+from consilium.contracts.writing import corrections
+from consilium.formats.json_duplicate_keys import refuse_repeated
+from consilium.ledger.crypto import Tag
+from consilium.ledger.errors import Refused
+
+BASIS: Final = "recorded-in-error"
+NOTE_TYPE: Final = "Provenance"
+NOTE_BYTES_MAX: Final = 16 * 1024
+RECORD_SYSTEM: Final = "urn:consilium:record"
+MARK_SYSTEM: Final = "urn:consilium:record-mark"
+
+_MARK: Final = Tag("consilium/record-mark/1")
+
+
+@dataclass(frozen=True, slots=True)
+class Moved:
+    """What became of a record: `record` stands in its place, in the chart of `patient`.
+
+    `erasure` is what was decided about the old one. It is `pending` where only its author ordered it: until `due_ms`
+    the patient may contest it, and the old record can still be read. Moving it again after that carries it out, and
+    with the patient's wallet at any time. `read_by` are those who were allowed to read the old one, oldest first.
+    """
+
+    old: bytes
+    record: bytes
+    patient: bytes
+    erasure: forgetting.ErasureVerdict
+    read_by: tuple[ReadBy, ...]
+
+    @property
+    def is_done(self) -> bool:
+        """Whether the old record is gone."""
+        return self.erasure.outcome == "carried-out"
+
+
+@dataclass(frozen=True, slots=True)
+class _Old:
+    identifier: bytes
+    record: records.Record
+    patient: bytes
+    is_erased: bool
+
+
+async def move(
+    session: Session,
+    record: bytes,
+    classes: Sequence[int] | None = None,
+    *,
+    wallet: Wallet | None = None,
+    to: Wallet | bytes | None = None,
+    custodians: Sequence[RpcClient] = (),
+    vaults: Sequence[RpcClient] = (),
+) -> Moved:
+    """Seal a record anew to other `classes` (None: those that it has), or to another account, and erase the old one.
+
+    The session is an institution's, with its node's token. What it authored it opens by itself; what another did, the
+    patient reads from `custodians`. `wallet` is the patient's: with it the old record is erased at once, and sensitive
+    classes can be sealed to. `to` is the other account: its wallet, or its id, for general records alone. `vaults` are
+    as in `import_records`.
+
+    Earlier versions of the record are erased with it, as with every erasure; one that was corrected is not moved.
+
+    Calling it again after it was cut off goes on where it stopped. Raises Refused, with the old record as it was:
+    `erasure.unknown_record`, `erasure.erased`, `erasure.not_yours` where this institution is not the author and the
+    wallet is missing, `records.held`, `records.moved_already` where it was moved to another place before,
+    `records.same_place`, `corrections.outdated`, and as `import_records`.
+    """
+    old = await _known(session, record)
+    if wallet is not None and wallet.identity != old.patient:
+        raise Refused("erasure.unknown_record", f"{record.hex()} is not of patient {wallet.identity.hex()}")
+    if wallet is None and old.record.author != session.identity:
+        raise Refused("erasure.not_yours", f"record {record.hex()} is of author {old.record.author.hex()}")
+    of_source = None if wallet is None else await recording.class_map_from(session, wallet)
+    codes = (
+        tuple(sorted({*classes})) if classes is not None else await _classes(session, old.record, of_source)
+    )
+    target = to.identity if isinstance(to, Wallet) else to or old.patient
+    of_target = await recording.class_map_from(session, to) if isinstance(to, Wallet) else of_source
+    if target != old.patient and not isinstance(to, Wallet):
+        of_target = None
+    new, noted = made_of(session.wallet, record)
+    places = await _places(session, target, codes, of_target)
+    made = await session.state(records.RECORDS, new)
+    version = await session.state(corrections.VERSIONS, record)
+    if version is not None and version.later is not None:
+        raise Refused("corrections.outdated", f"record {version.later.hex()} took its place: move that one")
+    if made is None:
+        if old.is_erased:
+            raise Refused("erasure.erased", record.hex())
+        if places == _all_places(old.record):
+            raise Refused("records.same_place", record.hex())
+        await _require_unheld(session, old)
+        opened = await _open(session, old, wallet, custodians)
+        now_ms = await session.tip_ms()
+        named = (RECORD_SYSTEM, record) if target == old.patient else (MARK_SYSTEM, _mark(opened))
+        payloads = [
+            Payload(opened.payload, opened.header.fields, codes, new),
+            Payload(_note(new, old, named, session.identity, now_ms), _NOTE_HEADER, codes, noted),
+        ]
+        target_wallet = to if isinstance(to, Wallet) else wallet if target == old.patient else None
+        if target_wallet is not None:  # what stood confirmed in one place is so in the other
+            await writing.invite(as_patient(session, target_wallet), session.identity)
+        try:
+            await recording.import_records(session, target, payloads, class_map=of_target, vaults=vaults)
+        except Refused as refusal:
+            # Certified state is a block behind: an earlier call may have come so far just now.
+            if refusal.code != "records.id_taken":
+                raise
+    elif _all_places(made) != places:
+        raise Refused("records.moved_already", f"record {new.hex()} stands in its place: move that one")
+    erased = await _erase(session, old, wallet)
+    return Moved(record, new, target, erased, await read_by(session, record))
+
+
+def made_of(institution: Wallet, record: bytes) -> tuple[bytes, bytes]:
+    """The ids of the record that an institution puts in the place of another, and of the note beside it."""
+    return own_id(institution, "moved record", record), own_id(institution, "note of a moved record", record)
+
+
+async def read_by(session: Session, record: bytes) -> tuple[ReadBy, ...]:
+    """Who was allowed to read a record since it was recorded, by the ledger's log: oldest first.
+
+    Its author reads what it recorded without the ledger, and is not in the list for that. Raises Refused
+    `erasure.unknown_record`.
+    """
+    known = await _known(session, record)
+    return (await readers_of(session, known.patient, {record: known.record}))[record]
+
+
+async def replaced(session: Session, opened: Sequence[Opened]) -> dict[bytes, bytes]:
+    """Of records that were read together, the ids of those that were moved, each with the one that stands in its place.
+
+    Only the author of a record says so: nobody else's note makes readers overlook it.
+    """
+    here = {(RECORD_SYSTEM, one.record): one.record for one in opened}
+    here |= {(MARK_SYSTEM, _mark(one)): one.record for one in opened}
+    found = {}
+    for one in opened:
+        old, new = (here.get(named) for named in _named(one))
+        if old is None or new is None:
+            continue
+        authors = [await session.state(records.RECORDS, identifier) for identifier in (old, new, one.record)]
+        if len({known.author if known is not None else None for known in authors}) == 1:
+            found[old] = new
+    return found
+
+
+# --- inside ---------------------------------------------------------------------------------------------------------
+
+_NOTE_HEADER: Final = HeaderFields(NOTE_TYPE, "", "application/fhir+json")
+
+
+async def _known(session: Session, record: bytes) -> _Old:
+    state = CertifiedState(session.rpc)
+    known = await session.state(records.RECORDS, record)
+    if known is None:
+        raise Refused("erasure.unknown_record", record.hex())
+    patient = await state.judge(lambda reader: records.patient_of(reader, known))
+    return _Old(record, known, patient, await state.judge(lambda reader: records.is_erased(reader, known)))
+
+
+def _all_places(record: records.Record) -> set[bytes]:
+    return {record.compartment, *record.also}
+
+
+async def _classes(session: Session, record: records.Record, class_map: ClassMap | None) -> tuple[int, ...]:
+    """The classes that a record has."""
+    if class_map is not None:
+        found = [class_map.class_of(place) for place in _all_places(record)]
+        return tuple(sorted(code for code in found if code is not None))
+    known = await session.state(records.COMPARTMENTS, record.compartment)
+    if known is None or not known.general:
+        raise Refused("records.class_map_missing", "the record is sensitive: give the patient's wallet")
+    return (GENERAL,)
+
+
+async def _places(
+    session: Session, patient: bytes, classes: Sequence[int], class_map: ClassMap | None
+) -> set[bytes]:
+    """The compartments of a patient that records of these classes are in."""
+    sensitive = [code for code in classes if code != GENERAL]
+    if not sensitive:
+        return {(await recording.general_compartment(session, patient))[0]}
+    if class_map is None:
+        raise Refused("records.class_map_missing", patient.hex())
+    return {class_map.compartment(code) for code in sensitive}
+
+
+async def _require_unheld(session: Session, old: _Old) -> None:
+    """A record that a law keeps where it is would count beside the new one."""
+    now_ms = await session.tip_ms()
+    holds = await CertifiedState(session.rpc).judge(
+        lambda reader: retention.holds_on(reader, old.patient, now_ms)
+    )
+    for identifier, hold in holds:
+        if retention.covers(hold, old.record):
+            raise Refused("records.held", f"by hold {identifier.hex()} of {hold.holder.hex()}")
+
+
+async def _open(
+    session: Session, old: _Old, wallet: Wallet | None, custodians: Sequence[RpcClient]
+) -> Opened:
+    if old.record.author == session.identity:
+        return await open_own(session, old.identifier, old.record)
+    if wallet is None:
+        raise Refused("erasure.not_yours", old.identifier.hex())
+    patient = as_patient(session, wallet)
+    asked = await reading.request(patient, "PATRQT", record_ids=[old.identifier])
+    if not asked.allowed:
+        raise Refused("access.not_allowed", asked.decision.verdicts[0].basis)
+    return (await reading.fetch(patient, asked, *custodians))[0]
+
+
+async def open_own(session: Session, identifier: bytes, record: records.Record) -> Opened:
+    """A record that this session's institution authored, from its own node, with its own key.
+
+    Raises Refused `vault.unknown`, `rpc.unauthorised` without the node's token, `sealing.*`.
+    """
+    envelope = await session.rpc.get_envelope(record.envelope)
+    context = Context(session.chain_id, identifier, record.compartment, record.epoch, record.author)
+    verify_anchor(envelope, context, record.anchor)
+    opened = sealing.open_as_author(envelope, context, session.wallet.point_secret)
+    return Opened(identifier, opened.payload, opened.header)
+
+
+async def _erase(session: Session, old: _Old, wallet: Wallet | None) -> forgetting.ErasureVerdict:
+    """Order the erasure, or carry out what was ordered before: as the patient, else as the author."""
+    who = session if wallet is None else as_patient(session, wallet)
+    identifier = own_id(who.wallet, "erasure of a moved record", old.identifier)
+    known = await session.state(forgetting.ERASURES, identifier)
+    if known is None and not old.is_erased:
+        verdict, _ = await erasing.request(
+            who, BASIS, patient=old.patient, record_ids=[old.identifier], identifier=identifier
+        )
+        return verdict
+    if known is None:  # the other of the two ordered it
+        return forgetting.ErasureVerdict(identifier, "carried-out", 0, [], [])
+    if known.outcome == "pending" and await session.tip_ms() >= known.due_ms:
+        verdict, _ = await erasing.carry_out(who, identifier)
+        return verdict
+    return forgetting.ErasureVerdict(identifier, known.outcome, known.due_ms, known.kept, known.holders)
+
+
+def _mark(opened: Opened) -> bytes:
+    """What only those know of a record who can open it: its author's signature, in short."""
+    return _MARK.digest(opened.header.signature)[:ID_BYTES]
+
+
+def _note(new: bytes, old: _Old, named: tuple[str, bytes], mover: bytes, time_ms: int) -> bytes:
+    """What says from where the new record came: readable for whoever reads that."""
+    recorded = datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="seconds")
+    return json.dumps(
+        {
+            "resourceType": NOTE_TYPE,
+            "target": [_reference(RECORD_SYSTEM, new)],
+            "recorded": recorded,
+            "agent": [{"who": _reference(IDENTITY_SYSTEM, mover)}],
+            "entity": [
+                {
+                    "role": "revision",
+                    "what": _reference(*named),
+                    "agent": [{"who": _reference(IDENTITY_SYSTEM, old.record.author)}],
+                }
+            ],
+        }
+    ).encode()
+
+
+def _reference(system: str, identifier: bytes) -> dict[str, Any]:
+    return {"identifier": {"system": system, "value": identifier.hex()}}
+
+
+def _named(opened: Opened) -> tuple[tuple[str, bytes], tuple[str, bytes]]:
+    """How a note names the old and the new record; what is no such note names nothing."""
+    nothing = ("", b"")
+    if opened.header.fields.resource_type != NOTE_TYPE or len(opened.payload) > NOTE_BYTES_MAX:
+        return nothing, nothing
+    try:
+        refuse_repeated(opened.payload, "the note")
+        said = json.loads(opened.payload)
+        (target,), (entity,) = said["target"], said["entity"]
+        if entity["role"] != "revision":
+            return nothing, nothing
+        old, new = (one["identifier"] for one in (entity["what"], target))
+        return (str(old["system"]), bytes.fromhex(old["value"])), (
+            str(new["system"]),
+            bytes.fromhex(new["value"]),
+        )
+    except (Refused, ValueError, LookupError, TypeError, RecursionError):
+        return nothing, nothing

@@ -1,0 +1,83 @@
+"""Who may be in research now, and their charts: only of who permits it.
+
+The ledger is asked for each person, every time anew: whoever takes back a consent is read no more from then on, and
+sees in their own access log that somebody asked.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from random import SystemRandom
+from typing import Final
+
+from consilium.client.operations.charts import access
+from consilium.client.operations.charts.charts import read_patient
+from consilium.client.operations.records.records import general_compartment
+from consilium.client.session import Session
+from consilium.contracts.access.access import COMPARTMENTS_PER_REQUEST_MAX
+from consilium.contracts.records import records
+from consilium.formats.fhir.coded_facts import Resource, resources
+from consilium.ledger.errors import Refused
+
+RESEARCH: Final = "HRESCH"
+SILENT: Final = "no-basis"
+"""What the ledger says where nobody permitted or denied anything."""
+NO_ACCOUNT: Final = "unknown"
+CONDITIONAL: Final = "conditional"
+"""A consent with sealed conditions is about single records. A row of a table cannot be held against them."""
+
+
+async def kept_out(
+    session: Session, patients: Sequence[bytes], *, by_objection: bool = False, whole: bool = False
+) -> dict[bytes, str]:
+    """Whose data the session's institution may not use for research now, and on which basis.
+
+    It is asked about the general class; with `whole` about all classes, for data that have something of the sensitive
+    ones. Where the law lets data be used unless somebody objects (`by_objection`), silence keeps nobody out.
+    """
+    found = await _compartments(session, patients, whole=whole)
+    asked = list(found)
+    SystemRandom().shuffle(asked)  # the order of the data is not for the chain
+    out = dict.fromkeys(set(patients).difference(found.values()), NO_ACCOUNT)
+    for start in range(0, len(asked), COMPARTMENTS_PER_REQUEST_MAX):
+        part = asked[start : start + COMPARTMENTS_PER_REQUEST_MAX]
+        for verdict in (await access.request(session, RESEARCH, compartments=part)).decision.verdicts:
+            is_in = verdict.allow or (by_objection and verdict.basis == SILENT)
+            if (verdict.obligations or not is_in) and verdict.compartment is not None:
+                out.setdefault(found[verdict.compartment], CONDITIONAL if is_in else verdict.basis)
+    return {one: out[one] for one in patients if one in out}
+
+
+async def chart_for(session: Session, purpose: str, patient: bytes) -> list[Resource] | None:
+    """What FHIR the general class of a chart has; None where the ledger does not let this session read it for that
+    purpose, or the patient has no chart. Raises Refused as `read_patient`."""
+    found: list[Resource] = []
+    is_in = False
+    try:
+        general, *_ = await general_compartment(session, patient)
+        async for part in read_patient(session, session.rpc, purpose, patient, places=[general]):
+            is_in = is_in or any(one.allow for one in part.asked.decision.verdicts)
+            found += [one for record in part.opened for one in resources(record.payload)]
+    except Refused as refusal:
+        if refusal.code != "records.unknown_compartment":
+            raise
+    return found if is_in else None
+
+
+async def _compartments(session: Session, patients: Sequence[bytes], *, whole: bool) -> Mapping[bytes, bytes]:
+    """By compartment, whose it is."""
+    opened = await session.states(records.PATIENTS, patients)
+    places = {
+        place: patient
+        for patient, known in zip(patients, opened, strict=True)
+        if known is not None
+        for place in known.compartments
+    }
+    if whole:
+        return places
+    found = await session.states(records.COMPARTMENTS, list(places))
+    return {
+        place: patient
+        for (place, patient), one in zip(places.items(), found, strict=True)
+        if one is not None and one.general
+    }

@@ -1,0 +1,1 @@
+"""Operations that authorise reading: consents, representation, treatment, mandates and emergencies."""

@@ -1,0 +1,155 @@
+"""Who speaks for a patient: appointing and dismissing, and the take-over, by which an account becomes the patient's
+own."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from consilium.client.certified_state import CertifiedState
+from consilium.client.crypto.sharing import make_compartment
+from consilium.client.operations.identity.attestation import attested
+from consilium.client.operations.network.rules import shared_version
+from consilium.client.operations.records.records import class_map_from, current_epoch, deliver_begun
+from consilium.client.rpc import Committed, RpcClient
+from consilium.client.session import Session
+from consilium.client.wallet import KeptCompartment, Wallet
+from consilium.client.wallet.classes import hidden_anew
+from consilium.contracts.people import representation
+from consilium.contracts.records import (
+    records,
+    takeover,
+)
+from consilium.ledger.errors import Refused
+
+SHARED_VERSION_MIN: Final = 3
+"""Of the shared rules: since then a manager must be appointed to consent."""
+LEASE_LEFT_MS_MIN: Final = 366 * 24 * 60 * 60 * 1000
+"""Of the appointment of who keeps a patient's wallet."""
+_NOBODY: Mapping[bytes, RpcClient] = {}
+
+
+@dataclass(frozen=True, slots=True)
+class TakenOver:
+    """A take-over that was committed: the new wallet with its compartment secrets, and a session of it."""
+
+    wallet: Wallet
+    session: Session
+    committed: Committed
+
+
+async def account_of(session: Session, patient: bytes) -> representation.Account:
+    """Who may speak for a patient beside the patient, as certified state has it. Raises Refused `identity.unknown`."""
+    await session.identity_of(patient)
+    return await CertifiedState(session.rpc).judge(lambda state: representation.account_of(state, patient))
+
+
+async def appointment(
+    session: Session,
+    who: bytes,
+    capacity: representation.Capacity,
+    not_after_ms: int,
+    *,
+    patient: bytes | None = None,
+) -> representation.Appoint:
+    """The body of an appointment as of now, without a countersignature. `patient` is whose, where a manager speaks."""
+    whose = patient or session.identity
+    changes = (await account_of(session, whose)).changes
+    return representation.Appoint(whose, who, capacity, not_after_ms, changes, None)
+
+
+async def appoint(
+    session: Session, body: representation.Appoint, countersigner: Wallet | None = None
+) -> Committed:
+    """Appoint a delegate or guardian; a manager appoints guardians alone, with another's countersignature."""
+    if countersigner is not None:
+        body = attested(session, "representation.appoint", body, countersigner)
+    return await session.act("representation.appoint", body, certified=True)
+
+
+async def entrust(session: Session, institution: bytes) -> None:
+    """Appoint the institution that enrolled this session's patient, and keeps the wallet, as a delegate: it may consent
+    to care with a key of its own. Renewed once less than LEASE_LEFT_MS_MIN of it is left.
+
+    Before version 3 of the shared rules the institution may consent without, and nothing is done.
+    """
+    if await shared_version(session) < SHARED_VERSION_MIN:
+        return
+    now_ms = await session.tip_ms()
+    account = await account_of(session, session.identity)
+    if any(
+        one.identity == institution and one.not_after >= now_ms + LEASE_LEFT_MS_MIN
+        for one in account.representatives
+    ):
+        return
+    ends = now_ms + representation.LEASE_MS_MAX
+    body = representation.Appoint(
+        session.identity, institution, representation.DELEGATE, ends, account.changes, None
+    )
+    await appoint(session, body)
+
+
+async def dismiss(session: Session, who: bytes, *, patient: bytes | None = None) -> Committed:
+    """Dismiss a representative, as the patient, or give up oneself."""
+    return await session.act(
+        "representation.dismiss", representation.Dismiss(patient or session.identity, who), certified=True
+    )
+
+
+async def take_over(
+    session: Session,
+    fresh: Wallet,
+    save: Callable[[Wallet], None],
+    *,
+    custodians: Mapping[bytes, RpcClient] = _NOBODY,
+) -> TakenOver:
+    """Make the account the patient's own: a fresh wallet's key in place of all, new epochs, nobody else speaks.
+
+    `session` is the patient's, with a key that still speaks. `save` makes the fresh wallet durable, with the secrets of
+    the new epochs, before anything is published; which compartment is of which class its words find again, with the
+    chain, where the session's wallet knows it. Each compartment stays with its custodians, in the same threshold;
+    those of `custodians` get their shares at once, the others by `deliver_shares`.
+    """
+    patient = session.identity
+    fresh = fresh.speaking_for(patient)
+    hidden = await _hidden_anew(session, fresh)
+    opened = await session.state(records.PATIENTS, patient)
+    epochs = []
+    for compartment in opened.compartments if opened is not None else []:
+        number, epoch = await current_epoch(session, compartment)
+        secret = make_compartment(epoch.threshold, len(epoch.custodians))
+        fresh = fresh.keeping(KeptCompartment(compartment, number + 1, secret))
+        epochs.append(records.BeginEpoch(compartment, list(secret.commitments), list(epoch.custodians)))
+    proof = await new_key_proof(session, patient, fresh)
+    await asyncio.to_thread(save, fresh)
+    body = takeover.TakeOver(patient, fresh.signing.public, fresh.encryption_public, proof, epochs, hidden)
+    done = await session.act("takeover.complete", body, certified=True)
+    own = Session(session.rpc, session.genesis, fresh, sender=patient)
+    await deliver_begun(own, fresh, done, custodians)
+    return TakenOver(fresh, own, done)
+
+
+async def _hidden_anew(session: Session, fresh: Wallet) -> list[bytes]:
+    """Commitments by the fresh wallet to the classes of the compartments, where the session's wallet knows them."""
+    try:
+        known = await class_map_from(session, session.wallet.speaking_for(session.identity))
+    except Refused as refusal:
+        if refusal.code not in ("records.class_map_wrong", "records.unknown_compartment"):
+            raise
+        return []
+    return hidden_anew(session.chain_id, fresh, known)
+
+
+async def new_key_proof(session: Session, patient: bytes, fresh: Wallet) -> bytes:
+    """The fresh key's signature: it wants to be the patient's, in the account's present generation."""
+    return fresh.signing.sign(
+        takeover.takeover_digest(
+            chain_id=session.chain_id,
+            patient=patient,
+            key=fresh.signing.public,
+            encryption_key=fresh.encryption_public,
+            generation=(await account_of(session, patient)).generation,
+        )
+    )

@@ -1,0 +1,99 @@
+"""Acts from home: signed by somebody without an identity, and handed in by an institution's own node.
+
+Where no member's program stands beside them, people ask a node to hand in what they signed:
+
+    book = carried.sign(slip, chain_id, "visits.book", body, not_after_ms=soon, carrier=clinic)
+    done = await carry(client, [book])
+
+All acts become one transaction of the institution that the acts name, or else of the one that runs the client's node.
+If the ledger would refuse them, the node says so with the ledger's code, and nothing is handed in. Whoever heard no
+answer asks again with the same acts: they count once, and the answer is the same.
+
+Only operations that are meant for it are taken (`from_home`), and not by every node: docs/rpc.md, `acts.carry`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Annotated, Any, Final
+
+import msgspec
+
+from consilium.client.operations.identity.carried import Carried
+from consilium.client.rpc import Committed, RpcClient, values as rpc
+from consilium.client.rpc.answers import committed_of
+from consilium.client.rpc.institutions import ask_institution
+from consilium.client.rpc.values import Hex32
+from consilium.contracts.people import identity
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX, OPERATION_NAME_CHARS_MAX
+
+CARRY: Final = "acts.carry"
+ACTS_MAX: Final = 8
+ASKED_MAX: Final = 6
+"""So often a node is asked that has not heard yet what became of the acts. Each time it waits for some seconds."""
+
+
+class ActValue(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """An act in JSON; `body` is the operation's, with the act in it, and `key` is what signed it."""
+
+    operation: Annotated[str, msgspec.Meta(min_length=1, max_length=OPERATION_NAME_CHARS_MAX)]
+    key: Hex32
+    body: Annotated[bytes, msgspec.Meta(max_length=OPERATION_BODY_BYTES_MAX)]
+
+
+async def carry(
+    client: RpcClient, acts: Sequence[Carried[Any]], *, institution: bytes | None = None
+) -> Committed:
+    """Have acts handed in, in this order, all or none; certified on return. `institution` is whose node does it, where
+    the acts name nobody.
+
+    Raises Refused `carrying.*`, `carried.*`, `genesis.wrong_network`, `identity.unknown`, `institutions.unreached`,
+    `rpc.*`, and as the ledger refuses.
+    """
+    if not 0 < len(acts) <= ACTS_MAX:
+        raise Refused("codec.malformed", f"{len(acts)} acts; expected 1 to {ACTS_MAX} at a time")
+    chains, named = {one.chain_id for one in acts}, {one.act.carrier for one in acts} | {institution}
+    if len(chains) > 1:
+        raise Refused("genesis.wrong_network", "the acts were signed for several networks")
+    if len(named - {None}) > 1:
+        raise Refused("carried.other_carrier", "the acts name several institutions")
+    # Of several nodes another would answer for another institution, and the acts would be handed in twice.
+    by = next(filter(None, named), None) or await _own_institution(client)
+    key = None if by is None else await _encryption_key(client, by)
+    params = {
+        "chain_id": chains.pop().hex(),
+        "acts": [
+            {"operation": one.operation, "key": one.key.hex(), "body": codec.encode(one.body)} for one in acts
+        ],
+    }
+
+    async def ask() -> Committed:
+        if by is None or key is None:
+            return committed_of(await client.ask(CARRY, params, rpc.CommittedValue))
+        committed = committed_of(await ask_institution(client, by, key, CARRY, params, rpc.CommittedValue))
+        client.note_write(committed)
+        return committed
+
+    for _ in range(ASKED_MAX - 1):
+        try:
+            return await ask()
+        except Refused as refusal:
+            if refusal.code != "rpc.timeout":
+                raise
+    return await ask()
+
+
+async def _own_institution(client: RpcClient) -> bytes | None:
+    """Whose node the client talks to; None where it does not say, as an observer."""
+    found = (await client.status()).get("institution")
+    return bytes.fromhex(found) if isinstance(found, str) else None
+
+
+async def _encryption_key(client: RpcClient, institution: bytes) -> bytes:
+    """Raises Refused `identity.unknown`."""
+    raw, _ = await client.state(identity.IDENTITIES.key(institution))
+    if raw is None:
+        raise Refused("identity.unknown", institution.hex())
+    return identity.IDENTITIES.decode(raw).encryption_key

@@ -1,0 +1,1 @@
+"""Operations on the network itself: governance, upgrades, credentials, documents and event history."""

@@ -1,0 +1,97 @@
+"""Which rules a network runs, and switching them: applications, and the rules that all networks share.
+
+What is proposed is certified when the function returns, so that whoever approves next sees it.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from consilium.client.certified_state import CertifiedState
+from consilium.client.operations.network import governance
+from consilium.client.rpc import RpcClient
+from consilium.client.session import Session
+from consilium.contracts.kernel import settings
+from consilium.contracts.network import rules
+from consilium.contracts.network.ballot import ChangeSettings, Proposal, Propose, VoteCounted
+from consilium.contracts.network.rules import Rules, Switch, SwitchChanged, Switched, SwitchRules
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.ledger.execution import RESULT_BYTES_MAX
+from consilium.ledger.state import StateReader
+
+NOT_YET: Final = 1
+"""Shared version of networks that must agree on switching before they can switch anything."""
+
+
+@dataclass(frozen=True, slots=True)
+class Overview:
+    """The network's rules at a block time, as certified state has them: the node's word."""
+
+    time_ms: int
+    in_force: tuple[Rules, ...]
+    waiting: list[Switch]
+    lapsed: list[Switched]
+    vote: Proposal | None
+    """The vote by which a network of the first release agrees that it can switch rules, if there was one."""
+
+    @property
+    def can_switch(self) -> bool:
+        """Whether the network can switch rules."""
+        return Rules(rules.SHARED, NOT_YET) not in self.in_force
+
+
+async def shared_version(session: Session) -> int:
+    """Which version of the shared rules the network runs."""
+    time_ms = await session.tip_ms()
+    return await CertifiedState(session.rpc).judge(lambda state: rules.shared_version(state, time_ms))
+
+
+async def overview(rpc: RpcClient) -> Overview:
+    """What is in force, what waits for its time, and what lapsed lately."""
+    time_ms = int((await rpc.status())["tip_time_ms"])
+
+    def look(state: StateReader) -> Overview:
+        last = rules.last_vote(state)
+        return Overview(
+            time_ms,
+            rules.in_force(state, time_ms),
+            rules.waiting(state, time_ms),
+            [one for one in rules.past(state, time_ms) if not one.is_due],
+            None if last is None else last[1],
+        )
+
+    return await CertifiedState(rpc).judge(look)
+
+
+async def agree(session: Session) -> VoteCounted:
+    """In a network of the first release: propose that rules can be switched, or approve what others proposed.
+
+    Raises Refused `rules.in_force_already`, `rules.other_settings`, `governance.*`.
+    """
+    if (await overview(session.rpc)).can_switch:
+        raise Refused("rules.in_force_already", rules.SHARED)
+    time_ms = await session.tip_ms()
+    last, settled = await CertifiedState(session.rpc).judge(
+        lambda state: (rules.last_vote(state), settings.current(state))
+    )
+    change = ChangeSettings(settled)
+    if last is not None and last[1].outcome == "open" and time_ms < last[1].expires_ms:
+        if last[1].change != change:
+            raise Refused("rules.other_settings")
+        return await governance.vote(session, rules.first_vote(last[0]))
+    proposal = rules.first_vote(0 if last is None else last[0] + 1)
+    try:
+        done = await session.act("governance.propose", Propose(proposal, change), certified=True)
+    except Refused as refusal:
+        if refusal.code != "governance.proposal_taken":
+            raise
+        return await agree(session)  # another institution proposed it a moment ago: approve that
+    return codec.decode(done.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
+
+
+async def switch(session: Session, name: str, version: int, from_ms: int) -> SwitchChanged:
+    """Propose other rules from a block time on, or approve them; version 0 switches off. Returns where it stands."""
+    done = await session.act("rules.switch", SwitchRules(name, version, from_ms), certified=True)
+    return codec.decode(done.leaf.results[0], SwitchChanged, RESULT_BYTES_MAX)

@@ -1,0 +1,1 @@
+"""Operations that write, correct and erase records."""

@@ -1,0 +1,68 @@
+"""Who was allowed to read a record, as the ledger's log tells: for those who must be told that it changed."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from consilium.client.operations.network.history import AccessLine, accesses_of, in_parts
+from consilium.client.session import Session
+from consilium.contracts.access import access
+from consilium.contracts.records import records
+from consilium.contracts.writing import corrections
+
+
+@dataclass(frozen=True, slots=True)
+class ReadBy:
+    """Somebody who was allowed to read a record, for which purpose and on which basis; `institution` employs the
+    reader. `released` says whether a custodian attested to have handed out anything on that decision, which is that on
+    `operation` of `transaction`, at the place `verdict`."""
+
+    reader: bytes
+    institution: bytes | None
+    purpose: str
+    basis: str
+    time_ms: int
+    transaction: bytes
+    released: bool
+    operation: int = 0
+    verdict: int = 0
+
+
+async def readers_of(
+    session: Session, patient: bytes, wanted: Mapping[bytes, records.Record]
+) -> dict[bytes, tuple[ReadBy, ...]]:
+    """Who was allowed to read each of these records of a patient since it was recorded, oldest first.
+
+    Its author reads what it recorded without the ledger, and is not in the list for that.
+    """
+    places = {known.compartment for known in wanted.values()}
+    lines = [
+        line for line in await accesses_of(session.rpc, patient) if line.allow and line.compartment in places
+    ]
+
+    async def verdict_of(line: AccessLine) -> access.Verdict | None:
+        decision = await session.state(
+            access.DECISIONS, line.transaction, access.operation_bytes(line.operation)
+        )
+        return None if decision is None else decision.verdicts[line.verdict]
+
+    verdicts = await in_parts(lines, verdict_of)
+    return {
+        identifier: tuple(
+            ReadBy(
+                line.reader,
+                line.institution,
+                line.purpose,
+                line.basis,
+                line.time_ms,
+                line.transaction,
+                any(one.records for one in line.released),
+                line.operation,
+                line.verdict,
+            )
+            for line, verdict in zip(lines, verdicts, strict=True)
+            if verdict is not None and corrections.was_read(known, identifier, verdict)
+        )
+        for identifier, known in wanted.items()
+    }

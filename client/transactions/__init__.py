@@ -1,0 +1,1 @@
+"""Ways to submit transactions: in batches, atomically, or as a dry run."""

@@ -1,0 +1,64 @@
+"""Trying operations before they are signed, by the contracts' own rules, on what state says now.
+
+A transaction that is refused stands in the chain for good, with all that it names, and costs its sender. So whoever can
+know beforehand asks here: the answer is the ledger's own code, and nobody else hears of it. The ledger still decides:
+state may change on the way.
+
+    rules = Registry((*registry.CONTRACTS, contract.CONTRACT))
+    state, time_ms = CertifiedState(session.rpc), await session.tip_ms()
+    await rehearse(session, rules, [operation("visits.book", body)], state, time_ms)
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from consilium.client.certified_state import CertifiedState
+from consilium.client.session import RefusedByLedger, Session
+from consilium.contracts.registry import Registry
+from consilium.ledger.errors import Refused
+from consilium.ledger.execution import OperationContext
+from consilium.ledger.state import Change, Overlay, StateReader
+from consilium.ledger.transaction import Operation
+
+FAULT: Final = "contract.fault"
+AGAIN_MAX: Final = 3
+
+
+async def rehearse(
+    session: Session, rules: Registry, operations: Sequence[Operation], state: CertifiedState, time_ms: int
+) -> list[Change]:
+    """What a transaction of these operations would change in state at that block time, if this session sends it.
+
+    Raises RefusedByLedger as the ledger would, and Refused as `CertifiedState.judge`.
+    """
+
+    def run(reader: StateReader) -> list[Change] | Refused:
+        overlay = Overlay(reader)
+        context = OperationContext(
+            state=overlay,
+            height=1,
+            time_ms=time_ms,
+            chain_id=session.chain_id,
+            sender=session.identity,
+            key=session.wallet.signing.public,
+            transaction=bytes(32),
+        )
+        try:
+            for number, operation in enumerate(operations):
+                context.operation = number
+                rules.run(operation, context)
+        except Refused as refusal:
+            return refusal
+        return overlay.changes()
+
+    found = await state.judge(run)
+    for _ in range(AGAIN_MAX):
+        if not isinstance(found, Refused) or found.code != FAULT:
+            break
+        # Entries were read one after the other, and a block between two of them can have made them contradict.
+        found = await state.anew().judge(run)
+    if isinstance(found, Refused):
+        raise RefusedByLedger(found.code, found.detail, found.entry)
+    return found

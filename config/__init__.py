@@ -1,0 +1,1 @@
+"""A node's configuration file and the layout of its folder."""

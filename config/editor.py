@@ -1,0 +1,123 @@
+"""Changing single keys of a configuration file, and nothing else in it: comments and order are people's.
+
+A line is exchanged where the key has one, and put where the file shows the key's default otherwise. What came of it is
+read again before it takes the file's place: a value that runs over several lines, say, is left to an editor.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+import tomllib
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from consilium.config.loader import CONFIG_BYTES_MAX, fields_of, load_config, toml_of, value_of
+from consilium.config.sections import SECTIONS
+from consilium.ledger.errors import Refused
+from consilium.runtime.edited_files import read_edited
+from consilium.runtime.files import alone, write_atomically
+
+_HEADER: Final = re.compile(r"\s*\[{1,2}\s*([^\[\]]+?)\s*\]")
+
+
+def change_config(
+    path: Path, changes: Mapping[str, str], environment: Mapping[str, str] = os.environ
+) -> None:
+    """Give keys such as `rpc.port` a value, or with an empty text their default.
+
+    Raises Refused `config.*` where a value does not fit, and leaves the file as it is; but a mistake that it had before
+    keeps nobody from putting another one right.
+    """
+    with alone(path.parent):
+        text = read_edited(path, CONFIG_BYTES_MAX).decode("utf-8", errors="surrogateescape")
+        for key, value in changes.items():
+            text = _changed(path, text, key, value)
+        was_sound = False
+        with suppress(Refused):
+            load_config(path, environment)
+            was_sound = True
+        trial = path.with_name(f".{path.name}.{os.getpid()}")
+        mode = stat.S_IMODE(path.stat().st_mode)
+        raw = text.encode("utf-8", errors="surrogateescape")
+        try:
+            write_atomically(trial, raw, mode)
+            if was_sound:
+                load_config(trial, environment)
+        except Refused as refusal:
+            raise Refused(refusal.code, refusal.detail.replace(str(trial), str(path))) from None
+        finally:
+            trial.unlink(missing_ok=True)
+        write_atomically(path, raw, mode)
+
+
+def _changed(path: Path, text: str, key: str, value: str) -> str:
+    section, _, name = key.partition(".")
+    if section not in SECTIONS or not re.fullmatch(r"\w+", name):
+        known = ", ".join(SECTIONS)
+        raise Refused(
+            "config.unknown_key", f"{key}: expected a section and a key, such as rpc.port; sections: {known}"
+        )
+    fields = {field.name: field for field in fields_of(SECTIONS[section])}
+    wanted: Any = None
+    if value:
+        if name not in fields or name == "peers":
+            raise Refused(
+                "config.unknown_key", f"[{section}] {name}: expected one of {', '.join(sorted(fields))}"
+            )
+        try:
+            wanted = value_of(fields[name], value)
+        except msgspec.ValidationError as error:
+            raise Refused("config.invalid_value", f"[{section}] {name}: {error}") from None
+    lines = _exchanged(text.split("\n"), section, name, f"{name} = {toml_of(wanted)}" if value else None)
+    made = "\n".join(lines)
+    with suppress(tomllib.TOMLDecodeError):
+        before = tomllib.loads(text)  # one that is broken elsewhere has nothing to compare with
+        if _parsed(made).get(section, {}).get(name) != wanted or _others(before, section, name) != _others(
+            _parsed(made), section, name
+        ):
+            raise Refused(
+                "config.malformed",
+                f"{path}: [{section}] {name} stands there in a form that only an editor can change",
+            )
+    return made
+
+
+def _exchanged(lines: list[str], section: str, name: str, line: str | None) -> list[str]:
+    """The lines with this one in the key's place; None takes the key out."""
+    own = re.compile(rf"\s*{name}\s*=")
+    shown = re.compile(rf"#\s*{name}\s*=")
+    here, header, default = "", None, None
+    for place, old in enumerate(lines):
+        if found := _HEADER.match(old):
+            here = found[1]
+            header = place if here == section else header
+        elif here == section and own.match(old):
+            return [*lines[:place], f"# {old}" if line is None else line, *lines[place + 1 :]]
+        elif here == section and shown.match(old):
+            default = place
+    if line is None:
+        return lines
+    if default is not None:
+        return [*lines[:default], line, *lines[default + 1 :]]
+    if header is not None:
+        return [*lines[: header + 1], line, *lines[header + 1 :]]
+    return [*lines, f"[{section}]", line, ""]
+
+
+def _parsed(text: str) -> dict[str, Any]:
+    try:
+        return tomllib.loads(text)
+    except tomllib.TOMLDecodeError:
+        return {}
+
+
+def _others(document: Mapping[str, Any], section: str, name: str) -> dict[str, Any]:
+    """All but this key. An empty section is none."""
+    rest = {key: value for key, value in document.get(section, {}).items() if key != name}
+    return {key: value for key, value in {**document, section: rest}.items() if value != {}}

@@ -1,0 +1,88 @@
+"""Who follows the clock of a test network (`runtime.clock`), and how such a network comes to be at a later time.
+
+The clock is a file in the cluster's folder. Whoever starts the nodes names it to those that are on loopback, and to
+nobody else.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from nacl.utils import random
+
+from consilium.client.operations.records import records
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.config.loader import Config
+from consilium.config.sections import host_and_port
+from consilium.contracts.kernel.operation import ID_BYTES
+from consilium.ledger.errors import Refused
+from consilium.ledger.transaction import sign_transaction
+from consilium.runtime.clock import CLOCK_VARIABLE, ForwardClock, named_clock
+from consilium.runtime.net.listener import is_loopback
+
+CLOCK_FILE: Final = "clock.json"
+POLL_S: Final = 0.05
+"""Nodes are other processes: how far they are can only be asked."""
+
+
+def node_clock(
+    config: Config, chain_id: bytes, environment: Mapping[str, str] = os.environ
+) -> ForwardClock | None:
+    """The clock that a node was told to follow, if it was. Raises Refused `clock.*` where it must not."""
+    clock = named_clock(chain_id, environment)
+    if clock is None:
+        return None
+    if not on_loopback(config):
+        raise Refused("clock.real_network", f"{CLOCK_VARIABLE}={environment[CLOCK_VARIABLE]}")
+    return clock
+
+
+def on_loopback(config: Config) -> bool:
+    """Whether a node and all peers that it knows are on this machine alone."""
+    hosts = [config.p2p.host, *(host_and_port(peer.address)[0] for peer in config.p2p.peers)]
+    return all(is_loopback(host) for host in hosts)
+
+
+def clock_environment(
+    folder: Path, config: Config, environment: Mapping[str, str] = os.environ
+) -> dict[str, str]:
+    """The environment for a node of the cluster in `folder`: with its clock, or with none."""
+    others = {name: value for name, value in environment.items() if name != CLOCK_VARIABLE}
+    return others | {CLOCK_VARIABLE: str((folder / CLOCK_FILE).resolve())} if on_loopback(config) else others
+
+
+async def reach(sessions: Sequence[Session], time_ms: int) -> None:
+    """Wait until each of these nodes has a block of this time or later; the caller says how long.
+
+    An idle network makes its next block at its next heartbeat. A transaction that has expired by then brings the block
+    at once, and does nothing in it.
+    """
+    told_ms = -1
+    while True:
+        tips = [await session.tip_ms() for session in sessions]
+        if all(tip_ms >= time_ms for tip_ms in tips):
+            return
+        if time_ms > tips[0] > told_ms:
+            told_ms = tips[0]
+            with contextlib.suppress(Refused):  # the next block is there already: look again
+                await _knock(sessions[0], told_ms)
+        await asyncio.sleep(POLL_S)
+
+
+async def _knock(session: Session, tip_ms: int) -> None:
+    nobody = records.enrolment(session, "application", Wallet.create("application", "application"))
+    signed = sign_transaction(
+        session.wallet.signing,
+        chain_id=session.chain_id,
+        sender=session.identity,
+        nonce=random(ID_BYTES),
+        valid_until=tip_ms + 1,
+        operations=[nobody],
+    )
+    await session.rpc.submit([signed.raw])

@@ -1,0 +1,238 @@
+"""FHIR as XML, and the JSON that says the same: read within limits, and written.
+
+Numbers keep their digits, and narrative its text as it stands. A document type is refused, so no entity can reach for
+another file, or unfold into gigabytes.
+
+Source: FHIR R4 xml.html, json.html.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from typing import Any, Final
+from xml.parsers import expat
+from xml.sax.saxutils import quoteattr
+
+import msgspec
+
+from consilium.formats.fhir import primitives
+from consilium.formats.fhir.definitions import TypeDefinition, types
+from consilium.ledger.errors import Refused
+
+NAMESPACE: Final = "http://hl7.org/fhir"
+MEDIA_TYPE: Final = "application/fhir+xml"
+
+_XHTML: Final = "http://www.w3.org/1999/xhtml"
+_JSON_NUMBER: Final = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?")
+_NUMBERS: Final = frozenset({"decimal", "integer", "positiveInt", "unsignedInt"})
+_json: Final = msgspec.json.Encoder()
+
+
+def json_of(text: bytes, elements_max: int, depth_max: int) -> bytes:
+    """The JSON that says the same as a document in UTF-8. What R4 does not know is written too, so that a check can
+    name it. Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`."""
+    return _json.encode(_resource(_Tree(text, elements_max, depth_max).root()))
+
+
+def xml_of(resource: dict[str, Any]) -> str:
+    """A resource as XML. Raises KeyError for a type or a member that R4 does not know."""
+    return _written(resource, f' xmlns="{NAMESPACE}"')
+
+
+def parser_for(
+    begin: Callable[[str, dict[str, str]], None], end: Callable[[str], None]
+) -> expat.XMLParserType:
+    """A parser that tells of each element's beginning and end, by names as in `namespace|name`."""
+    parser = expat.ParserCreate("utf-8", "|")
+
+    def refuse_document_type(*_: Any) -> None:
+        told = f"line {parser.CurrentLineNumber}: a document type (DOCTYPE), which is not read: no record needs one"
+        raise Refused("bundle.not_xml", told)
+
+    parser.StartDoctypeDeclHandler = refuse_document_type
+    parser.StartElementHandler = begin
+    parser.EndElementHandler = end
+    return parser
+
+
+def parse(parser: expat.XMLParserType, text: bytes) -> None:
+    """Go through a document in UTF-8. Raises Refused `bundle.not_xml`, and what the parser's functions raise."""
+    try:
+        parser.Parse(text, True)
+    except expat.ExpatError as error:
+        place = f"line {error.lineno} column {error.offset + 1}"
+        raise Refused("bundle.not_xml", f"{place}: {expat.ErrorString(error.code)}") from None
+
+
+# --- reading --------------------------------------------------------------------------------------------------------
+
+
+@dataclass(slots=True)
+class _Element:
+    """An element. `text` is set for narrative alone: all of it, as it stands."""
+
+    name: str
+    attributes: dict[str, str]
+    line: int
+    children: list[_Element] = field(default_factory=list)
+    text: str | None = None
+
+
+class _Tree:
+    """Reads the elements of a document, within limits."""
+
+    def __init__(self, raw: bytes, elements_max: int, depth_max: int) -> None:
+        self._raw = raw
+        self._elements_max = elements_max
+        self._depth_max = depth_max
+        self._open: list[_Element] = []
+        self._root: _Element | None = None
+        self._count = 0
+        self._narrative = 0
+        self._start = 0
+        self._parser = parser_for(self._begin, self._end)
+
+    def root(self) -> _Element:
+        """The first element. Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`."""
+        parse(self._parser, self._raw)
+        if self._root is None:
+            raise Refused("bundle.not_xml", "it has no element")
+        return self._root
+
+    def _begin(self, name: str, attributes: dict[str, str]) -> None:
+        if self._narrative:
+            self._narrative += 1
+            return
+        space, _, local = name.rpartition("|")
+        self._count += 1
+        if self._count > self._elements_max:
+            raise Refused("bundle.oversized", f"the document has more than {self._elements_max} elements")
+        if len(self._open) >= self._depth_max:
+            raise Refused("bundle.too_deep", f"the document nests more than {self._depth_max} levels deep")
+        element = _Element(local, attributes, self._parser.CurrentLineNumber)
+        if space == _XHTML:
+            self._narrative, self._start = 1, self._parser.CurrentByteIndex
+        elif space != NAMESPACE:
+            told = (
+                f"line {element.line}: {local:.40} is no element of FHIR, which has the namespace {NAMESPACE}"
+            )
+            raise Refused("bundle.not_xml", told)
+        if self._open:
+            self._open[-1].children.append(element)
+        else:
+            self._root = element
+        self._open.append(element)
+
+    def _end(self, name: str) -> None:
+        if self._narrative:
+            self._narrative -= 1
+            if self._narrative:
+                return
+            end = self._raw.index(b">", self._parser.CurrentByteIndex) + 1
+            self._open[-1].text = self._raw[self._start : end].decode()
+        self._open.pop()
+
+
+def _resource(element: _Element) -> dict[str, Any]:
+    """A resource as JSON has it. What R4 does not know is written too, so that the check can name it."""
+    kind = types().get(element.name)
+    return {"resourceType": element.name, **_members(element, kind)}
+
+
+def _members(element: _Element, kind: TypeDefinition | None) -> dict[str, Any]:
+    found: dict[str, Any] = {name: text for name, text in element.attributes.items() if "|" not in name}
+    groups: dict[str, list[_Element]] = {}
+    for child in element.children:
+        groups.setdefault(child.name, []).append(child)
+    for name, children in groups.items():
+        definition = kind.members.get(name) if kind is not None else None
+        type_name = definition.type if definition is not None else ""
+        if type_name in primitives.REASON or (not type_name and "value" in children[0].attributes):
+            many = definition.many if definition is not None else len(children) > 1
+            found.update(_primitives(name, children, type_name, many))
+            continue
+        if type_name == "Resource":
+            values = [_resource(inner) for child in children for inner in child.children]
+        else:
+            values = [_members(child, types().get(type_name)) for child in children]
+        found[name] = (
+            values if len(values) != 1 or (definition is not None and definition.many) else values[0]
+        )
+    return found
+
+
+def _primitives(name: str, children: list[_Element], type_name: str, many: bool) -> dict[str, Any]:
+    """A primitive, and beside it the ids and extensions that JSON keeps under `_name`."""
+    values = [_value(child, type_name) for child in children]
+    beside = []
+    for child in children:
+        rest = _Element(
+            child.name, {k: v for k, v in child.attributes.items() if k == "id"}, child.line, child.children
+        )
+        beside.append(_members(rest, types()["Element"]) or None)
+    found: dict[str, Any] = {}
+    if any(value is not None for value in values):
+        found[name] = values if many or len(values) > 1 else values[0]
+    if any(one is not None for one in beside):
+        found["_" + name] = beside if many or len(beside) > 1 else beside[0]
+    return found or {name: None}
+
+
+def _value(element: _Element, type_name: str) -> Any:
+    text = element.text if type_name == "xhtml" else element.attributes.get("value")
+    if text is None:
+        return None
+    if type_name == "boolean" and text in ("true", "false"):
+        return text == "true"
+    if type_name in _NUMBERS and _JSON_NUMBER.fullmatch(text):
+        return msgspec.Raw(text.encode())
+    return text
+
+
+# --- writing --------------------------------------------------------------------------------------------------------
+
+
+def _written(resource: dict[str, Any], space: str = "") -> str:
+    kind = resource["resourceType"]
+    return f"<{kind}{space}>{''.join(_elements(resource, kind))}</{kind}>"
+
+
+def _elements(value: dict[str, Any], kind: str) -> Iterator[str]:
+    """In the order of R4's definitions, as XML demands it."""
+    members = types()[kind].members
+    said = {name.removeprefix("_") for name in value} - {"resourceType"}
+    for name in sorted(said - members.keys()):
+        raise KeyError(f"{kind}.{name}")
+    for name in [one for one in members if one in said]:
+        if (name == "id" and not types()[kind].is_resource) or (kind, name) == ("Extension", "url"):
+            continue  # an attribute
+        items, beside = value.get(name), value.get("_" + name)
+        if not members[name].many:
+            items, beside = [items], [beside]
+        for position in range(max(len(items or []), len(beside or []))):
+            item = items[position] if items else None
+            yield _element(name, members[name].type, item, (beside[position] if beside else None) or {})
+
+
+def _element(name: str, kind: str, item: Any, beside: dict[str, Any]) -> str:
+    if kind == "xhtml":
+        return str(item)
+    if kind == "Resource":
+        return f"<{name}>{_written(item)}</{name}>"
+    if kind in primitives.REASON:
+        said = "" if item is None else f" value={quoteattr(_text(item))}"
+        return (
+            f"<{name}{said}{_attributes(beside, 'Element')}>{''.join(_elements(beside, 'Element'))}</{name}>"
+        )
+    return f"<{name}{_attributes(item, kind)}>{''.join(_elements(item, kind))}</{name}>"
+
+
+def _attributes(value: dict[str, Any], kind: str) -> str:
+    names = ("id", "url") if kind == "Extension" else ("id",)
+    return "".join(f" {name}={quoteattr(value[name])}" for name in names if name in value)
+
+
+def _text(value: Any) -> str:
+    return str(value).lower() if isinstance(value, bool) else str(value)

@@ -1,0 +1,295 @@
+"""Official numbers of persons, as people write them and as they are compared.
+
+A number is only compared by a tag that is a hash in the end (`client.crypto.tagging`), so "943 476 5919" and
+"943-476-5919" must become one text first. A scheme is a country and a kind, such as `gb-nhs`: the same digits mean
+different people in two of them. What cannot be such a number is refused before anybody is asked: a wrong check digit,
+and what is typed where nobody knows the number.
+
+Numbers that a family shares (insurance cards, Australian Medicare cards) are no scheme here: they name no person.
+
+Source of the check digits: python-stdnum 2, with which 56,000 drawn numbers were compared.
+"""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+
+TEXT_CHARS_MAX: Final = 64
+DIGITS_MIN: Final = 3
+"""Of a passport or an identity card: else "UNKNOWN" were one."""
+DIGITS_TELLING: Final = 7
+"""Beside letters, so many equal or counted digits were typed by somebody who did not know the number."""
+
+_SEPARATORS: Final = re.compile(r"[\s.\-/_\u2010-\u2015\u2212]+")
+_SPACES: Final = re.compile(r"\s+")
+_LETTERS_23: Final = "TRWAGMYFPDXBNJZSQVHLCKE"
+_LETTERS_31: Final = "0123456789ABCDEFHJKLMNPRSTUVWXY"
+_ODD_IT: Final = (
+    1,
+    0,
+    5,
+    7,
+    9,
+    13,
+    15,
+    17,
+    19,
+    21,
+    2,
+    4,
+    18,
+    20,
+    11,
+    3,
+    6,
+    8,
+    12,
+    14,
+    16,
+    10,
+    22,
+    25,
+    24,
+    23,
+)
+_LETTERS_NZ: Final = "ABCDEFGHJKLMNPQRSTUVWXYZ"
+_COUNTING: Final = "01234567890123456789"
+_NEVER_ISSUED: Final = frozenset({"us-ssn:078051120", "us-ssn:219099999", "us-ssn:457555462"})
+"""Printed in advertisements, and typed ever since."""
+
+
+@dataclass(frozen=True, slots=True)
+class OfficialNumber:
+    """A number that may be compared. Its text is never shown."""
+
+    scheme: str
+    text: str = field(repr=False)
+
+    @property
+    def encoded(self) -> bytes:
+        """What is hashed."""
+        return codec.encode((self.scheme, self.text))
+
+
+class Scheme(NamedTuple):
+    """What numbers of a scheme look like without separators, whether the check digits are right, and the part that is
+    compared."""
+
+    words: str
+    pattern: str
+    is_sound: Callable[[str], bool] = lambda text: True
+    compared: Callable[[str], str] = lambda text: text
+    keeps_signs: bool = False
+    """Whether a hyphen means something."""
+
+
+def _figures(text: str) -> list[int]:
+    return [int(one) for one in text]
+
+
+def _weighed(text: str, weights: tuple[int, ...]) -> int:
+    return sum(one * weight for one, weight in zip(_figures(text), weights, strict=False))
+
+
+def _luhn(text: str) -> bool:
+    doubled = [one * (1 + at % 2) for at, one in enumerate(reversed(_figures(text)))]
+    return sum(one // 10 + one % 10 for one in doubled) % 10 == 0
+
+
+def _ssn(text: str) -> bool:
+    # From 900 on they are taxpayer numbers (ITIN), which stand in the same field.
+    return text[:3] not in ("000", "666") and text[3:5] != "00" and text[5:] != "0000"
+
+
+def _nhs(text: str) -> bool:
+    return _weighed(text, (10, 9, 8, 7, 6, 5, 4, 3, 2, 1)) % 11 == 0
+
+
+def _pps(text: str) -> bool:
+    second = 0 if text[8:] in ("", "W") else 9 * (ord(text[8]) - 64)
+    return "WABCDEFGHIJKLMNOPQRSTUV"[(_weighed(text[:7], (8, 7, 6, 5, 4, 3, 2)) + second) % 23] == text[7]
+
+
+def _kvnr(text: str) -> bool:
+    figures = _figures(f"{ord(text[0]) - 64:02d}{text[1:9]}")
+    weighed = [one * (1 + at % 2) for at, one in enumerate(figures)]
+    return sum(one // 10 + one % 10 for one in weighed) % 10 == int(text[9])
+
+
+def _svnr(text: str) -> bool:
+    return _weighed(text, (3, 7, 9, 0, 5, 8, 4, 2, 1, 6)) % 11 == int(text[3])
+
+
+def _ean(text: str) -> bool:
+    return _weighed(text, (1, 3) * 6 + (1,)) % 10 == 0
+
+
+def _nir(text: str) -> bool:
+    number = int(text[:13].replace("2A", "19").replace("2B", "18"))
+    return len(text) == 13 or 97 - number % 97 == int(text[13:])
+
+
+def _dni(text: str) -> bool:
+    number = text[:-1].translate(str.maketrans("XYZ", "012"))
+    return _LETTERS_23[int(number) % 23] == text[-1]
+
+
+def _codice(text: str) -> bool:
+    total = 0
+    for at, one in enumerate(text[:15]):
+        value = int(one) if one.isdigit() else ord(one) - 65
+        total += value if at % 2 else _ODD_IT[value]
+    return chr(65 + total % 26) == text[15]
+
+
+def _bsn(text: str) -> bool:
+    return _weighed(text.zfill(9), (9, 8, 7, 6, 5, 4, 3, 2, -1)) % 11 == 0
+
+
+def _rrn(text: str) -> bool:
+    return any(97 - int(century + text[:9]) % 97 == int(text[9:]) for century in ("", "2"))
+
+
+def _fnr(text: str) -> bool:
+    first = _weighed(text, (3, 7, 6, 1, 8, 9, 4, 5, 2, 1)) % 11
+    return first == 0 and _weighed(text, (5, 4, 3, 2, 7, 6, 5, 4, 3, 2, 1)) % 11 == 0
+
+
+def _hetu(text: str) -> bool:
+    return _LETTERS_31[int(text[:6] + text[7:10]) % 31] == text[10]
+
+
+def _pesel(text: str) -> bool:
+    return _weighed(text, (1, 3, 7, 9, 1, 3, 7, 9, 1, 3, 1)) % 10 == 0
+
+
+def _cpf(text: str) -> bool:
+    first = _weighed(text, (10, 9, 8, 7, 6, 5, 4, 3, 2)) * 10 % 11 % 10
+    second = _weighed(text, (11, 10, 9, 8, 7, 6, 5, 4, 3, 2)) * 10 % 11 % 10
+    return (first, second) == (int(text[9]), int(text[10]))
+
+
+def _nhi(text: str) -> bool:
+    if not text[5:].isdigit():
+        return True  # the form that is issued since 2019; its letter is checked by the issuer
+    letters = [_LETTERS_NZ.index(one) + 1 for one in text[:3]]
+    weighed = sum(one * w for one, w in zip([*letters, *_figures(text[3:6])], range(7, 1, -1), strict=True))
+    return weighed % 11 != 0 and (11 - weighed % 11) % 10 == int(text[6])
+
+
+SCHEMES: Final[dict[str, Scheme]] = {
+    "at-svnr": Scheme("Austria: social insurance number", r"[1-9]\d{9}", _svnr),
+    "au-ihi": Scheme("Australia: Individual Healthcare Identifier", r"800360\d{10}", _luhn),
+    "be-nn": Scheme("Belgium: national register number", r"\d{11}", _rrn),
+    "br-cpf": Scheme("Brazil: CPF", r"\d{11}", _cpf),
+    "ch-ahv": Scheme("Switzerland: AHV number", r"756\d{10}", _ean),
+    "de-kvnr": Scheme("Germany: health insurance number, the part that stays", r"[A-Z]\d{9}", _kvnr),
+    "dk-cpr": Scheme("Denmark: CPR number", r"[0-3]\d[01]\d{7}"),
+    "es-dni": Scheme("Spain: DNI or NIE", r"(\d{7,8}|[XYZ]\d{7})[A-Z]", _dni, lambda text: text.zfill(9)),
+    "fi-hetu": Scheme(
+        "Finland: personal identity code", r"\d{6}[-+A-FU-Y]\d{3}[0-9A-Y]", _hetu, keeps_signs=True
+    ),
+    "fr-nir": Scheme(
+        "France: NIR, with or without its key",
+        r"[1-478]\d{4}(\d\d|2[AB])\d{6}(\d\d)?",
+        _nir,
+        lambda text: text[:13],
+    ),
+    "gb-chi": Scheme("Scotland: CHI number", r"[0-3]\d[01]\d{7}", _nhs),
+    "gb-nhs": Scheme("England, Wales, Isle of Man: NHS number", r"\d{10}", _nhs),
+    "ie-pps": Scheme("Ireland: PPS number", r"\d{7}[A-W][A-IW]?", _pps),
+    "it-cf": Scheme(
+        "Italy: codice fiscale", r"[A-Z]{6}[0-9L-V]{2}[A-Z][0-9L-V]{2}[A-Z][0-9L-V]{3}[A-Z]", _codice
+    ),
+    "nl-bsn": Scheme("Netherlands: BSN", r"\d{8,9}", _bsn, lambda text: text.zfill(9)),
+    "no-fnr": Scheme("Norway: national identity number", r"\d{11}", _fnr),
+    "nz-nhi": Scheme("New Zealand: NHI number", r"[A-HJ-NP-Z]{3}\d{2}(\d{2}|[A-HJ-NP-Z]{2})", _nhi),
+    "pl-pesel": Scheme("Poland: PESEL", r"\d{11}", _pesel),
+    "pt-sns": Scheme("Portugal: SNS user number", r"\d{9}"),
+    "se-personnummer": Scheme(
+        "Sweden: personal identity number with the century, twelve digits",
+        r"(18|19|20)\d{10}",
+        lambda text: _luhn(text[2:]),
+    ),
+    "us-mbi": Scheme(
+        "United States: Medicare Beneficiary Identifier",
+        r"[1-9][AC-HJKMNP-RT-Y][0-9AC-HJKMNP-RT-Y]\d[AC-HJKMNP-RT-Y][0-9AC-HJKMNP-RT-Y]\d[AC-HJKMNP-RT-Y]{2}\d{2}",
+    ),
+    "us-ssn": Scheme("United States: Social Security number", r"\d{9}", _ssn),
+}
+"""By name: a country and a kind."""
+ANYWHERE: Final = {
+    "national-id": Scheme("identity number of a country that is not listed", r"[A-Z0-9]{5,20}"),
+    "passport": Scheme("passport, by the country that issued it", r"[A-Z0-9]{5,12}"),
+}
+"""Kinds that every country may have: `ke-national-id`, `us-passport`."""
+
+SYSTEMS: Final[dict[str, str]] = {
+    "fhir.de/NamingSystem/gkv/kvid-10": "de-kvnr",
+    "fhir.de/sid/gkv/kvid-10": "de-kvnr",
+    "fhir.nhs.uk/Id/nhs-number": "gb-nhs",
+    "fhir.nl/fhir/NamingSystem/bsn": "nl-bsn",
+    "hl7.it/sid/codiceFiscale": "it-cf",
+    "hl7.org/fhir/sid/us-mbi": "us-mbi",
+    "hl7.org/fhir/sid/us-ssn": "us-ssn",
+    "ns.electronichealth.net.au/id/hi/ihi/1.0": "au-ihi",
+    "rnds.saude.gov.br/fhir/r4/NamingSystem/cpf": "br-cpf",
+    "standards.digital.health.nz/ns/nhi-id": "nz-nhi",
+    "1.2.208.176.1.2": "dk-cpr",
+    "1.2.246.21": "fi-hetu",
+    "1.2.250.1.213.1.4.8": "fr-nir",
+    "1.2.40.0.10.1.4.3.1": "at-svnr",
+    "1.2.752.129.2.1.3.1": "se-personnummer",
+    "2.16.578.1.12.4.1.4.1": "no-fnr",
+    "2.16.756.5.32": "ch-ahv",
+    "2.16.840.1.113883.2.1.4.1": "gb-nhs",
+    "2.16.840.1.113883.2.4.6.3": "nl-bsn",
+    "2.16.840.1.113883.2.9.4.3.2": "it-cf",
+    "2.16.840.1.113883.4.1": "us-ssn",
+    "2.16.840.1.113883.4.927": "us-mbi",
+}
+"""What FHIR's `Identifier.system` calls them, without `https://` and `urn:oid:`."""
+
+
+def official_number(scheme: str, written: str) -> OfficialNumber:
+    """A number as somebody wrote it, ready to be compared.
+
+    Raises Refused `patients.unknown_scheme`, `patients.bad_number`, `patients.placeholder`. No message repeats it.
+    """
+    name = scheme.strip().lower()
+    known = SCHEMES.get(name)
+    if known is None and re.fullmatch(r"[a-z]{2}-.+", name):
+        known = ANYWHERE.get(name[3:])
+    if known is None:
+        # Whoever leaves the kind out has typed the number in its place.
+        said = f"{name!r}; there are " if re.fullmatch(r"[a-z-]{1,40}", name) else "there are "
+        raise Refused("patients.unknown_scheme", said + ", ".join(sorted(SCHEMES)))
+    text = unicodedata.normalize("NFKC", written[: TEXT_CHARS_MAX + 1]).upper()
+    text = (_SPACES if known.keeps_signs else _SEPARATORS).sub("", text)
+    if not text.isascii() or not re.fullmatch(known.pattern, text):
+        raise Refused("patients.bad_number", f"{name} ({known.words}): it does not look like one")
+    digits = re.sub(r"\D", "", text)
+    nearly_all = text.isdigit() or len(digits) >= DIGITS_TELLING
+    counts = digits in _COUNTING or digits[::-1] in _COUNTING
+    if nearly_all and (len(frozenset(digits)) < 2 or counts):
+        raise Refused("patients.placeholder", name)
+    if f"{name}:{text}" in _NEVER_ISSUED or (name[3:] in ANYWHERE and len(digits) < DIGITS_MIN):
+        raise Refused("patients.placeholder", name)
+    if not known.is_sound(text):
+        raise Refused("patients.bad_number", f"{name} ({known.words}): its check digits are wrong")
+    return OfficialNumber(name, known.compared(text))
+
+
+def number_of_identifier(system: str, value: str) -> OfficialNumber | None:
+    """The official number in a FHIR identifier; None where its system is none of SYSTEMS. Raises as
+    `official_number`."""
+    bare = re.sub(r"^(https?://|urn:oid:)", "", system.strip(), flags=re.IGNORECASE).rstrip("/")
+    scheme = SYSTEMS.get(bare)
+    return None if scheme is None else official_number(scheme, value)

@@ -1,0 +1,1 @@
+"""Wiring and start-up of the gateway's processes."""

@@ -1,0 +1,134 @@
+"""The process that follows the hospital's own FHIR server, beside a node: its connections, its road, its signals."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import ssl
+from collections.abc import Coroutine, Iterable, Mapping
+from contextlib import AsyncExitStack
+from typing import Any, Final
+
+import structlog
+
+from consilium.client.operations.consent.preferences import preferences_of
+from consilium.client.session import Session
+from consilium.gateway.app.sidecar import Beside, end_task, joined
+from consilium.gateway.connector.source import Source
+from consilium.gateway.connector.wiring import opened
+from consilium.gateway.smart.clients import is_safe
+from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
+from consilium.ingest.validation.patient_identifiers import says_who
+from consilium.ledger.crypto import Tag
+from consilium.runtime.logging.setup import configure_logging, log_uncaught, reopen_log
+from consilium.runtime.signals import Deadline, heard
+from consilium.runtime.threads import PartedThreads, share_interpreter
+
+_SECRET: Final = Tag("consilium/following/1")
+_log: Final = structlog.get_logger("gateway")
+
+
+def follow(
+    beside: Beside, source: Source, *, tls: ssl.SSLContext | None, is_once: bool, is_confirmed: bool
+) -> int:
+    """Follow a server until SIGTERM or Ctrl-C; with `is_once` until what is there now is on the ledger. Returns how
+    much changed. `is_confirmed`: what the server lacks is gone, however much it is.
+
+    Raises Refused `following.*`, `store.locked`, `rpc.*`; KeyboardInterrupt where a signal ends a single round: records
+    may still wait.
+    """
+    config = beside.config
+    configure_logging(config.log.level, config.log.format)
+    log_uncaught()
+    deadline = Deadline()
+
+    async def run() -> int | None:
+        loop, following = asyncio.get_running_loop(), asyncio.current_task()
+        loop.set_default_executor(PartedThreads())
+
+        def end() -> None:
+            deadline.begin()
+            if following is not None:
+                loop.call_soon_threadsafe(following.cancel)
+
+        with heard({signal.SIGINT: end, signal.SIGTERM: end, signal.SIGHUP: reopen_log}):
+            try:
+                return await _follow(beside, source, tls, is_once=is_once, is_confirmed=is_confirmed)
+            except asyncio.CancelledError:
+                return None
+
+    share_interpreter()
+    changed = asyncio.run(run())
+    if changed is None and is_once:
+        raise KeyboardInterrupt
+    return changed or 0
+
+
+async def _follow(
+    beside: Beside, source: Source, tls: ssl.SSLContext | None, *, is_once: bool, is_confirmed: bool
+) -> int:
+    config = beside.config
+    async with AsyncExitStack() as stack:
+        at_node = await stack.enter_async_context(joined(beside))
+        rounds = await stack.enter_async_context(
+            opened(
+                source,
+                at_node.road,
+                config.data_dir,
+                _SECRET.digest(beside.institution.root),
+                OptedOut(
+                    at_node.institution,
+                    IntakeJournal(config.folder / JOURNAL_FILE),
+                    config.intake.record_number_systems,
+                ),
+                tls=tls,
+                is_once=is_once,
+                is_confirmed=is_confirmed,
+            )
+        )
+
+        async def once() -> int:
+            changed = await rounds.once()
+            await rounds.settle()
+            return changed
+
+        _log.info("following.begins", url=source.base)
+        if not is_safe(source.base):
+            _log.warning(
+                "following.plain_http", url=source.base, reason="others on the way can read the records"
+            )
+        return await _first(once() if is_once else rounds.run(), at_node.running)
+
+
+async def _first(following: Coroutine[Any, Any, int | None], running: Iterable[asyncio.Task[None]]) -> int:
+    """Follow until that ends, or something does that must go on: whichever is first says how it went."""
+    task = asyncio.create_task(following)
+    try:
+        done, _ = await asyncio.wait([task, *running], return_when=asyncio.FIRST_COMPLETED)
+        return next(iter(done)).result() or 0
+    finally:
+        await end_task(task)
+
+
+class OptedOut:
+    """Whether a patient opted out on the ledger, by the record numbers that the hospital's Patient has."""
+
+    def __init__(self, session: Session, journal: IntakeJournal, systems: list[str]) -> None:
+        self._session = session
+        self._journal = journal
+        self._systems = systems
+
+    async def __call__(self, patient: Mapping[str, Any]) -> bool:
+        """See the class. Raises Refused `rpc.*`, `records.journal_unusable`."""
+        for identity in await asyncio.to_thread(self._accounts, patient):
+            if (await preferences_of(self._session, identity)).opt_out:
+                return True
+        return False
+
+    def _accounts(self, patient: Mapping[str, Any]) -> list[bytes]:
+        try:
+            said = says_who(patient, None, self._systems)
+        except (KeyError, TypeError, AttributeError):
+            return []  # no valid Patient: the road refuses it
+        found = (one.identity for key in said.keys for one in self._journal.known_by(key))
+        return list(dict.fromkeys(filter(None, found)))

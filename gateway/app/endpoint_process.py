@@ -1,0 +1,220 @@
+"""The FHIR endpoint's process beside a node: its connections, its practitioner to try it with, its signals."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import signal
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AsyncExitStack
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from consilium import applications
+from consilium.client.operations.identity import patients
+from consilium.client.operations.identity.patients import Member
+from consilium.client.rpc import RpcClient
+from consilium.config import gateway_address
+from consilium.config.loader import Config
+from consilium.config.portal_address import addresses
+from consilium.config.reload import ENDPOINT, Reloads
+from consilium.config.sections import LoginSection
+from consilium.config.staff_names import note_login
+from consilium.gateway.app import dev_auth
+from consilium.gateway.app.mllp_listener import open_to_messages
+from consilium.gateway.app.server import Own, serve
+from consilium.gateway.app.settings_check import require_sound, warn_of_plain_http
+from consilium.gateway.app.sidecar import Beside, end_task, joined
+from consilium.gateway.bulk.match.others import Asked
+from consilium.gateway.bulk.wiring import Hospital
+from consilium.gateway.core.settings import FOLDER
+from consilium.gateway.core.subscribers import Subscribers
+from consilium.gateway.rest.authentication import Askers
+from consilium.gateway.smart.wiring import opened
+from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
+from consilium.ledger.errors import Refused
+from consilium.runtime.locks import folder_lock
+from consilium.runtime.logging.setup import configure_logging, log_uncaught, reopen_log
+from consilium.runtime.net.certificate import Certificate
+from consilium.runtime.net.http_listener import Entrance
+from consilium.runtime.net.ports import Reservation
+from consilium.runtime.signals import Deadline, heard, until_eof
+from consilium.runtime.threads import PartedThreads, share_interpreter
+
+LOCK_FOLDER: Final = "endpoint"
+"""There, locked as long as an endpoint runs."""
+STATUS_S: Final = 3.0
+"""Somebody waits at the desk: a node that is silent for so long is left out."""
+
+
+def run_in_foreground(
+    beside: Beside, tried: bytes | None, say: Callable[[dict[str, Any]], None], *, stop_on_eof: bool = False
+) -> None:
+    """Run the endpoint until SIGTERM, Ctrl-C or, on demand, the end of standard input. `tried` is the practitioner for
+    whom a token is made; `say` is told the address and that token once it listens. At SIGHUP it begins its log anew,
+    and takes its certificate again.
+
+    Raises Refused `config.port_taken`, `config.invalid_value`, `rpc.*`.
+    """
+    config = beside.config
+    configure_logging(config.log.level, config.log.format)
+    log_uncaught()
+    require_sound(config.gateway, is_tried=tried is not None)
+    warn_of_plain_http(config.gateway)
+    deadline = Deadline()
+
+    async def run() -> None:
+        stop, loop = asyncio.Event(), asyncio.get_running_loop()
+        loop.set_default_executor(PartedThreads())
+        reloads = Reloads(config, ENDPOINT)
+
+        def on_loop(what: Callable[[], object]) -> None:
+            with contextlib.suppress(RuntimeError):  # it is closed: the endpoint has ended
+                loop.call_soon_threadsafe(what)
+
+        def end() -> None:
+            deadline.begin()
+            on_loop(stop.set)
+
+        def renew() -> None:
+            reopen_log()
+            on_loop(reloads.wanted.set)
+
+        with heard({signal.SIGINT: end, signal.SIGTERM: end, signal.SIGHUP: renew}):
+            if stop_on_eof:
+                loop.add_reader(sys.stdin.fileno(), until_eof, loop, end)
+            await _run(beside, tried, say, stop, reloads)
+
+    share_interpreter()
+    asyncio.run(run())
+
+
+async def _run(
+    beside: Beside,
+    tried: bytes | None,
+    say: Callable[[dict[str, Any]], None],
+    stop: asyncio.Event,
+    reloads: Reloads,
+) -> None:
+    config, section = beside.config, beside.config.gateway
+    async with AsyncExitStack() as stack:
+        at_node = await stack.enter_async_context(joined(beside))
+        institution, road = at_node.institution, at_node.road
+        asked = [await stack.enter_async_context(one.client()) for one in beside.institutions]
+        certificate = None
+        if section.tls_certificate:
+            certificate = Certificate(*_pair(config), section="gateway")
+        own = [asyncio.create_task(reloads.run(partial(_take, certificate)), name="gateway.configuration")]
+        if certificate is not None:
+            own.append(asyncio.create_task(certificate.watch(), name="gateway.certificate"))
+        for task in own:
+            stack.push_async_callback(end_task, task)
+        if section.mllp_port:
+            await stack.enter_async_context(open_to_messages(config, institution, road))
+        held = stack.enter_context(Reservation(0 if section.port else 1))
+        port = section.port or held.ports[0]
+        held.yield_to_nodes()
+        url = section.url.rstrip("/") or f"{'https' if certificate else 'http'}://localhost:{port}/fhir"
+        folder = config.data_dir / FOLDER
+        folder.mkdir(mode=0o700, exist_ok=True)
+        stack.enter_context(_alone(folder))
+        hospital = Hospital(
+            folder=folder,
+            names=beside.names,
+            known=IntakeJournal(config.folder / JOURNAL_FILE),
+            systems=config.intake.record_number_systems,
+            members=lambda: _members(asked),
+        )
+        told = {"url": url}
+        if tried is not None:
+            one = await dev_auth.begin(institution, tried)
+            askers: Askers = one
+            subscribers: Subscribers = one
+            smart = None
+            told["token"] = one.token
+        else:
+            smart = await stack.enter_async_context(
+                opened(
+                    _login(config),
+                    institution,
+                    hospital,
+                    fhir=url,
+                    host=section.host,
+                    pages=_pages(config),
+                    named=partial(note_login, config.folder),
+                )
+            )
+            askers, subscribers = smart.askers, smart.standing
+
+        def listening() -> None:
+            gateway_address.leave(config.data_dir, gateway_address.Word(port, url))
+            stack.callback(gateway_address.take_back, config.data_dir)
+            say(told)
+
+        await serve(
+            section,
+            Own(institution, at_node.custodians, url, road, config.folder, applications.desks()),
+            hospital,
+            askers,
+            subscribers,
+            smart,
+            lambda server: Entrance(server, section.host, port, certificate),
+            stop,
+            listening,
+            [*at_node.running, *own],
+        )
+
+
+def _pages(config: Config) -> tuple[str, ...]:
+    """Where the node's portal is: an endpoint may begin before its node ever did."""
+    try:
+        return addresses(config)
+    except Refused:
+        return ()
+
+
+def _pair(config: Config) -> tuple[str, str]:
+    """The endpoint's certificate and its key."""
+    section = config.gateway
+    return str(config.folder / section.tls_certificate), str(config.folder / section.tls_key)
+
+
+async def _take(certificate: Certificate | None, fresh: Config) -> None:
+    """The certificate that the configuration names by now. Between plain HTTP and TLS lies a start: applications were
+    given the endpoint's address."""
+    if certificate is not None and fresh.gateway.tls_certificate:
+        await asyncio.to_thread(certificate.take, *_pair(fresh))
+
+
+@contextlib.contextmanager
+def _alone(folder: Path) -> Iterator[None]:
+    """Let no other endpoint begin in the folder: it would take away what this one exports. Raises `store.locked`."""
+    held = folder / LOCK_FOLDER  # `folder` itself is locked for a moment by who registers an application
+    held.mkdir(mode=0o700, exist_ok=True)
+    with folder_lock(held):
+        yield
+
+
+def _login(config: Config) -> LoginSection:
+    """With the secret's file where the configuration means it."""
+    section = config.login
+    if not section.client_secret:
+        return section
+    return msgspec.structs.replace(section, client_secret=str(config.folder / section.client_secret))
+
+
+async def _members(asked: Sequence[RpcClient]) -> Asked:
+    """The institutions whose nodes answer."""
+
+    async def one(client: RpcClient) -> Member | None:
+        with contextlib.suppress(Refused, TimeoutError):
+            async with asyncio.timeout(STATUS_S):
+                return await patients.member_of(client)
+        return None
+
+    found = [member for member in await asyncio.gather(*map(one, asked)) if member is not None]
+    return Asked(found, len(asked) - len(found))

@@ -1,0 +1,84 @@
+"""HL7 v2 messages at the endpoint beside a node: its port, its certificate, and what is told of merged patients."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import structlog
+
+from consilium.client.session import Session
+from consilium.config.loader import Config
+from consilium.gateway.core.settings import FOLDER
+from consilium.gateway.mllp.handler import Taking
+from consilium.gateway.mllp.listener import Listener
+from consilium.gateway.mllp.message_store import STANDING_FILE, Standing
+from consilium.gateway.mllp.record_ids import Names
+from consilium.gateway.mllp.settings import networks
+from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
+from consilium.ingest.matching.merge_assertions import SAID, accounts, command, told
+from consilium.ingest.queue.api import Road
+from consilium.ingest.readers.reader import Claim
+from consilium.runtime.net.certificate import Certificate
+
+_log = structlog.get_logger("gateway")
+
+
+@asynccontextmanager
+async def open_to_messages(config: Config, institution: Session, road: Road) -> AsyncIterator[Listener]:
+    """Take messages in while the block runs. Raises Refused `config.invalid_value`, `mllp.unusable`, and OSError where
+    the port is taken."""
+    section = config.gateway
+    certificate = _certificate(config)
+    folder = config.data_dir / FOLDER
+    folder.mkdir(mode=0o700, exist_ok=True)
+    standing = Standing(folder / STANDING_FILE)
+    taking = Taking(
+        road,
+        Names(institution.wallet.root),
+        standing,
+        lambda: institution.clock_ms,
+        lambda claim: _tell(config, claim),
+    )
+
+    def tls() -> ssl.SSLContext | None:
+        return None if certificate is None else certificate.context
+
+    senders = networks(section.mllp_senders)
+    listener = Listener(section.mllp_host, section.mllp_port, senders, tls, taking.answer)
+    watching = (
+        None if certificate is None else asyncio.create_task(certificate.watch(), name="mllp.certificate")
+    )
+    _log.info("mllp.listening", host=section.mllp_host, port=listener.port, tls=certificate is not None)
+    try:
+        yield listener
+    finally:
+        await listener.close()
+        if watching is not None:
+            watching.cancel()
+            await asyncio.gather(watching, return_exceptions=True)
+        standing.close()
+
+
+def _certificate(config: Config) -> Certificate | None:
+    """The endpoint's, which asks for the senders' own where the configuration names some."""
+    section = config.gateway
+    if not section.tls_certificate:
+        return None
+    clients = str(config.folder / section.mllp_clients) if section.mllp_clients else ""
+    return Certificate(
+        str(config.folder / section.tls_certificate), str(config.folder / section.tls_key), "gateway", clients
+    )
+
+
+def _tell(config: Config, claim: Claim) -> None:
+    """A message says something of two patients: who reads the log learns what to type, if they know that it is so."""
+    journal = IntakeJournal(config.folder / JOURNAL_FILE)
+    sides = [
+        accounts(journal, numbers, config.intake.record_number_systems)
+        for numbers in (claim.patient, claim.other)
+    ]
+    typed = command(claim, sides, str(config.folder), config.folder / config.intake.patients_folder)
+    _log.warning("mllp.two_patients", says=SAID[claim.says], remedy=told(claim, sides, typed))

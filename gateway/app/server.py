@@ -1,0 +1,229 @@
+"""The endpoint's process: every part put together, listening until it is asked to stop."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final, Protocol
+
+import structlog
+from aiohttp import web
+
+from consilium.appkit.staff_actions import Desks
+from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
+from consilium.client.rpc import RpcClient
+from consilium.client.session import Session
+from consilium.gateway.bulk import wiring
+from consilium.gateway.bulk.wiring import Hospital, Lists
+from consilium.gateway.charts.cache import OpenCharts
+from consilium.gateway.charts.chart import Charts
+from consilium.gateway.charts.watcher import Watch
+from consilium.gateway.consent import routes as deciding
+from consilium.gateway.consent.accounting import Accountings
+from consilium.gateway.consent.drafts import Drafts
+from consilium.gateway.core.capability import Served
+from consilium.gateway.core.settings import DRAFTS_FOLDER, Settings
+from consilium.gateway.core.subscribers import Subscribers
+from consilium.gateway.rest import metadata, reads
+from consilium.gateway.rest.app import application
+from consilium.gateway.rest.authentication import Askers
+from consilium.gateway.rest.reads import Accepted
+from consilium.gateway.search import routes as searching
+from consilium.gateway.smart.wiring import Smart
+from consilium.gateway.staff import actions as desks, standing
+from consilium.gateway.staff.routes import Staffroom
+from consilium.gateway.subscriptions.routes import SERVED as SUBSCRIPTIONS
+from consilium.gateway.subscriptions.wiring import Subscriptions
+from consilium.gateway.writes import routes as writing
+from consilium.gateway.writes.fresh import Fresh
+from consilium.ingest.queue.api import Road
+from consilium.ledger.errors import Refused
+
+SWEPT_S: Final = 1.0
+"""So often charts that have ended are forgotten."""
+BEGINNING_S: Final = 5.0
+"""So long the first client waits at most for the network's word that the node has every block."""
+SHUTDOWN_S: Final = 5.0
+KEEPALIVE_S: Final = 60.0
+HEALTH_S: Final = 2.0
+
+SERVED: Final[Sequence[Served]] = (
+    reads.SERVED,
+    searching.SERVED,
+    writing.SERVED,
+    deciding.SERVED,
+    *wiring.SERVED,
+    SUBSCRIPTIONS,
+)
+"""What each part says that it serves."""
+
+_log = structlog.get_logger("gateway")
+
+
+class Door(Protocol):
+    """The port that the endpoint listens at. `runtime.net.http_listener` is one."""
+
+    def open(self) -> None:
+        """Let callers in."""
+
+    async def close(self) -> None:
+        """Let nobody in any more."""
+
+    def heard(self, protocol: object) -> None:
+        """A request has come over a connection: whoever says nothing loses their place."""
+
+
+@dataclass(frozen=True, slots=True)
+class Own:
+    """What the endpoint speaks with: a session of the institution, with its own node's token, and the nodes of all
+    custodians, the own among them. `url` is the endpoint's address, which ends in `/fhir`; `road` takes records in.
+    `folder` is the node's, `desks` what staff do with applications."""
+
+    session: Session
+    custodians: Sequence[RpcClient]
+    url: str
+    road: Road
+    folder: Path
+    desks: Desks
+
+
+def routes_of(
+    askers: Askers,
+    charts: Charts,
+    health: Callable[[], Awaitable[dict[str, Any]]],
+    *parts: Iterable[web.RouteDef],
+    served: Sequence[Served] = SERVED,
+    names: Names = NO_NAMES,
+    fresh: Accepted | None = None,
+) -> list[web.RouteDef]:
+    """The routes of all parts: the first that fits a request answers it, so those that take any type come last.
+    `names` are what institutions are called; `fresh` has what was accepted, and is in no chart yet."""
+    return [
+        *metadata.routes(served, health),
+        *(route for part in parts for route in part),
+        *searching.routes(askers, charts),
+        *reads.routes(askers, charts, names, fresh),
+    ]
+
+
+async def serve(
+    settings: Settings,
+    own: Own,
+    hospital: Hospital,
+    askers: Askers,
+    subscribers: Subscribers,
+    smart: Smart | None,
+    door: Callable[[web.Server], Door],
+    stop: asyncio.Event,
+    listening: Callable[[], None],
+    beside: Sequence[asyncio.Task[None]] = (),
+) -> None:
+    """Serve until `stop`, with the logins of `smart` where people log in; `listening` is called when clients may come.
+    Where one of the tasks `beside` it ends, so does the endpoint, with what that raised. Raises OSError where the port
+    is taken."""
+    session = own.session
+
+    def clock_ms() -> int:
+        return session.clock_ms
+
+    charts = OpenCharts(own.custodians, memory_bytes_max=settings.memory_bytes, clock_ms=clock_ms)
+    lists = Lists(hospital, charts, session.identity, clock_ms)
+    accountings = Accountings()
+    charts.followers += [lists.exports, accountings]
+    drafts = Drafts(hospital.folder / DRAFTS_FOLDER)
+    subscriptions = Subscriptions(
+        hospital.folder,
+        session.wallet.root,
+        session.rpc,
+        askers,
+        subscribers,
+        charts,
+        accountings,
+        drafts,
+        clock_ms,
+        base=own.url,
+        networks=settings.hook_networks,
+        is_tried=smart is None,
+    )
+    fresh = Fresh(own.road, charts, session.chain_id, session.identity, clock_ms)
+    routes = routes_of(
+        askers,
+        charts,
+        lambda: _health(session.rpc, charts),
+        smart.routes if smart else (),
+        subscriptions.routes,
+        deciding.routes(askers, drafts, accountings),
+        Staffroom(smart.at_portal, session, hospital.folder, smart.staff.everybody).routes() if smart else (),
+        desks.routes(smart.at_portal, session, own.folder, own.desks) if smart else (),
+        standing.routes(smart.at_portal, charts) if smart else (),
+        lists.routes(askers),
+        writing.routes(askers, charts, own.road, fresh),
+        served=[*SERVED, smart.served] if smart else SERVED,
+        names=hospital.names,
+        fresh=fresh,
+    )
+    entrances: list[Door] = []
+
+    def heard(protocol: object) -> None:
+        for one in entrances:
+            one.heard(protocol)
+
+    origins = smart.origins.also(settings.origins) if smart else settings.origins
+    app = application(routes, base=own.url, origins=origins, heard=heard)
+    runner = web.AppRunner(app, access_log=None, keepalive_timeout=KEEPALIVE_S, shutdown_timeout=SHUTDOWN_S)
+    await runner.setup()
+    watch = Watch(session.rpc, session.chain_id, charts)
+    own_tasks = [
+        asyncio.create_task(_sweep(charts), name="gateway.sweep"),
+        asyncio.create_task(watch.run(), name="gateway.watch"),
+        asyncio.create_task(subscriptions.run(), name="gateway.subscriptions"),
+    ]
+    try:
+        if runner.server is None:
+            raise RuntimeError("aiohttp made no server")
+        entrances.append(door(runner.server))
+        with contextlib.suppress(TimeoutError):  # without the network it serves what it can
+            await asyncio.wait_for(watch.told.wait(), BEGINNING_S)
+        entrances[0].open()
+        _log.info("gateway.listening", url=own.url)
+        listening()
+        # without what closes charts and logins, none may stay open: the process ends, and is started again
+        watched = [*own_tasks, *beside, *([smart.sweeping] if smart else [])]
+        stopping = asyncio.create_task(stop.wait(), name="gateway.stop")
+        done, _ = await asyncio.wait((stopping, *watched), return_when=asyncio.FIRST_COMPLETED)
+        stopping.cancel()
+        for task in done:
+            task.result()
+    finally:
+        for task in own_tasks:
+            task.cancel()
+        await asyncio.gather(*own_tasks, *(one.close() for one in entrances), return_exceptions=True)
+        await runner.cleanup()
+        await lists.exports.close()
+
+
+async def _sweep(charts: OpenCharts) -> None:
+    while True:
+        await asyncio.sleep(SWEPT_S)
+        charts.close_ended()
+
+
+async def _health(rpc: RpcClient, charts: OpenCharts) -> dict[str, Any]:
+    """Whether charts can be opened: what the node says of itself, and whether it tells when decisions end."""
+    try:
+        async with asyncio.timeout(HEALTH_S):
+            status = await rpc.status()
+        reason = "" if status["healthy"] else str(status["reason"])
+    except (Refused, TimeoutError) as error:
+        reason = f"the node does not answer{f': {error}' if str(error) else ' in time'}"
+    if not reason and not charts.is_told:
+        reason = "the node does not tell when decisions end"
+    return {
+        "healthy": not reason,
+        "reason": reason,
+        "charts": len(charts),
+        "memory_bytes": charts.memory_bytes,
+    }

@@ -1,0 +1,84 @@
+"""What the processes beside a node share: the FHIR endpoint, and the one that follows the hospital's own FHIR server.
+
+Each reaches the node and further custodians, speaks for the institution, and brings records in by its road.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass, field
+from typing import Any, Protocol
+
+from consilium.client.operations.charts.accounting_export import NO_NAMES, Names
+from consilium.client.rpc import RpcClient
+from consilium.client.session import Session
+from consilium.config.institution_wallet import InstitutionWallet
+from consilium.config.loader import Config
+from consilium.ingest.queue import wiring as receiving
+from consilium.ingest.queue.pipeline import Receiving, recording_beside
+from consilium.ledger.genesis import Genesis
+from consilium.runtime.clock import named_clock, wall_ms
+
+
+class Reached(Protocol):
+    """A node that answers calls."""
+
+    @property
+    def url(self) -> str:
+        """Its address."""
+
+    def client(self) -> RpcClient:
+        """A client of it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Beside:
+    """What a process has of the node that it stands beside, and the nodes of further custodians. `institutions` are
+    the nodes that are asked for a patient who is new here, `names` what institutions are called."""
+
+    config: Config
+    genesis: Genesis
+    institution: InstitutionWallet
+    node: Reached
+    custodians: Sequence[Reached]
+    institutions: Sequence[Reached] = ()
+    names: Names = field(default_factory=lambda: NO_NAMES)
+
+
+@dataclass(frozen=True, slots=True)
+class Joined:
+    """The institution's session at its own node, clients of all custodians, the own node first, and the road. `running`
+    must go on: where one of these ends, so does the process."""
+
+    institution: Session
+    custodians: Sequence[RpcClient]
+    road: Receiving
+    running: Sequence[asyncio.Task[None]]
+
+
+@asynccontextmanager
+async def joined(beside: Beside) -> AsyncIterator[Joined]:
+    """Record what comes by the road, and sign with the wallet as it stands, while the block runs. Raises Refused as
+    `receiving.opened`."""
+    async with AsyncExitStack() as stack:
+        rpc = await stack.enter_async_context(beside.node.client())
+        others = [
+            await stack.enter_async_context(one.client())
+            for one in beside.custodians
+            if one.url != beside.node.url
+        ]
+        clock_ms = named_clock(beside.genesis.chain_id) or wall_ms
+        institution = Session(rpc, beside.genesis, beside.institution, clock_ms=clock_ms)
+        road = await stack.enter_async_context(receiving.opened(beside.config, institution, others))
+        recording = await stack.enter_async_context(recording_beside(road))
+        wallet = asyncio.create_task(beside.institution.run(), name="institution.wallet")
+        stack.push_async_callback(end_task, wallet)
+        yield Joined(institution, [rpc, *others], road, (recording, wallet))
+
+
+async def end_task(task: asyncio.Task[Any]) -> None:
+    """Cancel a task, and wait until it is over."""
+    task.cancel()
+    await asyncio.gather(task, return_exceptions=True)

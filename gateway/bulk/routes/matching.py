@@ -1,0 +1,80 @@
+"""`Patient/$match`: who somebody is, for certain or not at all.
+
+The answer has the patient's id on the ledger and no more. To read the chart takes a request of its own, which is
+decided and logged.
+
+Source: FHIR R4 patient-operation-match.html, extension-match-grade.html.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, Final
+
+import structlog
+from aiohttp import web
+
+from consilium.gateway.bulk.match.others import Answer, Members, find_others
+from consilium.gateway.bulk.match.own import find_own
+from consilium.gateway.bulk.match.typed import with_systems
+from consilium.gateway.bulk.routes.parts import Parts
+from consilium.gateway.charts.assembly import nameless
+from consilium.gateway.core.capability import Served
+from consilium.gateway.core.rate_limit import Pace
+from consilium.gateway.rest.addresses import ROOT, base_of, self_of
+from consilium.gateway.rest.bundles import bundle_entry, searchset
+from consilium.gateway.rest.outcomes import outcome_of
+from consilium.gateway.rest.parameters import given
+from consilium.gateway.rest.responses import answer
+from consilium.ingest.validation.structure import check_resource
+from consilium.ledger.errors import Refused
+
+SERVED: Final = Served(
+    operations={"Patient": {"match": "http://hl7.org/fhir/OperationDefinition/Patient-match"}}
+)
+TRIES_MAX: Final = 120
+TRIES_MS: Final = 60 * 60 * 1000
+"""Within this time, as many as a busy desk needs: who may ask without end learns who is a patient here."""
+GRADE: Final = "http://hl7.org/fhir/StructureDefinition/match-grade"
+
+_log = structlog.get_logger("gateway")
+
+
+def routes(parts: Parts, members: Members, tries_max: int = TRIES_MAX) -> list[web.RouteDef]:
+    """See the module."""
+    pace = Pace(tries_max, parts.clock_ms, TRIES_MS)
+
+    async def match(request: web.Request) -> web.StreamResponse:
+        asker = await parts.asker(request, "s", "Patient")
+        asked = await given(request, {"resource", "onlyCertainMatches", "count"})
+        asked.flag("onlyCertainMatches")  # they all are
+        patient = asked.resources.get("resource")
+        if patient is None or patient.get("resourceType") != "Patient":
+            raise Refused("gateway.bad_request", "`resource` is missing: a Patient")
+        faults = check_resource(patient).faults
+        if faults:
+            raise Refused("gateway.bad_request", ": ".join(faults[0]))
+        if wait_s := pace.wait_s(asker.session.identity):
+            raise Refused("gateway.too_often", f"{tries_max} times within an hour; again in {wait_s} s")
+        patient = with_systems(patient, parts.systems)
+        own = await asyncio.to_thread(find_own, patient, parts.known, parts.systems)
+        found = Answer(own) if own is not None else await find_others(patient, asker.session, members)
+        if asker.patient not in (None, found.patient):
+            found = Answer()
+        _log.info("gateway.matched", asker=asker.session.identity.hex(), found=found.patient is not None)
+        return await answer(request, _bundle(request, found))
+
+    return [web.post(f"{ROOT}/Patient/$match", match)]
+
+
+def _bundle(request: web.Request, found: Answer) -> dict[str, Any]:
+    entries: list[dict[str, Any]] = []
+    if found.patient is not None:
+        entry = bundle_entry(nameless(found.patient), base_of(request))
+        grade = [{"url": GRADE, "valueCode": "certain"}]
+        entries.append({**entry, "search": {"extension": grade, "mode": "match", "score": 1}})
+    notes = (
+        {"resource": outcome_of("warning", "informational", note), "search": {"mode": "outcome"}}
+        for note in found.notes
+    )
+    return searchset([*entries, *notes], self_of(request), len(entries))

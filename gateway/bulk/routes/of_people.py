@@ -1,0 +1,114 @@
+"""A hospital's lists as its staff reads them: which there are, and who is on one, by name.
+
+    GET $lists                     the lists, without their members
+    GET Group/[id]/$members        the patients on one; also of a List
+
+Names are those of the list (`display`), as the hospital's system wrote them, or those of the charts that the reader has
+open. So no chart is opened, and no patient's log has anything of it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Any, Final
+
+from aiohttp import web
+
+from consilium.gateway.bulk.routes.of_wards import LIST_ID
+from consilium.gateway.bulk.routes.parts import Parts
+from consilium.gateway.bulk.wards.kept import KeptLists
+from consilium.gateway.bulk.wards.members import KINDS, named_members
+from consilium.gateway.charts.assembly import nameless
+from consilium.gateway.core.capability import Served
+from consilium.gateway.core.requester import Asker
+from consilium.gateway.rest.addresses import ROOT, base_of, self_of
+from consilium.gateway.rest.bundles import searchset
+from consilium.gateway.rest.responses import answer
+from consilium.ledger.errors import Refused
+
+_OPERATION: Final = "urn:consilium:operation:"
+MEMBERS: Final = ("member", "entry")
+ABOUT_A_PERSON: Final = ("name", "birthDate", "gender")
+
+SERVED: Final = Served(
+    operations={
+        "": {"lists": f"{_OPERATION}lists"},
+        **{one: {"members": f"{_OPERATION}members"} for one in KINDS},
+    }
+)
+
+
+def routes(parts: Parts, lists: KeptLists) -> list[web.RouteDef]:
+    """See the module. They go before the routes that read any type by its id."""
+
+    async def every(request: web.Request) -> web.StreamResponse:
+        asker = await parts.asker(request, "r", KINDS[0])
+        _require_many(asker, KINDS[0])
+        found = await asyncio.to_thread(_without_members, lists)
+        base = base_of(request)
+        entries = [
+            {
+                "fullUrl": f"{base}/{one['resourceType']}/{one['id']}",
+                "resource": one,
+                "search": {"mode": "match"},
+            }
+            for one in found
+            if asker.scopes.may("r", one["resourceType"])
+        ]
+        return await answer(request, searchset(entries, self_of(request), len(entries)))
+
+    def of(kind: str) -> web.RouteDef:
+        async def people(request: web.Request) -> web.StreamResponse:
+            asker = await parts.asker(request, "r", kind)
+            _require_many(asker, kind)
+
+            def read() -> dict[bytes, str]:
+                listed = lists.read(kind, request.match_info["id"])
+                return named_members(listed, parts.known, parts.systems, parts.clock_ms())
+
+            found = await asyncio.to_thread(read)
+            opened = {
+                one.patient: one.find("Patient", one.patient.hex()) for one in parts.charts.opened(asker)
+            }
+            base = base_of(request)
+            entries = []
+            for patient, called in found.items():
+                known = opened.get(patient)
+                person = _person(patient, called, None if known is None else known.resource)
+                entries.append(
+                    {
+                        "fullUrl": f"{base}/Patient/{patient.hex()}",
+                        "resource": person,
+                        "search": {"mode": "match"},
+                    }
+                )
+            return await answer(request, searchset(entries, self_of(request), len(entries)))
+
+        return web.get(f"{ROOT}/{kind}/{LIST_ID}/$members", people)
+
+    return [web.get(f"{ROOT}/$lists", every), *map(of, KINDS)]
+
+
+def _require_many(asker: Asker, kind: str) -> None:
+    if asker.patient is not None:
+        told = f"{kind}.r: the application was opened for one patient, and a list names others"
+        raise Refused("gateway.out_of_scope", told)
+
+
+def _without_members(lists: KeptLists) -> list[dict[str, Any]]:
+    found = []
+    for kind, identifier in lists.all():
+        try:
+            one = lists.read(kind, identifier)
+        except Refused:  # it was deleted meanwhile
+            continue
+        found.append({name: value for name, value in one.items() if name not in MEMBERS})
+    return found
+
+
+def _person(patient: bytes, called: str, known: Mapping[str, Any] | None) -> dict[str, Any]:
+    person = dict(nameless(patient).resource)
+    if called:
+        person["name"] = [{"text": called}]
+    return person | {name: known[name] for name in ABOUT_A_PERSON if known is not None and name in known}

@@ -1,0 +1,108 @@
+"""Of a hospital's lists: written and deleted by its system, and everything of who is on one: `Group/[id]/$everything`.
+
+Source: FHIR R4 http.html#update, operation-group-everything.html.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Any, Final
+
+from aiohttp import hdrs, web
+
+from consilium.gateway.bulk.routes.parts import Parts
+from consilium.gateway.bulk.wards.kept import KeptLists
+from consilium.gateway.bulk.wards.members import KINDS, members, require_list
+from consilium.gateway.bulk.wards.together import entries_of
+from consilium.gateway.core.capability import Served
+from consilium.gateway.rest.addresses import ROOT, base_of, self_of
+from consilium.gateway.rest.bundles import bundle_entry, searchset
+from consilium.gateway.rest.parameters import given
+from consilium.gateway.rest.responses import answer, read_resource
+from consilium.ingest.validation.structure import check_resource
+from consilium.ledger.errors import Refused
+
+LIST_ID: Final = r"{id:(?![0-9a-f]{32}(?:/|$))[A-Za-z0-9.\-]{1,64}}"
+"""Any but those that a chart's resources have: an author's List is read where all of the chart is."""
+
+SERVED: Final = Served(
+    interactions=dict.fromkeys(KINDS, ("read", "update", "delete")),
+    details={kind: {"updateCreate": True} for kind in KINDS},
+    operations={"Group": {"everything": "http://hl7.org/fhir/OperationDefinition/Group-everything"}},
+)
+
+
+async def patients_on(parts: Parts, lists: KeptLists, kind: str, identifier: str) -> list[bytes]:
+    """Whom a hospital's list names. Raises Refused `gateway.not_found`."""
+
+    def read() -> list[bytes]:
+        return members(lists.read(kind, identifier), parts.known, parts.systems, parts.clock_ms())
+
+    return await asyncio.to_thread(read)
+
+
+def routes(parts: Parts, lists: KeptLists) -> list[web.RouteDef]:
+    """See the module. They go before the routes that read any type by its id."""
+
+    def of(kind: str) -> list[web.RouteDef]:
+        async def read(request: web.Request) -> web.StreamResponse:
+            asker = await parts.asker(request, "r", kind)
+            if asker.patient is not None:
+                told = f"{kind}.r: the application was opened for one patient, and a list names others"
+                raise Refused("gateway.out_of_scope", told)
+            return await answer(request, await asyncio.to_thread(lists.read, kind, request.match_info["id"]))
+
+        async def write(request: web.Request) -> web.StreamResponse:
+            await parts.asker(request, "u", kind)
+            identifier, resource = request.match_info["id"], await read_resource(request)
+            require_list(resource, kind)
+            await asyncio.to_thread(_require_valid, resource, identifier)
+            resource = {**resource, "id": identifier}
+            is_new = await asyncio.to_thread(lists.write, kind, identifier, resource)
+            headers: dict[str, str] = {hdrs.LOCATION: f"{base_of(request)}/{kind}/{identifier}"}
+            return await answer(request, resource, status=201 if is_new else 200, headers=headers)
+
+        async def remove(request: web.Request) -> web.StreamResponse:
+            await parts.asker(request, "d", kind)
+            await asyncio.to_thread(lists.remove, kind, request.match_info["id"])
+            return web.Response(status=204)
+
+        async def everything(request: web.Request) -> web.StreamResponse:
+            asker = await parts.asker(request, "r", kind)
+            asked = await given(request, {"_type", "_since"})
+            types, since = frozenset(asked.listed("_type")), asked.time("_since")
+            since_ms = 0 if since is None else since.start_ms or 0
+            patients = await patients_on(parts, lists, kind, request.match_info["id"])
+            found = await entries_of(
+                parts.charts,
+                asker,
+                patients,
+                lambda one: (
+                    (not types or one.type in types)
+                    and one.recorded_ms >= since_ms
+                    and asker.scopes.may("r", one.type)
+                ),
+            )
+            entries = [bundle_entry(one, base_of(request)) for one in found]
+            return await answer(request, searchset(entries, self_of(request), len(entries)))
+
+        path = f"{ROOT}/{kind}/{LIST_ID}"
+        return [
+            web.get(path, read),
+            web.put(path, write),
+            web.delete(path, remove),
+            web.get(f"{path}/$everything", everything),
+            web.post(f"{path}/$everything", everything),
+        ]
+
+    return [route for kind in KINDS for route in of(kind)]
+
+
+def _require_valid(resource: Mapping[str, Any], identifier: str) -> None:
+    if resource.get("id", identifier) != identifier:
+        raise Refused("gateway.bad_request", "the id in the body is another than in the address")
+    faults = check_resource(resource).faults
+    if faults:
+        path, reason = faults[0]
+        raise Refused("gateway.bad_request", f"{path}: {reason}, the first of {len(faults)} faults")

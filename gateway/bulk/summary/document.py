@@ -1,0 +1,173 @@
+"""A patient summary as a document: a Composition, and the resources that it names.
+
+That nothing is there to read is *no information*, whatever the reason, and the same for every patient. Only an author
+says that there is nothing, and then stands there with name and date.
+
+Source: HL7 IPS 2.0.0; FHIR R4 documents.html.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from hashlib import blake2b
+from html import escape
+from typing import Any, Final
+from uuid import UUID
+
+from consilium.client.operations.charts.accounting_export import NO_NAMES, Names, instant
+from consilium.gateway.bulk.summary.sections import Filled, fill
+from consilium.gateway.bulk.summary.words import what, when, who
+from consilium.gateway.charts.assembly import nameless
+from consilium.gateway.charts.chart import Entry, OpenChart
+from consilium.gateway.core import partial_results
+from consilium.gateway.core.elements import references
+from consilium.gateway.rest.bundles import raw
+
+PROFILES: Final = "http://hl7.org/fhir/uv/ips/StructureDefinition/"
+SECTION_SYSTEM: Final = "urn:consilium:summary-section"
+"""Of sections that IPS does not have: `silence`, what may be missing; `unconfirmed`."""
+
+_LOINC: Final = "http://loinc.org"
+_XHTML: Final = "http://www.w3.org/1999/xhtml"
+_ALONG: Final = frozenset(
+    {
+        *("Practitioner", "PractitionerRole", "Organization", "Location", "Medication", "Device", "Specimen"),
+        "Observation",
+    }
+)
+"""Of these types, what a resource refers to comes with it."""
+_SILENCE: Final = f"{partial_results.TEXT} {partial_results.REMEDY}"
+_UNCONFIRMED: Final = (
+    "Recorded by institutions of which the ledger knows no reason to write into this chart. The patient has not "
+    "confirmed it."
+)
+
+
+def summarize(
+    chart: OpenChart,
+    *,
+    base: str,
+    made_ms: int,
+    names: Names = NO_NAMES,
+    may_read: Callable[[str], bool] = lambda kind: True,
+) -> dict[str, Any]:
+    """The summary of a chart. `base` is the endpoint's address, `names` what institutions are
+    called. The same chart at the same time gives the same document."""
+    sections, apart = fill(chart, may_read)
+    shown = [one for filled in (*sections, apart) for one in filled.entries]
+    patient = _patient(chart)
+    about = f"{base}/Patient/{patient['id']}"
+    composition = {
+        "resourceType": "Composition",
+        "meta": {"profile": [f"{PROFILES}Composition-uv-ips"]},
+        "text": _narrative("additional", f"<p>{_escaped(_SILENCE)}</p>"),
+        "status": "final",
+        "type": _coded(_LOINC, "60591-5", "Patient summary Document"),
+        "subject": {"reference": about},
+        "date": instant(made_ms),
+        "author": [{"type": "Device", "display": "Consilium, from the records that the reader may read"}],
+        "title": "Patient summary",
+        "section": [
+            _said("silence", "What may be missing", _SILENCE),
+            *(_section(one, chart, base, names) for one in sections if one.entries or one.section.required),
+            *([_apart(apart, chart, base, names)] if apart.entries else []),
+        ],
+    }
+    identifier = _uuid(chart.patient, made_ms, shown)
+    along = _along(chart, shown, may_read)
+    entries = [
+        {"fullUrl": identifier, "resource": {**composition, "id": identifier.removeprefix("urn:uuid:")}},
+        {"fullUrl": about, "resource": patient},
+        *(
+            {"fullUrl": f"{base}/{one.type}/{one.id}", "resource": raw(one)}
+            for one in along
+            if (one.type, one.id) != ("Patient", patient["id"])
+        ),
+    ]
+    return {
+        "resourceType": "Bundle",
+        "meta": {"profile": [f"{PROFILES}Bundle-uv-ips"]},
+        "identifier": {"system": "urn:ietf:rfc:3986", "value": identifier},
+        "type": "document",
+        "timestamp": instant(made_ms),
+        "entry": entries,
+    }
+
+
+def _patient(chart: OpenChart) -> dict[str, Any]:
+    """As the chart has it; else no more than who it is on the ledger."""
+    found = chart.find("Patient", chart.patient.hex())
+    if found is None:
+        told = [one for one in chart.of_types(["Patient"]) if one.confirmed]
+        found = told[-1] if told else None
+    return dict((found or nameless(chart.patient)).resource)
+
+
+def _section(filled: Filled, chart: OpenChart, base: str, names: Names) -> dict[str, Any]:
+    section = filled.section
+    found = {"title": section.title, "code": _coded(_LOINC, section.code, section.title)}
+    if not filled.entries:
+        said = _narrative("generated", f"<p>{_escaped(partial_results.NO_INFORMATION['text'])}</p>")
+        return {**found, "text": said, "emptyReason": partial_results.NO_INFORMATION}
+    return {**found, **_listed(filled, chart, base, names)}
+
+
+def _apart(filled: Filled, chart: OpenChart, base: str, names: Names) -> dict[str, Any]:
+    return {
+        "title": filled.section.title,
+        "code": _coded(SECTION_SYSTEM, filled.section.code, filled.section.title),
+        **_listed(filled, chart, base, names, f"<p>{_UNCONFIRMED}</p>"),
+    }
+
+
+def _said(code: str, title: str, text: str) -> dict[str, Any]:
+    narrative = _narrative("generated", f"<p>{_escaped(text)}</p>")
+    return {"title": title, "code": _coded(SECTION_SYSTEM, code, title), "text": narrative}
+
+
+def _listed(filled: Filled, chart: OpenChart, base: str, names: Names, before: str = "") -> dict[str, Any]:
+    lines = []
+    for one in filled.entries:
+        cells = (what(one, chart), when(one), who(one, chart, names))
+        lines.append(f"<tr>{''.join(f'<td>{_escaped(cell)}</td>' for cell in cells)}</tr>")
+    head = "<tr><th>What</th><th>When</th><th>Who says so</th></tr>"
+    table = f"<table><thead>{head}</thead><tbody>{''.join(lines)}</tbody></table>"
+    more = f"<p>The newest {len(filled.entries)}; {filled.left_out} more are in the chart.</p>"
+    return {
+        "text": _narrative("generated", before + table + (more if filled.left_out else "")),
+        "entry": [{"reference": f"{base}/{one.type}/{one.id}"} for one in filled.entries],
+    }
+
+
+def _along(chart: OpenChart, shown: Iterable[Entry], may_read: Callable[[str], bool]) -> list[Entry]:
+    """What is shown, and what it refers to, each once."""
+    found = {(one.type, one.id): one for one in shown}
+    waiting = list(found.values())
+    while waiting:
+        for place in references(waiting.pop().resource):
+            one = chart.find(*place) if place[0] in _ALONG and place not in found else None
+            if one is not None and one.confirmed and may_read(one.type):
+                found[place] = one
+                waiting.append(one)
+    return list(found.values())
+
+
+def _uuid(patient: bytes, made_ms: int, shown: Iterable[Entry]) -> str:
+    """A name for these contents at this time."""
+    digest = blake2b(patient + made_ms.to_bytes(8, "big"), digest_size=16)
+    for one in shown:
+        digest.update(one.record)
+    return f"urn:uuid:{UUID(bytes=digest.digest(), version=4)}"
+
+
+def _coded(system: str, code: str, display: str) -> dict[str, Any]:
+    return {"coding": [{"system": system, "code": code, "display": display}]}
+
+
+def _narrative(status: str, inner: str) -> dict[str, str]:
+    return {"status": status, "div": f'<div xmlns="{_XHTML}">{inner}</div>'}
+
+
+def _escaped(text: str) -> str:
+    """Text for XHTML, without signs that XML cannot have."""
+    return escape("".join(one for one in text if one.isprintable() or one in "\t\n\r"), quote=True)

@@ -1,0 +1,192 @@
+"""Which resources of a chart stand in which section of its summary.
+
+A summary is read in a hurry, and by programs that count entries. So what is refuted or entered in error is in none,
+what nobody confirmed stands in a section of its own, and a statement that there is nothing, such as *no known
+allergies*, gives way to what somebody does know.
+
+Source: HL7 IPS 2.0.0, Composition (IPS); SNOMED CT for what is known to be absent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from consilium.gateway.bulk.summary.words import kind, time_ms
+from consilium.gateway.charts.chart import Entry, OpenChart
+from consilium.gateway.core.elements import Resource, code, codes, text
+
+SHOWN_MAX: Final = 100
+"""Of a section where the newest are enough. Allergies, medicines and problems are all there."""
+
+_SNOMED: Final = "http://snomed.info/sct"
+_LOINC: Final = "http://loinc.org"
+_ABSENT: Final = "http://hl7.org/fhir/uv/ips/CodeSystem/absent-unknown-uv-ips"
+_OVER: Final = frozenset({"inactive", "remission", "resolved"})
+_MADE: Final = frozenset({"final", "amended", "corrected", "preliminary", "registered"})
+"""States of an observation that say something."""
+_WRONG: Final = frozenset({"entered-in-error", "refuted"})
+_PREGNANCY: Final = frozenset(
+    (_LOINC, one) for one in ("82810-3", "11778-8", "11779-6", "11780-4", "11636-8", "11640-0")
+)
+"""Pregnancy status, expected dates of delivery, and numbers of births."""
+
+_SAYS_NONE: Final = frozenset(
+    {
+        *((_SNOMED, one) for one in ("716186003", "787481004", "160245001")),
+        *((_ABSENT, f"no-known-{one}") for one in ("allergies", "medications", "problems")),
+    }
+)
+"""No known allergy, medicine, problem: of the whole section. "No known drug allergy" stands beside a food allergy."""
+_SAYS_NOTHING: Final = frozenset(
+    {
+        (_SNOMED, "1287211007"),
+        *((_ABSENT, f"no-{one}-info") for one in ("allergy", "medication", "problem")),
+    }
+)
+"""That an author had no information is none."""
+
+
+@dataclass(frozen=True, slots=True)
+class Section:
+    """A section by its LOINC code. Without entries it is there only where `required`; `newest` leaves out all but the
+    newest of each kind."""
+
+    code: str
+    title: str
+    takes: Callable[[Resource], bool]
+    required: bool = False
+    newest: bool = False
+    shown_max: int | None = SHOWN_MAX
+
+
+@dataclass(frozen=True, slots=True)
+class Filled:
+    """A section's entries, the newest first, and how many more there were."""
+
+    section: Section
+    entries: Sequence[Entry]
+    left_out: int = 0
+
+
+def _is_allergy(one: Resource) -> bool:
+    return text(one.get("resourceType")) == "AllergyIntolerance"
+
+
+def _is_medicine(one: Resource) -> bool:
+    named, state = text(one.get("resourceType")), code(one.get("status"))
+    if named == "MedicationRequest":
+        is_meant = "proposal" not in code(one.get("intent")) and not one.get("doNotPerform")
+        return is_meant and state <= {"active", "on-hold", "unknown"}
+    return named == "MedicationStatement" and state <= {"active", "on-hold", "intended", "unknown"}
+
+
+def _is_problem(one: Resource) -> bool:
+    return text(one.get("resourceType")) == "Condition" and not code(one.get("clinicalStatus")) & _OVER
+
+
+def _is_past(one: Resource) -> bool:
+    return text(one.get("resourceType")) == "Condition" and bool(code(one.get("clinicalStatus")) & _OVER)
+
+
+def _is_alert(one: Resource) -> bool:
+    named, is_active = text(one.get("resourceType")), code(one.get("status")) <= {"active"}
+    return is_active and (named == "Flag" or (named == "MedicationRequest" and bool(one.get("doNotPerform"))))
+
+
+def _is_device(one: Resource) -> bool:
+    named, state = text(one.get("resourceType")), code(one.get("status"))
+    return (named == "DeviceUseStatement" and state <= {"active"}) or (
+        named == "Device" and "patient" in one and state <= {"active", "unknown"}
+    )
+
+
+def _observed(*categories: str) -> Callable[[Resource], bool]:
+    def takes(one: Resource) -> bool:
+        if text(one.get("resourceType")) != "Observation" or not code(one.get("status")) <= _MADE:
+            return False
+        found = any(category in categories for _, category in codes(one.get("category")))
+        return found and not _is_pregnancy(one)
+
+    return takes
+
+
+def _is_pregnancy(one: Resource) -> bool:
+    is_observation = text(one.get("resourceType")) == "Observation"
+    return is_observation and not _PREGNANCY.isdisjoint(codes(one.get("code")))
+
+
+_is_finding: Final = _observed("laboratory", "imaging")
+
+
+def _is_result(one: Resource) -> bool:
+    is_report = text(one.get("resourceType")) == "DiagnosticReport"
+    return (is_report and "cancelled" not in code(one.get("status"))) or _is_finding(one)
+
+
+def _of(named: str, *states: str) -> Callable[[Resource], bool]:
+    return lambda one: text(one.get("resourceType")) == named and code(one.get("status")) <= set(states)
+
+
+SECTIONS: Final = (
+    Section("48765-2", "Allergies and intolerances", _is_allergy, required=True, shown_max=None),
+    Section("10160-0", "Medicines", _is_medicine, required=True, shown_max=None),
+    Section("11450-4", "Problems", _is_problem, required=True, shown_max=None),
+    Section("104605-1", "Alerts", _is_alert, shown_max=None),
+    Section("11369-6", "Immunizations", _of("Immunization", "completed")),
+    Section("47519-4", "Procedures", _of("Procedure", "completed", "in-progress")),
+    Section("46264-8", "Devices", _is_device),
+    Section("30954-2", "Results", _is_result, newest=True),
+    Section("8716-3", "Vital signs", _observed("vital-signs"), newest=True),
+    Section("11348-0", "Past problems", _is_past),
+    Section("10162-6", "Pregnancy", _is_pregnancy, newest=True),
+    Section("29762-2", "Social history", _observed("social-history"), newest=True),
+    Section("18776-5", "Plan of care", _of("CarePlan", "active")),
+)
+"""In the order in which they are read."""
+
+
+def says_none(entry: Entry) -> bool:
+    """Whether its author says that there is nothing of the kind."""
+    return bool(codes(_named(entry.resource)) & _SAYS_NONE)
+
+
+def fill(chart: OpenChart, may_read: Callable[[str], bool]) -> tuple[list[Filled], Filled]:
+    """The sections, and what would stand in them if it were confirmed."""
+    told = [one for one in chart if may_read(one.type) and _counts(one.resource)]
+    confirmed = [one for one in told if one.confirmed]
+    apart = [
+        one for one in told if not one.confirmed and any(section.takes(one.resource) for section in SECTIONS)
+    ]
+    return [_filled(section, confirmed, chart) for section in SECTIONS], _newest_first(_APART, apart)
+
+
+_APART: Final = Section("unconfirmed", "Not confirmed", lambda one: True)
+
+
+def _filled(section: Section, entries: Sequence[Entry], chart: OpenChart) -> Filled:
+    found = [one for one in entries if section.takes(one.resource)]
+    if not all(says_none(one) for one in found):
+        found = [one for one in found if not says_none(one)]
+    if section.newest:
+        of_each: dict[object, Entry] = {}
+        for one in sorted(found, key=time_ms):
+            of_each[frozenset(codes(one.resource.get("code"))) or kind(one, chart)] = one
+        found = list(of_each.values())
+    return _newest_first(section, found)
+
+
+def _newest_first(section: Section, entries: Sequence[Entry]) -> Filled:
+    ordered = sorted(entries, key=lambda one: (-time_ms(one), one.type, one.id))
+    shown = ordered[: section.shown_max]
+    return Filled(section, shown, len(ordered) - len(shown))
+
+
+def _counts(one: Resource) -> bool:
+    states = code(one.get("status")) | code(one.get("verificationStatus"))
+    return not states & _WRONG and not codes(_named(one)) & _SAYS_NOTHING
+
+
+def _named(one: Resource) -> object:
+    return one.get("medicationCodeableConcept") or one.get("code")

@@ -1,0 +1,250 @@
+"""Reading a patient's records, and making a chart of them.
+
+What the institution recorded itself its own node opens, without asking the ledger. For what others recorded the ledger
+decides, and the chart ends with the first of its decisions. What is recorded later comes in by decisions of its own.
+
+A denial says the same whether there is nothing, or nothing that this asker may read: where every record is denied the
+patient's compartments are asked for, as they are where there is no record.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from consilium.client.operations.charts import access as reading, charts, own_records
+from consilium.client.operations.charts.access import Opened
+from consilium.client.operations.network.history import RecordLine, records_of
+from consilium.client.operations.records.corrections import newest_lines
+from consilium.client.rpc import RpcClient
+from consilium.contracts.access.access import RELEASE_WINDOW_MS, Verdict
+from consilium.contracts.records import records
+from consilium.gateway.charts.assembly import Arranged, Written, arrange, nameless
+from consilium.gateway.charts.chart import OpenChart
+from consilium.gateway.core.requester import Asker
+from consilium.ledger.errors import Refused
+from consilium.runtime.transient_errors import is_away
+
+PARSED_FACTOR: Final = 10
+"""A resource in memory takes so many times the bytes that its author wrote, with its index."""
+CHART_BYTES_MIN: Final = 16 * 1024
+OPENING_S: Final = 20.0
+"""So long the network may take to decide, and custodians to answer."""
+
+Read = tuple[Opened, tuple[bytes, int] | None]
+"""A record, and the decision that opened it; None for the institution's own."""
+
+
+@dataclass(frozen=True, slots=True)
+class ReadChart:
+    """A chart, and the records that it was made of. `denied` are those that are not asked for again, and `is_behind`
+    says that there may be others that the network did not decide on."""
+
+    chart: OpenChart
+    read: Sequence[Read]
+    denied: frozenset[bytes] = frozenset()
+    is_behind: bool = False
+    bytes: int = field(init=False)
+    """What it takes in memory, by estimate."""
+    has_others: bool = field(init=False)
+    """Whether a decision opened any of it."""
+
+    def __post_init__(self) -> None:
+        size = CHART_BYTES_MIN + PARSED_FACTOR * sum(len(one.payload) for one, _ in self.read)
+        object.__setattr__(self, "bytes", size)
+        object.__setattr__(self, "has_others", any(decision is not None for _, decision in self.read))
+
+    def without_others(self) -> ReadChart | None:
+        """What the institution recorded itself, and None where that is nothing."""
+        own = [one for one in self.read if one[1] is None]
+        if not own or not self.has_others:
+            return self if own else None
+        patient = self.chart.patient
+        entries = [entry for entry in self.chart if entry.decision is None]
+        if all((entry.type, entry.id) != ("Patient", patient.hex()) for entry in entries):
+            entries.insert(0, nameless(patient))
+        older = {
+            place: [entry for entry in versions if entry.decision is None]
+            for place, versions in self.chart.older.items()
+        }
+        return ReadChart(OpenChart(patient, entries, self.chart.until_ms, older), own, is_behind=True)
+
+
+@dataclass(slots=True)
+class _Found:
+    """What was opened on decisions, until when the first of them stands (None where nothing was allowed), and what is
+    not to be had."""
+
+    opened: list[Read] = field(default_factory=list)
+    until_ms: int | None = None
+    denied: set[bytes] = field(default_factory=set)
+
+
+class ChartReader:
+    """`custodians` are the nodes that open what others recorded, this institution's own among them."""
+
+    def __init__(self, custodians: Sequence[RpcClient], clock_ms: Callable[[], int]) -> None:
+        self._custodians = custodians
+        self._clock_ms = clock_ms
+
+    async def read(
+        self, asker: Asker, patient: bytes, institution: bytes, before: ReadChart | None, *, is_told: bool
+    ) -> ReadChart:
+        """The chart, or what there is beyond what was read `before`. Unless `is_told`, nothing of others is opened.
+        Raises Refused `gateway.denied`, `gateway.unreachable`."""
+        session = asker.session
+        lines = await records_of(session.rpc, patient)
+        shown = [one for one in lines if one.visible and (one.written is None or not one.written.is_hidden)]
+        visible = {one.record for one in shown}
+        known = [one for one in (before.read if before is not None else ()) if one[0].record in visible]
+        denied = frozenset() if before is None else before.denied & visible
+        new = visible - {one.record for one, _ in known} - denied
+        own = [one.record for one in shown if one.record in new and one.author == institution]
+        others = [one.record for one in shown if one.record in new and one.author != institution]
+        ours, theirs = await asyncio.gather(
+            _own(asker, patient, own),
+            self._others(asker, patient, others, alone=not own and before is None, is_told=is_told),
+        )
+        is_behind = isinstance(theirs, Refused)
+        if isinstance(theirs, Refused):
+            if not ours and before is None:
+                raise theirs
+            theirs = _Found()
+        elif not ours and theirs.until_ms is None and before is None:
+            raise Refused("gateway.denied")
+        read = [*known, *((one, None) for one in ours), *theirs.opened]
+
+        def arranged() -> Arranged:
+            standing = {one.record for one in newest_lines(lines, shown)}
+            return arrange(session.chain_id, patient, institution, _written(lines, standing, read))
+
+        made = await asyncio.to_thread(arranged)
+        until_ms = self._clock_ms() + RELEASE_WINDOW_MS if before is None else before.chart.until_ms
+        chart = OpenChart(patient, made.entries, min(until_ms, theirs.until_ms or until_ms), made.older)
+        return ReadChart(chart, read, denied | theirs.denied, is_behind)
+
+    async def _others(
+        self, asker: Asker, patient: bytes, wanted: Sequence[bytes], *, alone: bool, is_told: bool
+    ) -> _Found | Refused:
+        """What others recorded. Where nothing of it may be read, and the institution has nothing of its own (`alone`),
+        the compartments are asked for. A refusal is returned where the network does not decide."""
+        found = _Found()
+        if not is_told and (wanted or alone):
+            return Refused("gateway.unreachable", "nobody tells whether decisions stand")
+        try:
+            async with asyncio.timeout(OPENING_S):
+                if wanted:
+                    await self._decided(asker, wanted, found)
+                if found.until_ms is None and alone:
+                    await _ask_for_all(asker, patient, found)
+        except TimeoutError:
+            return Refused("gateway.unreachable", f"nothing was decided within {OPENING_S:g} s")
+        except Refused as refusal:
+            if not is_away(refusal):
+                raise
+            return Refused("gateway.unreachable", str(refusal))
+        return found
+
+    async def _decided(self, asker: Asker, wanted: Sequence[bytes], found: _Found) -> None:
+        """Read slice by slice. What was allowed and does not open is missing, as what is denied is."""
+        about = charts.Asker(asker.application, asker.automated)
+        parts = charts.read_records(
+            asker.session, self._custodians, asker.purpose, wanted, about, with_files=True
+        )
+        try:
+            async for part in parts:
+                _note_end(found, part.asked.decision.verdicts)
+                found.opened += [(one, (part.asked.transaction, 0)) for one in part.opened]
+                found.denied.update(wanted)
+        except Refused:
+            if found.until_ms is None:
+                raise
+        found.denied.difference_update(one.record for one, _ in found.opened)
+
+
+async def _own(asker: Asker, patient: bytes, wanted: Sequence[bytes]) -> Sequence[Opened]:
+    if not wanted:
+        return ()
+    read = await own_records.read_own(asker.session, asker.purpose, patient, wanted, partial=True)
+    return read.opened
+
+
+async def _ask_for_all(asker: Asker, patient: bytes, found: _Found) -> None:
+    """Ask for the patient's compartments: whether anything could be read stands in the log either way."""
+    session = asker.session
+    known = await session.state(records.PATIENTS, patient)
+    if known is None:
+        return
+    asked = await reading.request(
+        session,
+        asker.purpose,
+        compartments=known.compartments,
+        application=asker.application,
+        automated=asker.automated,
+    )
+    _note_end(found, asked.decision.verdicts)
+
+
+def _note_end(found: _Found, verdicts: Iterable[Verdict]) -> None:
+    ends = [one.valid_until for one in verdicts if one.allow]
+    if ends:
+        found.until_ms = min(*ends, found.until_ms or ends[0])
+
+
+def _written(
+    lines: Sequence[RecordLine],
+    standing: Collection[bytes],
+    opened: Iterable[Read],
+) -> list[Written]:
+    """What was opened, in the order of recording, with what the ledger says of it.
+
+    Versions are counted as far as they may be read, and what a hidden one has corrected is not shown: else numbers and
+    ids would tell of records that the asker must not know of.
+    """
+    read = {one.record: (one, decision) for one, decision in opened}
+    later = {one.record: one.later for one in lines}
+    earlier = {after: record for record, after in later.items() if after is not None}
+    found = []
+    for line in sorted(lines, key=lambda one: (one.anchored_ms, one.bundle, one.position)):
+        if line.record not in read or _is_hidden_by(line.record, later, standing, read):
+            continue
+        one, decision = read[line.record]
+        versions = [before for before in _chain(line.record, earlier) if before in read]
+        header = one.header.fields
+        found.append(
+            Written(
+                record=one.record,
+                author=line.author,
+                recorded_ms=line.anchored_ms,
+                payload=one.payload,
+                type=header.resource_type,
+                media_type=header.media_type,
+                full_url=header.full_url,
+                decision=decision,
+                confirmed=line.written is None or line.written.is_confirmed,
+                first=versions[-1],
+                number=len(versions),
+                standing=one.record in standing,
+                notice=one.notice,
+            )
+        )
+    return found
+
+
+def _is_hidden_by(
+    record: bytes, later: Mapping[bytes, bytes | None], standing: Collection[bytes], read: Collection[bytes]
+) -> bool:
+    """Whether a record was corrected, and no version that stands may be read."""
+    return record not in standing and not any(
+        one in standing and one in read for one in _chain(record, later)
+    )
+
+
+def _chain(record: bytes, following: Mapping[bytes, bytes | None]) -> Iterator[bytes]:
+    """A record, and one version after the other from there."""
+    found: bytes | None = record
+    while found is not None:
+        yield found
+        found = following.get(found)

@@ -1,0 +1,169 @@
+"""Closing charts as soon as their decisions may have ended, by the ledger's events.
+
+Which decision an event ends only the contract could tell, so a chart is closed whenever something happens to whom it
+concerns: its patient permits, forbids or is treated no more; its reader loses a key, a licence or a team. Who asks
+again is decided on anew.
+
+Silence is no good news. While anything of others is open, validators are asked every second whether this node has every
+block. Where a quorum does not say so, or events do not come, what others recorded is closed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Sequence
+from typing import Final
+
+import structlog
+from nacl.utils import random
+
+from consilium.client.rpc import Cursor, RpcClient
+from consilium.consensus.freshness import NEWEST_BYTES_MAX, Newest, is_signed, needed_height
+from consilium.contracts.access import consent, emergency, mandates, treatment
+from consilium.contracts.erasure import forgetting
+from consilium.contracts.kernel import settings
+from consilium.contracts.kernel.operation import EventKind
+from consilium.contracts.network import roles
+from consilium.contracts.people import credentials, identity, preferences, representation, sessions, teams
+from consilium.contracts.records import records, takeover
+from consilium.contracts.writing import corrections, writing
+from consilium.gateway.charts.cache import OpenCharts
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.ledger.validators import Validator, ValidatorSet
+
+LOST_S: Final = 1.0
+"""So long the events may stay away before others' records are closed."""
+ASKED_EVERY_S: Final = 1.0
+ANSWER_S: Final = 2.0
+CONFIRMED_S: Final = 4.0
+"""So old may the last word of a quorum be that this node has every block."""
+NONCE_BYTES: Final = 16
+
+_ENDING: Final[tuple[EventKind, ...]] = (
+    consent.GRANTED,
+    consent.REVOKED,
+    treatment.ENDED,
+    mandates.WITHDRAWN,
+    emergency.CLOSED,
+    preferences.CHANGED,
+    representation.DISMISSED,
+    takeover.COMPLETED,
+    forgetting.CARRIED,
+    records.EPOCH_BEGUN,
+    writing.HIDDEN_BY,
+    credentials.REVOKED,
+    identity.KEY_REVOKED,
+    identity.STATUS_CHANGED,
+    sessions.ENDED,
+    teams.LEFT,
+)
+"""What may end decisions about, or of, the first that the event names."""
+_FOR_ALL: Final = (settings.CHANGED, roles.ROLES_CHANGED)
+"""What may end anybody's."""
+_NEWS: Final = (records.COMPLETED, corrections.CORRECTED, writing.CONFIRMED_BY)
+"""What adds to the chart of the first that the event names."""
+KINDS: Final = tuple(one.name for one in (*_ENDING, *_FOR_ALL, *_NEWS))
+
+
+class Watch:
+    """Implements what the module says. `run` goes on until it is cancelled."""
+
+    def __init__(
+        self,
+        rpc: RpcClient,
+        chain_id: bytes,
+        charts: OpenCharts,
+        monotonic: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._rpc = rpc
+        self._chain_id = chain_id
+        self._charts = charts
+        self._monotonic = monotonic
+        self._hears = self._is_whole = False
+        self.told = asyncio.Event()
+        """Once decisions can be relied on."""
+        self._say()
+
+    def _say(self) -> None:
+        """Tell the charts whether decisions can be relied on."""
+        self._charts.is_told = self._hears and self._is_whole
+        if self._charts.is_told:
+            self.told.set()
+        else:
+            self._charts.close_others()
+
+    async def run(self) -> None:
+        """Follow the events, and ask whether none is missing."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._follow())
+            group.create_task(self._doubt())
+
+    async def _follow(self) -> None:
+        while True:
+            try:
+                height = int((await self._rpc.status())["height"])
+                # whatever is decided from here on will be heard of
+                self._hears = True
+                self._say()
+                async for item in self._rpc.subscribe(Cursor(height + 1, -1), KINDS, give_up_s=LOST_S):
+                    self._hear(item.event.kind, item.event.subjects)
+            except Refused as refusal:
+                if self._hears:
+                    _log.warning("gateway.events_lost", code=refusal.code, detail=refusal.detail)
+                self._hears = False
+                self._say()
+            await asyncio.sleep(LOST_S)
+
+    def _hear(self, kind: str, subjects: Sequence[bytes]) -> None:
+        if kind in _FOR_ALL_NAMES:
+            self._charts.close_all()
+        elif kind in _NEWS_NAMES:
+            self._charts.note_news(subjects[0])
+        else:
+            self._charts.close_of(subjects[0], erased=kind == forgetting.CARRIED.name)
+
+    async def _doubt(self) -> None:
+        """Ask whether anything was missed, as long as it matters."""
+        confirmed_s = -CONFIRMED_S
+        while True:
+            asked_s = self._monotonic()
+            if (self._is_whole and not self._charts.has_others) or await self._has_every_block():
+                confirmed_s = asked_s
+            is_whole = self._monotonic() - confirmed_s < CONFIRMED_S - ASKED_EVERY_S
+            if is_whole is not self._is_whole:
+                self._is_whole = is_whole
+                self._say()
+                if not is_whole:
+                    _log.warning("gateway.network_silent")
+            await asyncio.sleep(ASKED_EVERY_S)
+
+    async def _has_every_block(self) -> bool:
+        nonce = random(NONCE_BYTES)
+        try:
+            async with asyncio.timeout(ANSWER_S):
+                answers = [
+                    codec.decode(one, Newest, NEWEST_BYTES_MAX) for one in await self._rpc.newest(nonce)
+                ]
+                status = await self._rpc.status()
+        except (Refused, TimeoutError):
+            return False
+        validators = ValidatorSet(
+            [
+                Validator(bytes.fromhex(one["key"]), bytes.fromhex(one["institution"]))
+                for one in status["validators"]
+            ]
+        )
+        heights = {
+            one.validator: one.height
+            for one in answers
+            if one.nonce == nonce and is_signed(one, self._chain_id)
+        }
+        needed = needed_height(heights, [validators])
+        return needed is not None and int(status["height"]) >= needed
+
+
+_FOR_ALL_NAMES: Final = frozenset(one.name for one in _FOR_ALL)
+_NEWS_NAMES: Final = frozenset(one.name for one in _NEWS)
+_log = structlog.get_logger("gateway")

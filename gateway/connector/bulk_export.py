@@ -1,0 +1,197 @@
+"""What changed on the hospital's server by Bulk Data: `$export` with `_since`, for all patients or a Group's.
+
+The server prepares files and is asked now and then whether it is done. The address where that is asked is kept, so that
+a process that is killed takes the same export up again. The next one begins where this one did by the server's own
+clock (`transactionTime`), once the road has every line of every file. An export that lacks a file, or a part of one,
+moves nothing: it is asked for anew.
+
+Source: FHIR Bulk Data Access 2.0.0, export.html.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Sequence
+from datetime import timedelta
+from typing import Any, Final
+from urllib.parse import urlencode
+
+import msgspec
+import structlog
+
+from consilium.gateway.connector.capabilities import json_of
+from consilium.gateway.connector.http_client import FHIR_JSON, GONE, Answer, Asking
+from consilium.gateway.connector.pages import page_of
+from consilium.gateway.connector.polling import OVERLAP_S
+from consilium.gateway.connector.refetch import Again
+from consilium.gateway.connector.search import moment
+from consilium.gateway.connector.state_store import Known
+from consilium.gateway.connector.submission import Handing
+from consilium.gateway.connector.versions import PATIENT, Version, is_own, readable
+from consilium.ingest.validation.bundle import RESOURCE_BYTES_MAX
+from consilium.ledger.errors import Refused
+
+NDJSON: Final = "application/fhir+ndjson"
+ASK_MIN_S: Final = 1.0
+ASK_MAX_S: Final = 120.0
+EXPORT_S_MAX: Final = 24 * 60 * 60.0
+FILES_MAX: Final = 100_000
+FILE_BYTES_MAX: Final = 16 * 1024**3
+TOGETHER: Final = 500
+TOGETHER_BYTES: Final = 16 * 1024 * 1024
+_RUNS: Final = "export"
+_SINCE: Final = "exported"
+_log: Final = structlog.get_logger("gateway")
+
+
+class Exporting:
+    """See the module."""
+
+    def __init__(self, asking: Asking, known: Known, handing: Handing, again: Again) -> None:
+        self._asking = asking
+        self._known = known
+        self._handing = handing
+        self._again = again
+
+    async def follow(self, types: Sequence[str] = ()) -> int:
+        """Take in what changed since the last export. Returns how much. Raises Refused `following.*`, and as
+        `Handing.take`."""
+        status = await asyncio.to_thread(self._known.said, _RUNS, "")
+        if not status:
+            status = await self._begin(types)
+            await asyncio.to_thread(self._known.say, _RUNS, status)
+        try:
+            manifest = await self._manifest(status)
+            changed = await self._take(manifest)
+            if (until := moment(str(manifest.get("transactionTime")))) is not None:
+                await asyncio.to_thread(self._known.say, _SINCE, until.isoformat())
+        except Refused as refusal:
+            if refusal.code == "following.bad_answer":  # another may be whole
+                await asyncio.to_thread(self._known.say, _RUNS, "")
+            raise
+        await asyncio.to_thread(self._known.say, _RUNS, "")
+        await self._asking.delete(status)
+        return changed
+
+    async def _begin(self, types: Sequence[str]) -> str:
+        """Ask for an export. Returns where its state is asked for."""
+        source = self._asking.source
+        asked = {"_outputFormat": NDJSON}
+        if types:
+            asked["_type"] = ",".join(types)
+        if since := moment(await asyncio.to_thread(self._known.said, _SINCE, "")):
+            asked["_since"] = (since - timedelta(seconds=OVERLAP_S)).isoformat(timespec="milliseconds")
+        where = f"{source.base}/{source.group}/$export" if source.group else f"{source.base}/$export"
+        headers = {"Accept": FHIR_JSON, "Prefer": "respond-async"}
+        answer = await self._asking.read(f"{where}?{urlencode(asked)}", headers=headers)
+        if answer.status != 202 or "Content-Location" not in answer.headers:
+            raise Refused(
+                "following.bad_answer", f"$export: status {answer.status}, and no address to ask at"
+            )
+        return source.within(answer.headers["Content-Location"], answer.url)
+
+    async def _manifest(self, status: str) -> dict[str, Any]:
+        """The list of files, once they are there."""
+        pause_s, until_s = ASK_MIN_S, time.monotonic() + EXPORT_S_MAX
+        while time.monotonic() < until_s:
+            answer = await self._asking.read(status, headers={"Accept": "application/json"}, also=GONE)
+            if answer.status in GONE:
+                raise Refused("following.bad_answer", "the server forgot the export that it was preparing")
+            if answer.status != 202:
+                return json_of(answer, "")
+            await asyncio.sleep(_pause_s(answer, pause_s))
+            pause_s = min(2 * pause_s, ASK_MAX_S)
+        raise Refused(
+            "following.bad_answer", f"an export was not done within {EXPORT_S_MAX / 3600:.0f} hours"
+        )
+
+    async def _take(self, manifest: dict[str, Any]) -> int:
+        has_token = manifest.get("requiresAccessToken") is not False
+        output, deleted = _files(manifest, "output"), _files(manifest, "deleted")
+        if errors := _files(manifest, "error"):
+            _log.warning(
+                "following.export_has_errors", files=len(errors)
+            )  # what it lacks, a comparison finds
+        changed, base = 0, self._asking.source.base
+        # What others refer to comes first, then the patients, then what is about them.
+        for one in sorted(output, key=lambda one: _rank(str(one.get("type")))):
+            async for some in self._versions(one, has_token):
+                changed += await self._handing.take(some)
+        for one in deleted:
+            async for line in self._lines(one, has_token):
+                changed += await self._again.look(page_of(line, base).deleted, is_told_gone=True)
+        return changed
+
+    async def _versions(self, file: dict[str, Any], has_token: bool) -> AsyncIterator[list[Version]]:
+        some: list[bytes] = []
+        size = count = 0
+        async for line in self._lines(file, has_token):
+            count += 1
+            some.append(line)
+            size += len(line)
+            if len(some) == TOGETHER or size > TOGETHER_BYTES:
+                yield self._readable(some, file)
+                some, size = [], 0
+        yield self._readable(some, file)
+        said = file.get("count")
+        if isinstance(said, int) and said > count:
+            raise Refused(
+                "following.bad_answer", f"a file of the export has {count} lines in place of {said}"
+            )
+
+    def _readable(self, lines: list[bytes], file: dict[str, Any]) -> list[Version]:
+        found, unread = readable(lines, self._asking.source.base)
+        self._handing.told.unread(str(file.get("type")), unread)
+        return found
+
+    async def _lines(self, file: dict[str, Any], has_token: bool) -> AsyncIterator[bytes]:
+        """The lines of a file. One that breaks off is refused: what came of it is known again the next time."""
+        address = self._asking.source.within(str(file.get("url", "")))
+        rest, size = b"", 0
+        async with self._asking.opened(address, headers={"Accept": NDJSON}, has_token=has_token) as answer:
+            async for part in answer.content.iter_any():
+                size += len(part)
+                *lines, rest = (rest + part).split(b"\n")
+                for line in lines:
+                    if line.strip():
+                        yield line
+                if len(rest) > RESOURCE_BYTES_MAX or size > FILE_BYTES_MAX:
+                    raise Refused(
+                        "following.bad_answer", "a file of the export is too large, or has no lines"
+                    )
+        if rest.strip():
+            if not _is_whole(rest):
+                raise Refused("following.bad_answer", "a file of the export breaks off")
+            yield rest
+
+
+def _is_whole(line: bytes) -> bool:
+    try:
+        msgspec.json.decode(line, type=msgspec.Raw)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return False
+    return True
+
+
+def _files(manifest: dict[str, Any], name: str) -> list[dict[str, Any]]:
+    """Raises Refused `following.bad_answer` where that is no list of files."""
+    found = manifest.get(name) or []
+    if (
+        not isinstance(found, list)
+        or len(found) > FILES_MAX
+        or not all(isinstance(one, dict) for one in found)
+    ):
+        raise Refused("following.bad_answer", f"the export's manifest has no list of files as {name}")
+    return found
+
+
+def _rank(kind: str) -> int:
+    return 1 if kind == PATIENT else 2 if is_own(kind) else 0
+
+
+def _pause_s(answer: Answer, otherwise_s: float) -> float:
+    said = answer.headers.get("Retry-After", "")
+    return (
+        min(max(float(said[:6]), ASK_MIN_S), ASK_MAX_S) if said.isascii() and said.isdigit() else otherwise_s
+    )

@@ -1,0 +1,215 @@
+"""One request after another to the hospital's server, as it allows.
+
+Every answer is bounded in bytes and time. Where the server is busy, away or restarting, the same is asked again after
+growing pauses, or when it says so (`Retry-After`), and somebody is told what is waited for. What only a person can mend
+is refused at once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import random
+import time
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Set
+from contextlib import asynccontextmanager, contextmanager, suppress
+from dataclasses import dataclass
+from email.utils import parsedate_to_datetime
+from typing import Final
+
+import aiohttp
+from yarl import URL
+
+from consilium.gateway.connector.login import Login
+from consilium.gateway.connector.source import Source
+from consilium.ledger.errors import Refused
+
+FHIR_JSON: Final = "application/fhir+json"
+ANSWER_BYTES_MAX: Final = 128 * 1024 * 1024
+CONNECT_S_MAX: Final = 30.0
+SILENCE_S_MAX: Final = 120.0
+ANSWER_S_MAX: Final = 600.0
+FILE_S_MAX: Final = 6 * 60 * 60.0
+REDIRECTS_MAX: Final = 5
+FAILS_MAX: Final = 4
+"""So often the same question is asked where the server fails at it."""
+PAUSE_MIN_S: Final = 1.0
+PAUSE_MAX_S: Final = 300.0
+RETRY_AFTER_S_MAX: Final = 3_600.0
+NOTHING: Final[Set[int]] = frozenset()
+GONE: Final[Set[int]] = frozenset({404, 410})
+
+_REDIRECTS: Final = frozenset({301, 302, 303, 307, 308})
+_BUSY: Final = frozenset({429, 503})
+_PASSING: Final = frozenset({"following.busy", "following.unreachable"})
+"""What may be over when the same is asked again."""
+
+Waits = Callable[[Refused | None, float], None]
+"""Is told why the next request waits, and for how many seconds; None once the server answers."""
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """What the server said: 2xx, or what its asker takes besides. `url` is where it was found."""
+
+    status: int
+    raw: bytes
+    url: str
+    headers: Mapping[str, str]
+
+
+class Fails(Refused):
+    """The server has a fault of its own. That may pass, or be the fate of one question."""
+
+    def __init__(self, detail: str) -> None:
+        super().__init__("following.unreachable", detail)
+
+
+class Busy(Refused):
+    """The server asks for a pause."""
+
+    def __init__(self, detail: str, after_s: float) -> None:
+        super().__init__("following.busy", detail)
+        self.after_s = after_s
+
+
+class Asking:
+    """See the module. `tries_max` is for who does not wait for ever."""
+
+    def __init__(
+        self,
+        session: aiohttp.ClientSession,
+        source: Source,
+        login: Login | None = None,
+        tries_max: int = 0,
+    ) -> None:
+        self.source: Final = source
+        self._session = session
+        self._login = login
+        self.waits: Waits = lambda refusal, pause_s: None
+        self._tries_max = tries_max
+
+    async def read(
+        self, address: str, *, also: Set[int] = NOTHING, headers: Mapping[str, str] | None = None
+    ) -> Answer:
+        """What is at an address of the server's. A status of `also` is an answer too. Raises Refused `following.*`."""
+        async with self.opened(address, also=also, headers=headers, within_s=ANSWER_S_MAX) as answer:
+            raw = bytearray()
+            async for part in answer.content.iter_any():
+                raw += part
+                if len(raw) > ANSWER_BYTES_MAX:
+                    raise Refused("following.bad_answer", f"an answer has more than {ANSWER_BYTES_MAX} bytes")
+            return Answer(answer.status, bytes(raw), str(answer.url), answer.headers)
+
+    @asynccontextmanager
+    async def opened(
+        self,
+        address: str,
+        *,
+        also: Set[int] = NOTHING,
+        headers: Mapping[str, str] | None = None,
+        has_token: bool = True,
+        within_s: float = FILE_S_MAX,
+    ) -> AsyncIterator[aiohttp.ClientResponse]:
+        """As `read`, for who reads piece by piece. What breaks off then is the reader's to ask for again."""
+        pause_s, tries = PAUSE_MIN_S, 0
+        while True:
+            try:
+                answer = await self._once(
+                    address, also, {"Accept": FHIR_JSON, **(headers or {})}, has_token, within_s
+                )
+                break
+            except Refused as refusal:
+                tries += 1
+                if refusal.code not in _PASSING or tries == self._tries_max:
+                    raise
+                if isinstance(refusal, Fails) and tries == FAILS_MAX:
+                    raise Refused("following.bad_answer", refusal.detail) from None
+                asked_s = refusal.after_s if isinstance(refusal, Busy) else 0.0
+                waited_s = max(asked_s, pause_s * random.uniform(0.75, 1.25))
+                self.waits(refusal, waited_s)
+                await asyncio.sleep(waited_s)
+                pause_s = min(2 * pause_s, PAUSE_MAX_S)
+        if tries:
+            self.waits(None, 0.0)
+        async with answer:
+            with _named():
+                yield answer
+
+    async def delete(self, address: str) -> None:
+        """Tell the server that it need not keep something. Nobody minds where that fails."""
+        headers = {} if self._login is None else await self._login.headers()
+        with suppress(aiohttp.ClientError, TimeoutError):
+            async with self._session.delete(
+                URL(address, encoded=True), headers=headers, allow_redirects=False
+            ):
+                pass
+
+    async def _once(
+        self, address: str, also: Set[int], headers: Mapping[str, str], has_token: bool, within_s: float
+    ) -> aiohttp.ClientResponse:
+        is_renewed = False
+        times = aiohttp.ClientTimeout(total=within_s, sock_connect=CONNECT_S_MAX, sock_read=SILENCE_S_MAX)
+        for _ in range(REDIRECTS_MAX + 2):
+            login = self._login if has_token else None
+            token = {} if login is None else await login.headers()
+            with _named():
+                answer = await self._session.get(
+                    URL(address, encoded=True),
+                    headers={**headers, **token},
+                    allow_redirects=False,
+                    timeout=times,
+                )
+            if 200 <= answer.status < 300 or answer.status in also:
+                return answer
+            answer.close()
+            if answer.status in _REDIRECTS:
+                address = self.source.within(answer.headers.get("Location", ""), str(answer.url))
+                has_token = has_token and self.source.is_own(address)
+            elif answer.status == 401 and login is not None and not is_renewed:
+                is_renewed = True
+                login.forget()
+            else:
+                raise _refusal(answer)
+        raise Refused("following.bad_answer", f"more than {REDIRECTS_MAX} redirects")
+
+
+def _refusal(answer: aiohttp.ClientResponse) -> Refused:
+    """Without what the server says in its own words: that may name a patient."""
+    status = f"{answer.url.path}: status {answer.status}"
+    if answer.status in _BUSY:
+        return Busy(status, _retry_after_s(answer.headers))
+    if answer.status in (401, 403):
+        return Refused("following.denied", status)
+    if answer.status == 500:
+        return Fails(status)
+    if answer.status == 408 or answer.status > 500:
+        return Refused("following.unreachable", status)
+    return Refused("following.bad_answer", status)
+
+
+def _retry_after_s(headers: Mapping[str, str]) -> float:
+    """Seconds, or a time by the server's own clock."""
+    said = headers.get("Retry-After", "")
+    if said.isascii() and said.isdigit():
+        return min(float(said[:9]), RETRY_AFTER_S_MAX)
+    try:
+        until_s = parsedate_to_datetime(said).timestamp()
+        now_s = parsedate_to_datetime(headers["Date"]).timestamp() if "Date" in headers else time.time()
+    except (ValueError, TypeError):
+        return 0.0
+    return min(max(until_s - now_s, 0.0), RETRY_AFTER_S_MAX)
+
+
+@contextmanager
+def _named() -> Iterator[None]:
+    """What fails on the way, in the catalogue's words."""
+    try:
+        yield
+    except aiohttp.ClientSSLError as error:
+        raise Refused("following.untrusted", str(error.__cause__ or error)[:300]) from None
+    except aiohttp.ClientConnectorError as error:
+        why = os.strerror(error.os_error.errno) if error.os_error.errno else str(error.os_error)
+        raise Refused("following.unreachable", f"{error.host}:{error.port}: {why}") from None
+    except (aiohttp.ClientError, TimeoutError) as error:
+        raise Refused("following.unreachable", str(error)[:300] or "no answer in time") from None

@@ -1,0 +1,139 @@
+"""Following a server, one round after another: who stays out, what changed, what was deleted, and now and then all ids.
+
+A fault ends the round, and the next begins where this one was, after a growing pause. A type that the server does not
+show to us is left out, and named.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import dataclass
+from typing import Final
+
+import structlog
+
+from consilium.gateway.connector.bulk_export import Exporting
+from consilium.gateway.connector.capabilities import Served, served
+from consilium.gateway.connector.deletions import Deletions
+from consilium.gateway.connector.http_client import PAUSE_MAX_S, PAUSE_MIN_S, Asking
+from consilium.gateway.connector.patients import Patients
+from consilium.gateway.connector.polling import Polling
+from consilium.gateway.connector.reconciliation import LATER_S, SOON_S, Comparing
+from consilium.gateway.connector.refetch import Again
+from consilium.gateway.connector.state_store import Known
+from consilium.gateway.connector.status import Status
+from consilium.gateway.connector.submission import Handing
+from consilium.ledger.errors import Refused
+
+_OF_TYPE: Final = frozenset({"following.bad_answer", "following.denied", "following.many_gone"})
+"""What one type may be refused with while others are shown."""
+_log: Final = structlog.get_logger("gateway")
+
+
+@dataclass(frozen=True, slots=True)
+class Parts:
+    """What a round consists of."""
+
+    asking: Asking
+    known: Known
+    handing: Handing
+    patients: Patients
+    again: Again
+    polling: Polling
+    exporting: Exporting
+    deletions: Deletions
+    comparing: Comparing
+    status: Status
+
+
+class Rounds:
+    """See the module."""
+
+    def __init__(self, parts: Parts) -> None:
+        self._parts = parts
+        self._served: Served | None = None
+        self._merged: set[str] = set()
+        self._left_out: dict[str, Refused] = {}
+
+    async def run(self) -> None:
+        """Follow for ever."""
+        pause_s = PAUSE_MIN_S
+        while True:
+            began_s = time.monotonic()
+            try:
+                await self.once()
+            except Refused as refusal:
+                _log.warning("following.waits", code=refusal.code, detail=refusal.detail, pause_s=pause_s)
+                await asyncio.to_thread(self._parts.status.waits, refusal, pause_s)
+                await asyncio.sleep(pause_s)
+                pause_s = min(2 * pause_s, PAUSE_MAX_S)
+                self._served = None
+            else:
+                pause_s = PAUSE_MIN_S
+                # An export takes the server long: it gets as much time for itself.
+                took_s = time.monotonic() - began_s
+                await asyncio.sleep(max(self._parts.asking.source.every_s, took_s))
+
+    async def once(self) -> int:
+        """One round. Returns how much changed. Raises Refused where the server, the road or the disk do not let it."""
+        parts, source = self._parts, self._parts.asking.source
+        if self._served is None:
+            self._served = await served(parts.asking)
+        can, self._left_out = self._served, {}
+        await parts.handing.look_back()
+        came_back = await parts.patients.read()
+        changed = await self._each(["_history"], lambda _: parts.deletions.follow(can))
+        if source.by == "export" or (source.by == "auto" and can.has_export):
+            changed += await parts.exporting.follow(source.types)
+        else:
+            if not can.types:
+                raise Refused("following.unsuited", "it has neither $export nor searches")
+            changed += await self._each(can.types, parts.polling.poll, all_fail=True)
+        changed += await self._merges()
+        if came_back or time.time() >= await asyncio.to_thread(parts.known.said, "again", 0.0):
+            changed += await parts.again.unsettled()
+            await asyncio.to_thread(parts.known.say, "again", time.time() + SOON_S)
+        due = [
+            kind for kind in can.types if kind not in self._left_out and await parts.comparing.is_due(kind)
+        ]
+        changed += await self._each(
+            due, lambda kind: parts.comparing.compare(kind, LATER_S if can.tells_deletions(kind) else SOON_S)
+        )
+        await asyncio.to_thread(parts.status.whole, self._left_out)
+        return changed
+
+    async def settle(self) -> None:
+        """Wait until the ledger has decided on all that was ever handed over, and learn how. Raises Refused as
+        `Handing.settle`, and the status keeps why."""
+        try:
+            await self._parts.handing.settle()
+        except Refused as refusal:
+            await asyncio.to_thread(self._parts.status.waits, refusal, 0.0)
+            raise
+        await asyncio.to_thread(self._parts.status.whole, self._left_out)
+
+    async def _each(
+        self, kinds: Iterable[str], what: Callable[[str], Awaitable[int]], *, all_fail: bool = False
+    ) -> int:
+        changed, done, last = 0, 0, None
+        for kind in kinds:
+            try:
+                changed += await what(kind)
+                done += 1
+            except Refused as refusal:
+                if refusal.code not in _OF_TYPE:
+                    raise
+                last = self._left_out[kind] = refusal
+                _log.warning("following.type_left_out", type=kind, code=refusal.code, detail=refusal.detail)
+        if all_fail and not done and last is not None:
+            raise last
+        return changed
+
+    async def _merges(self) -> int:
+        """What a patient had whom the hospital gave up for another one may be that one's by now."""
+        fresh = [one for one in self._parts.handing.told.merged if one not in self._merged]
+        changed = sum([await self._parts.again.of(patient) for patient in fresh])
+        self._merged.update(fresh)
+        return changed

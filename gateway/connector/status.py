@@ -1,0 +1,81 @@
+"""How following goes, for whoever asks from outside: kept beside what is known, so that it outlives the process."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+from typing import Any, Final
+
+from consilium.gateway.connector.state_store import FOLDER, KNOWN_FILE, Known
+from consilium.gateway.connector.submission import Told
+from consilium.ledger.errors import Refused
+from consilium.runtime.locks import folder_lock
+
+_KEPT: Final = "status"
+
+
+class Status:
+    """Notes what happens. Each note is a moment on disk, and there are few."""
+
+    def __init__(self, known: Known, url: str, told: Told) -> None:
+        self._known = known
+        self._told = told
+        self._said: dict[str, Any] = {"url": url, "round_ms": None, "trouble": None, "types_left_out": {}}
+        self._said |= {"round_ms": (known.said(_KEPT) or {}).get("round_ms")}
+        self._trouble: dict[str, Any] | None = None
+
+    def waits(self, refusal: Refused | None, pause_s: float) -> None:
+        """It is asked again after so long; None: it goes on."""
+        if refusal is None:
+            self._trouble = None
+        else:
+            now_ms = int(time.time() * 1000)
+            since_ms = self._trouble["since_ms"] if self._trouble else now_ms
+            self._trouble = {
+                "code": refusal.code,
+                "detail": refusal.detail,
+                "since_ms": since_ms,
+                "again_ms": now_ms + int(pause_s * 1000),
+            }
+        self._write()
+
+    def whole(self, left_out: dict[str, Refused]) -> None:
+        """A round was read to its end, apart from these types."""
+        self._trouble = None
+        self._said["round_ms"] = int(time.time() * 1000)
+        self._said["types_left_out"] = {kind: str(refusal) for kind, refusal in left_out.items()}
+        self._write()
+
+    def _write(self) -> None:
+        self._said |= {
+            "trouble": self._trouble,
+            "taken": self._told.taken,
+            "taken_out": self._told.taken_out,
+            "left_out": self._told.left_out,
+            "merged": self._told.merged,
+        }
+        self._known.say(_KEPT, self._said)
+
+
+def statuses(data: Path) -> list[dict[str, Any]]:
+    """What was noted last of each server that is followed from a node's `data`: how many resources there are of each
+    fate, and whether a process follows it now (`runs`). Raises Refused `following.unusable`."""
+    found = []
+    for path in sorted((data / FOLDER).glob(f"*/{KNOWN_FILE}")):
+        known = Known(path.parent)
+        try:
+            resources = {fate.name.lower(): count for fate, count in known.counts().items()}
+            found.append(
+                {**(known.said(_KEPT) or {}), "resources": resources, "runs": _is_locked(path.parent)}
+            )
+        finally:
+            known.close()
+    return found
+
+
+def _is_locked(folder: Path) -> bool:
+    try:
+        with folder_lock(folder):
+            return False
+    except Refused as refusal:
+        return refusal.code == "store.locked"

@@ -1,0 +1,380 @@
+"""From what the hospital's server says to deliveries on the road: each patient's changes together, each version once.
+
+What came before is known again. A record that belongs to another patient by now is taken out of the first one's chart,
+where it never was true. What the road refuses is parted until one resource stands alone: that one is left out and
+named, and is tried again when it changes, and now and then.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final, Protocol
+
+import structlog
+from nacl.utils import random
+
+from consilium.gateway.connector.patients import Patients
+from consilium.gateway.connector.references import Beside
+from consilium.gateway.connector.state_store import Fate, Known, Thing
+from consilium.gateway.connector.versions import PATIENT, Version, newest
+from consilium.ingest.queue.api import Change, Delivery, Standing, Taken
+from consilium.ingest.readers.shared_resources import is_somebodys
+from consilium.ledger.crypto import Tag
+from consilium.ledger.errors import Refused, refused_by_others
+from consilium.runtime.transient_errors import is_away
+
+DELIVERY_CHANGES_MAX: Final = 500
+DELIVERY_BYTES_MAX: Final = 16 * 1024 * 1024
+AT_ONCE_MAX: Final = 16
+"""Deliveries on their way to the road: it writes down together what arrives together."""
+MARK_BYTES: Final = 16
+_UNKNOWN_PATIENT: Final = "receiving.unknown_patient"
+_LATER: Final = ("receiving.full", "receiving.unusable", "records.journal_unusable")
+
+_OF_PERSON: Final = ("bundle.person_", _UNKNOWN_PATIENT, "records.other_custodian", "erasure.erased")
+"""What is said of all that a patient has."""
+_FORGOTTEN: Final = "receiving.unusable"
+_WENT: Final = (Fate.TAKEN, Fate.GONE)
+"""The road has it, be it a version or a deletion."""
+LOOKED_AT: Final = 1_000
+UNDECIDED_MAX_S: Final = 300.0
+"""So long the ledger may decide on no delivery. A first run can take hours, so what is bounded is standing still."""
+TOLD_MAX: Final = 20
+TOLD_CHARS_MAX: Final = 300
+
+_MARK: Final = Tag("consilium/following-version/1")
+_KEY: Final = Tag("consilium/following-delivery/1")
+_log: Final = structlog.get_logger("gateway")
+
+
+class Takes(Protocol):
+    """What is needed of the road (`ingest.queue.pipeline.Receiving`)."""
+
+    async def take(self, delivery: Delivery) -> object:
+        """Keep it, or raise Refused."""
+        ...
+
+    async def standing(self, key: bytes) -> Taken | None:
+        """What became of it."""
+        ...
+
+    async def settled(self, key: bytes) -> Taken | None:
+        """The same, once the ledger has decided on it."""
+        ...
+
+    def hindrance(self, within_s: float) -> str:
+        """Why deliveries have waited of late, in words."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class _News:
+    """A change that is to go: what came (None where it is gone), and what is known of it."""
+
+    name: str
+    version: Version | None
+    mark: bytes
+    before: Thing | None
+    patient: str
+    is_error: bool = False
+
+    @property
+    def fate(self) -> Fate:
+        """What it becomes once the road has it."""
+        return Fate.GONE if self.version is None else Fate.TAKEN
+
+    @property
+    def is_there(self) -> bool:
+        """Whether the road may have an earlier version."""
+        return self.before is not None and self.before.is_there
+
+    @property
+    def times(self) -> int:
+        """Which change of this resource it is."""
+        return 1 + (0 if self.before is None else self.before.times)
+
+    def settled(self, fate: Fate) -> Thing:
+        """What is known of it from now on. What did not go leaves whose the earlier version is."""
+        went = fate in _WENT
+        patient = (
+            self.before.patient if self.before is not None and self.is_there and not went else self.patient
+        )
+        times = self.times if went else max(self.times - 1, int(self.is_there))
+        return Thing(self.name, patient, self.mark, fate, times)
+
+    def leaving(self) -> Thing:
+        """What is known of a resource that the road has not, before it goes. Without a mark, so that it comes again."""
+        return Thing(self.name, self.patient, b"", Fate.LEAVING, self.times - 1)
+
+
+@dataclass(slots=True)
+class Undecided:
+    """Deliveries that wait for the ledger: how many, the key of one of them, and their resources by type."""
+
+    count: int = 0
+    key: bytes = b""
+    kinds: Counter[str] = field(default_factory=Counter)
+
+    def add(self, key: bytes, names: Iterable[str]) -> None:
+        """One more. What a resource is called may be a patient's number, so its type alone is kept."""
+        self.count += 1
+        self.key = self.key or key
+        self.kinds.update(name.partition("/")[0] for name in names)
+
+
+@dataclass(slots=True)
+class Told:
+    """What became of it since the process began. `left_out` says why, by the name of the resource, and `merged` whom
+    the hospital gave up as a patient, and who is left; those of late."""
+
+    taken: int = 0
+    taken_out: int = 0
+    left_out: dict[str, str] = field(default_factory=dict)
+    merged: dict[str, str] = field(default_factory=dict)
+
+    def note(self, name: str, version: Version | None) -> None:
+        """The road has it."""
+        self.left_out.pop(name, None)
+        if version is None:
+            self.taken_out += 1
+            return
+        self.taken += 1
+        if version.replaced_by:
+            _put(self.merged, name, version.replaced_by)
+
+    def leave_out(self, name: str, refusal: Refused) -> None:
+        """The road refuses it."""
+        _put(self.left_out, name, f"{refusal.code}: {refusal.detail}"[:TOLD_CHARS_MAX])
+
+    def unread(self, kind: str, count: int) -> None:
+        """So many of a page or file have no type or id, or are no JSON."""
+        if count:
+            _put(self.left_out, kind, f"following.bad_answer: {count} together that cannot be read")
+
+
+def _put(told: dict[str, str], name: str, what: str) -> None:
+    told.pop(name, None)
+    told[name] = what
+    if len(told) > TOLD_MAX:
+        del told[next(iter(told))]
+
+
+class Handing:
+    """See the module. `secret` (32 bytes) is the institution's, so that nobody can guess at versions in the file."""
+
+    def __init__(
+        self, road: Takes, known: Known, beside: Beside, patients: Patients, base: str, secret: bytes
+    ) -> None:
+        self.told: Final = Told()
+        self._road = road
+        self._known = known
+        self._beside = beside
+        self._patients = patients
+        self._base = base
+        self._secret = secret
+        self._turns = asyncio.Semaphore(AT_ONCE_MAX)
+
+    async def take(self, found: Iterable[Version], *, again: bool = False) -> int:
+        """Hand over what is new among these; with `again` also what was held or refused before. Once it returns, the
+        road has it. Returns how many went. Raises Refused where nothing can be handed over at the moment."""
+        came = newest(one for one in found if not self._patients.is_opt_out_list(one.name))
+        known = await asyncio.to_thread(self._known.find, came)
+        for one in came.values():
+            if one.is_nobodys or one.kind == PATIENT:
+                self._beside.keep(one)
+        settled = (Fate.TAKEN,) if again else (Fate.TAKEN, Fate.HELD, Fate.REFUSED)
+        fresh = []
+        for one in came.values():
+            before, mark = known.get(one.name), self.mark(one)
+            if one.is_nobodys or (before is not None and before.mark == mark and before.fate in settled):
+                continue
+            patient = one.patient or await self._of_records(one)
+            fresh.append(_News(one.name, one, mark, before, patient, is_error=one.is_error))
+        moved = [one for one in fresh if _is_moved(one)]
+        if moved:
+            await self.gone([one.name for one in moved], is_error=True)
+            known |= await asyncio.to_thread(self._known.find, [one.name for one in moved])
+            fresh = [replace(one, before=known.get(one.name)) for one in fresh]
+        return await self._apart([one for one in fresh if not await self._is_held(one)])
+
+    async def gone(self, names: Iterable[str], *, is_error: bool = False) -> int:
+        """Hand over that these are there no more. `is_error`: they were a wrong patient's."""
+        known = await asyncio.to_thread(self._known.find, names)
+        news = [_News(one.name, None, b"", one, one.patient, is_error=is_error) for one in known.values()]
+        never = [one.settled(Fate.GONE) for one in news if not one.is_there]
+        await asyncio.to_thread(self._known.note, never)
+        return await self._apart([one for one in news if one.is_there])
+
+    async def settle(self) -> None:
+        """Wait until the ledger has decided on all, whichever process handed it over. Raises Refused
+        `following.undecided` where it decides on nothing for UNDECIDED_MAX_S: the road keeps what waits."""
+        waiting = await self.look_back()
+        until_s = time.monotonic() + UNDECIDED_MAX_S
+        while waiting.count:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(until_s - time.monotonic()):
+                    await self._road.settled(waiting.key)
+            before, waiting = waiting, await self.look_back()
+            if waiting.count < before.count:
+                until_s = time.monotonic() + UNDECIDED_MAX_S
+            elif time.monotonic() >= until_s:
+                kinds = ", ".join(f"{kind} {count}" for kind, count in sorted(waiting.kinds.items()))
+                raise Refused(
+                    "following.undecided",
+                    f"nothing was recorded for {UNDECIDED_MAX_S:g} s; what still waits: {kinds}; "
+                    f"{self._road.hindrance(UNDECIDED_MAX_S)}",
+                )
+
+    async def look_back(self) -> Undecided:
+        """What the ledger refused since, though the road took it, is left out and named; it is tried again later.
+        Returns what it has not decided on."""
+        after, waiting = b"", Undecided()
+        while some := await asyncio.to_thread(self._known.handed, after, LOOKED_AT):
+            after, decided = some[-1][0], []
+            for key, names in some:
+                taken = await self._road.standing(key)
+                if taken is not None and taken.standing is Standing.PENDING:
+                    waiting.add(key, names)
+                    continue
+                decided.append(key)
+                if taken is None or taken.standing is Standing.REFUSED:
+                    code = _FORGOTTEN if taken is None else taken.code
+                    known = await asyncio.to_thread(self._known.find, names)
+                    lost = [one._replace(fate=Fate.REFUSED) for one in known.values() if one.fate in _WENT]
+                    await asyncio.to_thread(self._known.note, lost)
+                    for one in lost:
+                        self.told.leave_out(one.name, refused_by_others(code, ""))
+            await asyncio.to_thread(self._known.decided, decided)
+        return waiting
+
+    def mark(self, one: Version) -> bytes:
+        """By which a version is known again."""
+        return _MARK.digest(self._secret, one.mark.encode() or one.raw)[:MARK_BYTES]
+
+    # --- whose ------------------------------------------------------------------------------------------------------
+
+    async def _of_records(self, one: Version) -> str:
+        """Whose a resource is that tells about records."""
+        known = await asyncio.to_thread(self._known.find, one.links)
+        whose = {thing.patient for thing in known.values()} - {""}
+        return whose.pop() if len(whose) == 1 else ""
+
+    async def _is_held(self, one: _News) -> bool:
+        """Return whether a resource must not be imported, and record why. A retraction is never held."""
+        if one.version is None or (one.is_error and one.is_there):
+            return False
+        if not one.patient:
+            if self._patients.is_restricted:
+                await asyncio.to_thread(self._known.note, [one.settled(Fate.REFUSED)])
+                reason = (
+                    "it does not refer to exactly one Patient by id, so the patient lists cannot be applied"
+                )
+                self.told.leave_out(one.name, Refused("bundle.no_patient", reason))
+            return self._patients.is_restricted
+        who = one.version if one.name == one.patient else None
+        if not await self._patients.is_out(one.patient, who, self._beside.find):
+            return False
+        if one.before is None or one.before.fate is not Fate.HELD or one.before.mark != one.mark:
+            await asyncio.to_thread(self._known.note, [one.settled(Fate.HELD)])
+        return True
+
+    # --- handing over -------------------------------------------------------------------------------------------------
+
+    async def _apart(self, news: Sequence[_News]) -> int:
+        """Each patient's by itself, and the patients side by side."""
+        theirs: dict[str, list[_News]] = {}
+        for one in news:
+            theirs.setdefault(one.patient, []).append(one)
+        if leaving := [one.leaving() for one in news if not one.is_there]:
+            await asyncio.to_thread(self._known.note_durably, leaving)
+
+        async def of(patient: str) -> None:
+            async with self._turns:
+                for some in _portions(sorted(theirs[patient], key=lambda one: one.name != patient)):
+                    await self._hand(patient, some)
+
+        for ended in await asyncio.gather(*map(of, theirs), return_exceptions=True):
+            if ended is not None:
+                raise ended
+        return len(news)
+
+    async def _hand(self, patient: str, news: Sequence[_News]) -> None:
+        """Hand over some of a patient's changes, or find out which of them cannot go."""
+        try:
+            key = await self._deliver(patient, news)
+        except Refused as refusal:
+            if is_away(refusal) or refusal.code in _LATER or refusal.code.startswith("following."):
+                raise
+            if len(news) > 1 and not refusal.code.startswith(_OF_PERSON):
+                half = len(news) // 2
+                await self._hand(patient, news[:half])
+                await self._hand(patient, news[half:])
+                return
+            await asyncio.to_thread(self._known.note, [one.settled(Fate.REFUSED) for one in news])
+            for one in news:
+                self.told.leave_out(one.name, refusal)
+            # What it is called may be a patient's number: `--status` says that, and the log does not.
+            _log.warning("following.left_out", code=refusal.code, type=news[0].name.partition("/")[0])
+        else:
+            await asyncio.to_thread(self._known.note, [one.settled(one.fate) for one in news], key)
+            for one in news:
+                self.told.note(one.name, one.version)
+
+    async def _deliver(self, patient: str, news: Sequence[_News]) -> bytes:
+        versions = [one.version for one in news if one.version is not None]
+        beside = await self._beside.of(patient, versions) if versions else []
+        says_whose = all(one.kind == PATIENT or is_somebodys(one.kind) for one in versions)
+        delivery = self._delivery(news, beside if says_whose else await self._with(patient, beside))
+        try:
+            await self._road.take(delivery)
+        except Refused as refusal:
+            if refusal.code != _UNKNOWN_PATIENT or not patient or not says_whose:
+                raise
+            # The road forgot the patient, or never heard of them: their resource came in no page of ours.
+            delivery = self._delivery(news, await self._with(patient, beside))
+            await self._road.take(delivery)
+        self._beside.given(patient, beside)
+        return delivery.key
+
+    async def _with(self, patient: str, beside: Sequence[Version]) -> Sequence[Version]:
+        who = await self._beside.find(patient) if patient else None
+        return beside if who is None else [who, *beside]
+
+    def _delivery(self, news: Sequence[_News], beside: Sequence[Version]) -> Delivery:
+        """What goes beside the news makes no difference to the key: after a crash it may be other versions.
+
+        A deletion has no mark to tell it from an earlier one that a crash left uncounted, and coming twice it does no
+        harm: so its key is new each time."""
+        own = {one.name for one in news}
+        changes = [Change(one.name, one.raw) for one in beside if one.name not in own]
+        said = []
+        for one in news:
+            raw = None if one.version is None else one.version.raw
+            changes.append(Change(one.name, raw, is_error=one.is_error))
+            said += [one.name.encode(), one.times.to_bytes(8, "big"), one.mark or random(MARK_BYTES)]
+        return Delivery(_KEY.digest(self._secret, self._base.encode(), *said), self._base, tuple(changes))
+
+
+def _is_moved(one: _News) -> bool:
+    """Whether it was another patient's until now."""
+    return one.before is not None and one.is_there and bool(one.patient) and one.before.patient != one.patient
+
+
+def _portions(news: Sequence[_News]) -> Iterator[list[_News]]:
+    """As many at a time as a delivery has room for."""
+    some: list[_News] = []
+    size = 0
+    for one in news:
+        length = 0 if one.version is None else len(one.version.raw)
+        if some and (len(some) == DELIVERY_CHANGES_MAX or size + length > DELIVERY_BYTES_MAX):
+            yield some
+            some, size = [], 0
+        some.append(one)
+        size += length
+    if some:
+        yield some

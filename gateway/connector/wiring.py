@@ -1,0 +1,99 @@
+"""The parts of following, put together."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import ssl
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Final
+
+import aiohttp
+
+from consilium.gateway.connector.bulk_export import Exporting
+from consilium.gateway.connector.deletions import Deletions
+from consilium.gateway.connector.http_client import Asking
+from consilium.gateway.connector.login import Login
+from consilium.gateway.connector.patients import OptedOut, Patients
+from consilium.gateway.connector.polling import Polling
+from consilium.gateway.connector.reconciliation import Comparing
+from consilium.gateway.connector.references import Beside
+from consilium.gateway.connector.refetch import Again
+from consilium.gateway.connector.rounds import Parts, Rounds
+from consilium.gateway.connector.source import Source
+from consilium.gateway.connector.state_store import FOLDER, Known
+from consilium.gateway.connector.status import Status
+from consilium.gateway.connector.submission import Handing, Takes
+from consilium.runtime.locks import folder_lock
+
+NAME_DIGITS: Final = 16
+ONCE_TRIES_MAX: Final = 5
+
+
+def folder_of(data: Path, source: Source) -> Path:
+    """Where it is kept what came from a server."""
+    return data / FOLDER / hashlib.sha256(source.base.encode()).hexdigest()[:NAME_DIGITS]
+
+
+@asynccontextmanager
+async def opened(
+    source: Source,
+    road: Takes,
+    data: Path,
+    secret: bytes,
+    opted_out: OptedOut,
+    *,
+    tls: ssl.SSLContext | None = None,
+    is_once: bool = False,
+    is_confirmed: bool = False,
+) -> AsyncIterator[Rounds]:
+    """Follow a server onto the road. `data` is the node's, `secret` the institution's (32 bytes). With `is_once` the
+    server gets a few tries, and not all the time that it needs; `is_confirmed` as `Comparing`. Raises Refused
+    `store.locked` where another process follows the same server, `following.unusable`."""
+    folder = folder_of(data, source)
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with folder_lock(folder):
+        known = await asyncio.to_thread(Known, folder)
+        try:
+            connector = aiohttp.TCPConnector(ssl=tls or True)
+            async with aiohttp.ClientSession(
+                connector=connector, cookie_jar=aiohttp.DummyCookieJar()
+            ) as session:
+                yield _rounds(session, source, road, known, secret, opted_out, is_once, is_confirmed)
+        finally:
+            await asyncio.to_thread(known.close)
+
+
+def _rounds(
+    session: aiohttp.ClientSession,
+    source: Source,
+    road: Takes,
+    known: Known,
+    secret: bytes,
+    opted_out: OptedOut,
+    is_once: bool,
+    is_confirmed: bool,
+) -> Rounds:
+    login = None if source.key is None else Login(session, source, source.key)
+    asking = Asking(session, source, login, tries_max=ONCE_TRIES_MAX if is_once else 0)
+    beside, patients = Beside(asking), Patients(asking, opted_out)
+    handing = Handing(road, known, beside, patients, source.base, secret)
+    again = Again(asking, known, handing)
+    status = Status(known, source.base, handing.told)
+    asking.waits = status.waits
+    return Rounds(
+        Parts(
+            asking,
+            known,
+            handing,
+            patients,
+            again,
+            Polling(asking, known, handing),
+            Exporting(asking, known, handing, again),
+            Deletions(asking, known, again),
+            Comparing(asking, known, handing, again, is_confirmed=is_confirmed),
+            status,
+        )
+    )

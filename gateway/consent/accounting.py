@@ -1,0 +1,156 @@
+"""A patient's accounting as AuditEvents: who asked for records, who received them, and on what basis.
+
+Asking for it is an act on the ledger, and a line of the accounting itself. So an application that turns pages, or asks
+again within a minute, is answered from what it found; single events, receipts and the proof come from there too, for as
+long as the ledger lets a node answer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import OrderedDict
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from consilium.client.operations.charts import disclosures
+from consilium.client.operations.charts.disclosures import Accounting, Entry as Numbered
+from consilium.client.operations.network import credentials
+from consilium.contracts.access.accounting import Line
+from consilium.contracts.access.disclosures import CONSULTATION_WINDOW_MS
+from consilium.contracts.people import identity
+from consilium.gateway.charts.chart import Entry, OpenChart
+from consilium.gateway.consent.audit_events import audit_event
+from consilium.gateway.core.requester import Asker
+from consilium.ledger.errors import Refused
+
+TYPE: Final = "AuditEvent"
+FRESH_S: Final = 60.0
+"""A search within this time asks the ledger nothing new."""
+KEPT_S: Final = CONSULTATION_WINDOW_MS / 1_000
+KEPT_MAX: Final = 64
+"""Accountings in memory, the one that was used least lately out first."""
+NOT_YOURS: Final = ("accounting.denied", "records.not_a_patient")
+"""Refusals that must not differ: one would tell that there is such a patient."""
+
+_Place = tuple[tuple[bytes, str, bytes | None], bytes]
+"""Who asked, and of which patient."""
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    """An accounting, and its lines as a chart of AuditEvents that is searched as any other. `lines` are by id."""
+
+    accounting: Accounting
+    chart: OpenChart
+    lines: dict[str, Line]
+
+
+class Accountings:
+    """Implements `chart.Charts` for AuditEvents: each asker has what they found. `clock_s` counts seconds. It is closed
+    as charts are (`charts.keeping.Follower`)."""
+
+    def __init__(self, clock_s: Callable[[], float] = time.monotonic) -> None:
+        self._clock_s = clock_s
+        self._kept: OrderedDict[_Place, tuple[float, asyncio.Task[Found]]] = OrderedDict()
+
+    async def open(self, asker: Asker, patient: bytes) -> OpenChart:
+        """See `Charts`. Raises as `ask`."""
+        return (await self.ask(asker, patient)).chart
+
+    async def open_many(self, asker: Asker, patients: Sequence[bytes]) -> list[OpenChart]:
+        """See `Charts`: whoever wants several asks for each."""
+        raise Refused("gateway.bad_request", "an accounting is of one patient: patient=ID")
+
+    def opened(self, asker: Asker) -> list[OpenChart]:
+        """See `Charts`: there is no search in all that was found."""
+        return []
+
+    async def ask(self, asker: Asker, patient: bytes, within_s: float = FRESH_S) -> Found:
+        """The accounting, as it was at most so long ago. Who asks at the same time shares the answer. Raises Refused
+        `accounting.denied`, which is the same where there is no such patient, and as `disclosures.consult`."""
+        if asker.patient not in (None, patient):
+            raise Refused("gateway.denied")
+        place, now_s = (asker.whose, patient), self._clock_s()
+        known = self._kept.get(place)
+        if known is None or known[0] + within_s <= now_s:
+            known = (now_s, asyncio.create_task(_consulted(asker, patient)))
+            self._kept[place] = known
+            while len(self._kept) > KEPT_MAX:
+                self._kept.popitem(last=False)
+        self._kept.move_to_end(place)
+        try:
+            return await asyncio.shield(known[1])
+        except Refused as refusal:
+            if self._kept.get(place) is known:
+                del self._kept[place]
+            if refusal.code in NOT_YOURS:
+                raise Refused("accounting.denied") from None
+            raise
+
+    def find(self, asker: Asker, identifier: str) -> tuple[Entry, Line] | None:
+        """An event by its id, among what the asker found lately."""
+        self.close_ended()
+        for (whose, _), (_, asked) in self._kept.items():
+            is_whole = asked.done() and not asked.cancelled() and asked.exception() is None
+            if whose == asker.whose and is_whole:
+                entry = asked.result().chart.find(TYPE, identifier)
+                if entry is not None:
+                    return entry, asked.result().lines[identifier]
+        return None
+
+    # --- closing ----------------------------------------------------------------------------------------------------
+
+    @property
+    def has_others(self) -> bool:
+        """See `Follower`."""
+        return bool(self._kept)
+
+    def close_ended(self) -> None:
+        """See `Follower`: no node would answer any more."""
+        ended_s = self._clock_s() - KEPT_S
+        self._forget(place for place, (since_s, _) in self._kept.items() if since_s <= ended_s)
+
+    def close_of(self, concerned: bytes, *, erased: bool = False) -> None:
+        """See `Follower`."""
+        self._forget(place for place in self._kept if concerned in (place[0][0], place[1]))
+
+    def close_others(self) -> None:
+        """See `Follower`."""
+        self._kept.clear()
+
+    def _forget(self, places: Iterable[_Place]) -> None:
+        for place in list(places):
+            del self._kept[place]
+
+
+async def _consulted(asker: Asker, patient: bytes) -> Found:
+    session = asker.session
+    credential = None
+    if (await session.identity_of(session.identity)).kind != identity.PATIENT:
+        credential = await credentials.auditor_of(session, session.identity)
+    found = await disclosures.consult(session, patient, credential)
+    return await asyncio.to_thread(_arranged, found)
+
+
+def _arranged(found: Accounting) -> Found:
+    """The lines that may be seen, as resources. Heavy for a long accounting."""
+    entries, lines = [], {}
+    for one in found.entries:
+        if one.line is not None:
+            entries.append(_entry(found, one, one.line))
+            lines[one.digest.hex()] = one.line
+    until_ms = found.time_ms + CONSULTATION_WINDOW_MS
+    return Found(found, OpenChart(found.patient, entries, until_ms), lines)
+
+
+def _entry(found: Accounting, numbered: Numbered, line: Line) -> Entry:
+    """A line as the endpoint serves it: it refers to the patient, and its receipt is one request away."""
+    event: dict[str, Any] = audit_event(numbered, line, found)
+    about = event["entity"][0]
+    about["what"]["reference"] = f"Patient/{found.patient.hex()}"
+    for detail in about["detail"]:
+        if detail["type"] == "receipt":
+            detail["valueString"] = f"{TYPE}/{event['id']}/$receipt"
+    return Entry(TYPE, event["id"], "1", event, b"", b"", b"", line.time_ms)

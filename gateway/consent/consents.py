@@ -1,0 +1,118 @@
+"""A patient's consents in force, as far as they let the asker read: what else the patient decided is not theirs.
+
+Conditions are sealed to the patient and the custodians, and the names of sensitive classes only the patient knows.
+Where a consent has either, the endpoint serves its outline, and says with a modifier that it may permit less.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+import msgspec
+
+from consilium.client.operations.identity.teams import members_teams
+from consilium.client.operations.network.history import consents_of
+from consilium.client.operations.records.records import general_compartment
+from consilium.client.session import Session
+from consilium.client.wallet.classes import CLASS_MAP_VERSION, ClassEntry, ClassMap
+from consilium.contracts.access.consent import CONSENTS, PERMIT, Consent, Provision
+from consilium.contracts.kernel.classes import GENERAL
+from consilium.gateway.charts.chart import Entry, OpenChart
+from consilium.gateway.consent.actors import called
+from consilium.gateway.consent.drafts import Drafts, as_resource
+from consilium.gateway.consent.fhir_export import write_consent
+from consilium.gateway.consent.fhir_import import Draft, Known
+from consilium.gateway.consent.terminology import ConsentRefused
+from consilium.gateway.core.requester import Asker
+from consilium.ledger.errors import Refused
+
+PREFIX: Final = "granted-"
+"""Begins the id of a consent of the ledger."""
+OUTLINE: Final = "urn:consilium:outline"
+"""The modifier extension that says: conditions or classes that only the patient can open may narrow this."""
+
+
+class Consents:
+    """Implements `chart.Charts` for Consents: those that let the asker read, and those that wait for a signature."""
+
+    def __init__(self, proposals: Drafts) -> None:
+        self._proposals = proposals
+
+    async def open(self, asker: Asker, patient: bytes) -> OpenChart:
+        """See `Charts`. Whoever is nobody's patient has none."""
+        if asker.patient not in (None, patient):
+            raise Refused("gateway.denied")
+        waiting = [as_resource(one) for one in await self._proposals.of(asker.session, patient)]
+        found = [*await in_force(asker.session, patient), *waiting]
+        entries = [Entry("Consent", one["id"], "1", one, b"", b"", b"", 0) for one in found]
+        return OpenChart(patient, entries, 0)
+
+    async def open_many(self, asker: Asker, patients: Sequence[bytes]) -> list[OpenChart]:
+        """See `Charts`."""
+        return [await self.open(asker, one) for one in patients]
+
+    def opened(self, asker: Asker) -> list[OpenChart]:
+        """See `Charts`: a search names its patient."""
+        return []
+
+
+async def in_force(session: Session, patient: bytes) -> list[dict[str, Any]]:
+    """The consents that let the session's person read, or their institution, or one of their teams, oldest first."""
+    me = await session.identity_of(session.identity)
+    own = {session.identity, *await members_teams(session, session.identity)}
+    if me.sponsor is not None:
+        own.add(me.sponsor)
+    is_patient = session.identity == patient
+    time_ms = await session.tip_ms()
+    found = []
+    for line in await consents_of(session.rpc, patient):
+        if line.patient != patient or line.standing(time_ms) != "active":
+            continue
+        held = await session.state(CONSENTS, line.consent)
+        if held is not None and (is_patient or _concerns(held, own)):
+            found.append(await _resource(session, line.consent, held))
+    return found
+
+
+async def find(session: Session, identifier: str, patient: bytes | None = None) -> dict[str, Any] | None:
+    """One of them by its id, where `patient` is None or whose it is."""
+    held = await session.state(CONSENTS, bytes.fromhex(identifier.removeprefix(PREFIX)))
+    if held is None or patient not in (None, held.patient):
+        return None
+    return next((one for one in await in_force(session, held.patient) if one["id"] == identifier), None)
+
+
+def _concerns(held: Consent, own: set[bytes]) -> bool:
+    root = held.provisions[0]
+    return root.effect == PERMIT and (root.actors is None or not own.isdisjoint(root.actors))
+
+
+async def _resource(session: Session, identifier: bytes, held: Consent) -> dict[str, Any]:
+    try:
+        written = await _written(session, held, held.provisions)
+    except ConsentRefused:
+        root = msgspec.structs.replace(held.provisions[0], compartments=None, conditional=False)
+        written = await _written(session, held, [root])
+        written["modifierExtension"] = [{"url": OUTLINE, "valueBoolean": True}]
+    return {**written, "id": PREFIX + identifier.hex()}
+
+
+async def _written(session: Session, held: Consent, provisions: Sequence[Provision]) -> dict[str, Any]:
+    """These provisions of a consent in FHIR. Raises ConsentRefused where they would read back as others."""
+    general, _, _ = await general_compartment(session, held.patient)
+    entries = (ClassEntry(general, GENERAL, bytes(32)),)
+    people = {await called(session, one): one for one in {held.patient, held.granted_by}}
+    parties = {await called(session, one): one for one in _actors(provisions)}
+    known = Known(
+        held.patient,
+        ClassMap(CLASS_MAP_VERSION, session.chain_id, held.patient, entries),
+        parties=parties,
+        patients=people,
+    )
+    draft = Draft(held.patient, held.granted_by, tuple(provisions), (), transferable=held.transferable)
+    return write_consent(draft, known, held.granted_ms)
+
+
+def _actors(provisions: Sequence[Provision]) -> set[bytes]:
+    return {actor for one in provisions for actor in one.actors or []}

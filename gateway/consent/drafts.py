@@ -1,0 +1,215 @@
+"""Consents that an application proposes, and that wait for the patient's signature.
+
+What is proposed is read as it will be when the patient signs, so that whoever proposes hears at once of what the ledger
+cannot hold. Then it is a file: the hospital's desk gives it to the patient, whose wallet grants it with
+`consilium consent import`. It names everybody by the ledger's ids, so the wallet needs no further names.
+
+Which compartment has which class, only the patient knows: here a map of invented compartments stands in for it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import time
+from collections.abc import Callable
+from html import escape
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from consilium.client.crypto.envelope import reference_tag
+from consilium.client.session import Session, new_id
+from consilium.client.wallet.classes import CLASS_MAP_VERSION, ClassEntry, ClassMap
+from consilium.client.wallet.did_document import IDENTITY_SYSTEM
+from consilium.contracts.kernel.classes import CLASSES
+from consilium.contracts.kernel.operation import ID_BYTES
+from consilium.contracts.kernel.settings import DEFAULTS, SETTINGS
+from consilium.contracts.people.identity import IDENTITIES
+from consilium.contracts.people.teams import TEAMS
+from consilium.gateway.consent.actors import identities_in, references_in
+from consilium.gateway.consent.description import sentences
+from consilium.gateway.consent.fhir_import import DEFAULT_PURPOSES, Known, read_consent
+from consilium.gateway.consent.intake import CONSENT_BYTES_MAX
+from consilium.gateway.consent.terminology import ConsentRefused
+from consilium.gateway.consent.variants import consent_from_json
+from consilium.ledger.errors import Refused
+from consilium.runtime.files import SECRET_MODE, names_in, read_bounded, write_atomically
+
+DRAFTS_MAX: Final = 10_000
+DRAFTS_PER_PATIENT_MAX: Final = 16
+DRAFT_LIFE_S: Final = 30 * 86_400
+"""So long a proposal waits."""
+PREFIX: Final = "proposed-"
+"""Begins the id of a Consent that nobody has signed, so that it is never taken for another."""
+WAITING: Final = ("active", "draft", "proposed")
+"""Statuses in which applications post what is still to be signed."""
+
+_NAME: Final = re.compile(r"([0-9a-f]{32})\.([0-9a-f]{32})\.json")
+
+
+class Proposed(NamedTuple):
+    """A Consent that waits. `file` is what the patient signs, `says` the same in sentences."""
+
+    id: str
+    patient: bytes
+    file: bytes
+    says: tuple[str, ...]
+    made_s: float
+
+
+class Drafts:
+    """The proposals in one folder, a file each. `clock_s` gives the wall time in seconds, as the file system does."""
+
+    def __init__(self, folder: Path, clock_s: Callable[[], float] = time.time) -> None:
+        self._folder = folder
+        self._clock_s = clock_s
+
+    async def propose(self, session: Session, raw: bytes, base: str = "") -> Proposed:
+        """Keep what an application posted. `base` is the endpoint's address, which references may begin with.
+
+        Raises Refused `consent.*` for what the ledger could not hold, `identity.unknown` where it names somebody who is
+        not enrolled, `gateway.drafts_full`.
+        """
+        if len(raw) > CONSENT_BYTES_MAX:
+            raise Refused("bundle.oversized", f"{len(raw)} bytes; the limit is {CONSENT_BYTES_MAX}")
+        resource = _to_sign(consent_from_json(raw), base)
+        patient, says = await _read(session, resource)
+        file = msgspec.json.format(msgspec.json.encode(resource), indent=1) + b"\n"
+        identifier = new_id()
+        await asyncio.to_thread(self._keep, patient, identifier, file)
+        return Proposed(PREFIX + identifier.hex(), patient, file, says, self._clock_s())
+
+    async def find(self, session: Session, identifier: str) -> Proposed | None:
+        """A proposal by the id of its Consent, or None where it is over or never was."""
+        found = await asyncio.to_thread(self._places)
+        place = found.get(identifier.removeprefix(PREFIX))
+        return None if place is None else await self._load(session, place)
+
+    async def of(self, session: Session, patient: bytes) -> list[Proposed]:
+        """All that wait for a patient, oldest first."""
+        places = (await asyncio.to_thread(self._places)).values()
+        own = [place for place in places if place.name.startswith(patient.hex())]
+        found = [await self._load(session, place) for place in own]
+        return sorted((one for one in found if one is not None), key=lambda one: (one.made_s, one.id))
+
+    def waiting(self) -> dict[str, bytes]:
+        """Whose signature each proposal waits for, by id without PREFIX. Blocks for the disk."""
+        return {one: bytes.fromhex(place.name.partition(".")[0]) for one, place in self._places().items()}
+
+    async def withdraw(self, identifier: str) -> None:
+        """Take a proposal back; a file that was given away stays what it is."""
+        place = (await asyncio.to_thread(self._places)).get(identifier.removeprefix(PREFIX))
+        if place is not None:
+            await asyncio.to_thread(place.unlink, missing_ok=True)
+
+    async def _load(self, session: Session, place: Path) -> Proposed | None:
+        matched = _NAME.fullmatch(place.name)
+        if matched is None:
+            return None
+        try:
+            raw = await asyncio.to_thread(read_bounded, place, 2 * CONSENT_BYTES_MAX)
+            made_s = (await asyncio.to_thread(place.stat)).st_mtime
+            patient, says = await _read(session, consent_from_json(raw))
+        except (
+            ConsentRefused,
+            FileNotFoundError,
+        ):  # it ended before anybody signed, or was withdrawn meanwhile
+            return None
+        return Proposed(PREFIX + matched[2], patient, raw, says, made_s)
+
+    def _keep(self, patient: bytes, identifier: bytes, file: bytes) -> None:
+        self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        places = self._places().values()
+        own = sum(place.name.startswith(patient.hex()) for place in places)
+        if len(places) >= DRAFTS_MAX or own >= DRAFTS_PER_PATIENT_MAX:
+            raise Refused("gateway.drafts_full", f"{DRAFTS_PER_PATIENT_MAX} a patient, {DRAFTS_MAX} in all")
+        write_atomically(self._folder / f"{patient.hex()}.{identifier.hex()}.json", file, SECRET_MODE)
+
+    def _places(self) -> dict[str, Path]:
+        """Where each proposal is, by id; those that waited too long are removed."""
+        if not self._folder.is_dir():
+            return {}
+        found = {}
+        for name in names_in(self._folder):
+            matched, place = _NAME.fullmatch(name), self._folder / name
+            if matched is None:
+                continue
+            try:
+                is_over = place.stat().st_mtime + DRAFT_LIFE_S < self._clock_s()
+            except FileNotFoundError:
+                continue
+            if is_over:
+                place.unlink(missing_ok=True)
+            else:
+                found[matched[2]] = place
+        return found
+
+
+def as_resource(one: Proposed) -> dict[str, Any]:
+    """A proposal as the endpoint serves it: `proposed`, with what it says in words."""
+    told = "".join(f"<p>{escape(sentence)}</p>" for sentence in one.says)
+    return {
+        **msgspec.json.decode(one.file, type=dict[str, Any]),
+        "id": one.id,
+        "status": "proposed",
+        "text": {"status": "generated", "div": f'<div xmlns="http://www.w3.org/1999/xhtml">{told}</div>'},
+    }
+
+
+def _to_sign(resource: dict[str, Any], base: str) -> dict[str, Any]:
+    """What the patient signs: in force from then on, and with names that hold outside of this endpoint."""
+    if resource.get("status") not in WAITING:
+        raise ConsentRefused("Consent.status", f"{resource.get('status')!r}: propose it as `proposed`")
+    named = _named(resource, base.rstrip("/") + "/" if base else "")
+    return {
+        **{name: value for name, value in named.items() if name not in ("id", "meta")},
+        "status": "active",
+    }
+
+
+def _named(value: Any, base: str) -> Any:
+    """With references by the ledger's ids, where they were given as an address or an identifier."""
+    if isinstance(value, list):
+        return [_named(one, base) for one in value]
+    if not isinstance(value, dict):
+        return value
+    found = {name: _named(one, base) for name, one in value.items()}
+    reference, known = found.get("reference"), found.get("identifier")
+    if isinstance(reference, str):
+        found["reference"] = reference.removeprefix(base)
+    elif isinstance(known, dict) and known.get("system") == IDENTITY_SYSTEM and "type" in found:
+        found["reference"] = f"{found['type']}/{known.get('value')}"
+    return found
+
+
+async def _read(session: Session, resource: dict[str, Any]) -> tuple[bytes, tuple[str, ...]]:
+    """Whose consent it would be, and what it would say."""
+    named = identities_in(resource)
+    about = resource.get("patient")
+    reference = about.get("reference") if isinstance(about, dict) else None
+    patient = named.get(str(reference))
+    if patient is None:
+        raise ConsentRefused("Consent.patient", f"{str(reference)[:100]} is no patient of the ledger")
+    settled = await session.state(SETTINGS) or DEFAULTS
+    class_map = _stand_in(session.chain_id, patient)
+    known = Known(
+        patient=patient,
+        class_map=class_map,
+        parties=named,
+        patients=named,
+        default_purposes={**DEFAULT_PURPOSES, "patient-privacy": tuple(settled.policy_purposes)},
+    )
+    draft = read_consent(resource, known, await session.tip_ms())
+    actors = [actor for one in draft.provisions for actor in one.actors or []]
+    for one in dict.fromkeys((patient, draft.performer, *actors)):
+        if await session.state(IDENTITIES, one) is None and await session.state(TEAMS, one) is None:
+            raise Refused("identity.unknown", one.hex())
+    references = {reference_tag(one): one for one in references_in(resource)}
+    return patient, (*sentences(draft, class_map, references), *draft.notes)
+
+
+def _stand_in(chain_id: bytes, patient: bytes) -> ClassMap:
+    entries = tuple(ClassEntry(code.to_bytes(ID_BYTES, "big"), code, bytes(32)) for code in CLASSES)
+    return ClassMap(CLASS_MAP_VERSION, chain_id, patient, entries)

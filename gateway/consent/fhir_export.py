@@ -1,0 +1,196 @@
+"""FHIR R4 Consent out: a consent of the ledger as a resource that reads back as the same.
+
+What HL7 has no word for is written with systems of this project's: the general class, the institution that recorded,
+and the tags of references, since conditions do not know the references themselves. What is written is read once more:
+where that would be another consent, it is refused, and nothing is left out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from typing import Any, Final
+
+from consilium.client.wallet.did_document import IDENTITY_SYSTEM
+from consilium.contracts.access.consent import Provision
+from consilium.contracts.kernel.classes import GENERAL, NAMES
+from consilium.contracts.kernel.conditions import (
+    CONFIDENTIALITY,
+    Condition,
+)
+from consilium.gateway.consent.fhir_import import Draft, Known, read_consent
+from consilium.gateway.consent.terminology import (
+    ACT_REASON,
+    BASE_RULES,
+    EVERY_CLASS,
+    PARTICIPATION,
+    POLICY_RULE,
+    RECORD_CLASS,
+    RECORD_LABEL,
+    REFERENCE_TAG,
+    RESOURCE_TYPES,
+    SCOPE,
+    TRANSFERABLE,
+    ConsentRefused,
+)
+from consilium.ingest.classification.table import Table, network_table
+
+CATEGORY: Final = {"coding": [{"system": "http://loinc.org", "code": "59284-0"}]}
+PATH: Final = "Consent.provision"
+
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_WITHOUT_END_MS: Final = 253_370_764_800_000
+"""The year 9999, which means without end."""
+
+_Json = dict[str, Any]
+
+
+def write_consent(draft: Draft, known: Known, time_ms: int, table: Table | None = None) -> _Json:
+    """The resource. `time_ms` is when it was granted.
+
+    Raises ConsentRefused where a name is not known here, and where it would not read back as the same.
+    """
+    table = table or network_table()
+    conditions = {condition.provision: condition for condition in draft.conditions}
+    root, *below = draft.provisions
+    written = _written(root, conditions.get(0), known, table)
+    open_: list[tuple[int, _Json]] = [(0, written)]
+    for place, provision in enumerate(below, start=1):
+        # Flat with depths: an exception belongs to the newest provision above it. All conditions are its own.
+        parents = [value for depth, value in open_ if depth < provision.depth]
+        value = _written(provision, conditions.get(place), known, table)
+        parents[-1].setdefault("provision", []).append(value)
+        open_.append((provision.depth, value))
+    patient = _name(known.patients, draft.patient, "Consent.patient")
+    performer = _name(known.patients, draft.performer, "Consent.performer")
+    resource = {
+        "resourceType": "Consent",
+        "status": "active",
+        "scope": {"coding": [{"system": SCOPE, "code": "patient-privacy"}]},
+        "category": [CATEGORY],
+        "patient": {"reference": patient},
+        "dateTime": _instant(time_ms),
+        "performer": [{"reference": performer}],
+        **_policy(known, root),
+        "provision": written,
+    }
+    if draft.transferable:
+        resource["extension"] = [{"url": TRANSFERABLE, "valueBoolean": True}]
+    again = read_consent(resource, replace(known, zone=UTC), 0, table)
+    if (again.provisions, again.conditions) != (tuple(draft.provisions), tuple(draft.conditions)):
+        raise ConsentRefused(
+            PATH, "has conditions for which FHIR has no word: the file would say something else"
+        )
+    return resource
+
+
+def _policy(known: Known, root: Provision) -> _Json:
+    """A Consent must name a policy or a rule (ppc-1)."""
+    if known.policies:
+        return {"policy": [{"uri": min(known.policies)}]}
+    code = next(code for code, effect in BASE_RULES.items() if effect == root.effect)
+    return {"policyRule": {"coding": [{"system": POLICY_RULE, "code": code}]}}
+
+
+def _written(provision: Provision, condition: Condition | None, known: Known, table: Table) -> _Json:
+    period = {"start": _instant(provision.not_before)}
+    if provision.not_after < _WITHOUT_END_MS:
+        period["end"] = _last(provision.not_after)
+    value: _Json = {"type": provision.effect, "period": period}
+    if provision.actors is not None:
+        role = {"coding": [{"system": PARTICIPATION, "code": "IRCP"}]}
+        value["actor"] = [
+            {"role": role, "reference": {"reference": _name(known.parties, actor, f"{PATH}.actor")}}
+            for actor in provision.actors
+        ]
+    if provision.purposes is not None:
+        value["purpose"] = [{"system": ACT_REASON, "code": code} for code in provision.purposes]
+    labels = _labels(provision, condition, known, table)
+    if labels:
+        value["securityLabel"] = labels
+    if condition is not None:
+        _conditions(value, condition)
+    return value
+
+
+def _labels(
+    provision: Provision, condition: Condition | None, known: Known, table: Table
+) -> list[dict[str, str]]:
+    level = None
+    if condition is not None:
+        level = condition.level_max if provision.effect == "permit" else condition.level_min
+    found = [
+        {"system": RECORD_LABEL, "code": one}
+        for one in (condition.labels or [] if condition is not None else [])
+    ]
+    if level is not None:
+        found.append({"system": table.confidentiality_system, "code": CONFIDENTIALITY[level]})
+        if provision.effect == "permit" and provision.compartments == [known.class_map.compartment(GENERAL)]:
+            return found  # what is confidential at most normally lies there, as readers know
+    if provision.compartments is None and (found or provision.depth):
+        found.append({"system": RECORD_CLASS, "code": EVERY_CLASS})
+    return [*found, *(_label(one, known, table) for one in provision.compartments or [])]
+
+
+def _label(compartment: bytes, known: Known, table: Table) -> dict[str, str]:
+    """The label that means the whole class of a compartment, and no other class."""
+    code = known.class_map.class_of(compartment)
+    if code is None:
+        raise ConsentRefused(f"{PATH}.securityLabel", f"the class of {compartment.hex()} is not known here")
+    for label in sorted(table.whole_class):
+        if table.classes_of_label(label) == frozenset((code,)):
+            return {"system": table.sensitivity_system, "code": label}
+    return {"system": RECORD_CLASS, "code": NAMES[code]}
+
+
+def _conditions(value: _Json, condition: Condition) -> None:
+    data = [
+        {"meaning": meaning, "reference": {"identifier": {"system": system, "value": one.hex()}}}
+        for meaning, system, ids in (
+            ("instance", REFERENCE_TAG, condition.instances),
+            ("authoredby", REFERENCE_TAG, condition.authors),
+            ("dependents", REFERENCE_TAG, condition.related),
+            ("authoredby", IDENTITY_SYSTEM, condition.institutions),
+        )
+        for one in ids or []
+    ]
+    if data:
+        value["data"] = data
+    if condition.resource_types is not None:
+        value["class"] = [{"system": RESOURCE_TYPES, "code": code} for code in condition.resource_types]
+    period = {}
+    if condition.period_start_ms is not None:
+        period["start"] = _instant(condition.period_start_ms)
+    if condition.period_end_ms is not None:
+        period["end"] = _last(condition.period_end_ms)
+    if period:
+        value["dataPeriod"] = period
+
+
+def _name(names: Mapping[str, bytes], identifier: bytes, path: str) -> str:
+    found: Sequence[str] = sorted(name for name, one in names.items() if one == identifier)
+    if not found:
+        raise ConsentRefused(path, f"{identifier.hex()} has no name here; the original says it")
+    return found[0]
+
+
+def _last(end_ms: int) -> str:
+    """The last time before an end: a whole second where the end is one, else a millisecond, for either stands for all
+    of it."""
+    return (
+        _written_time(end_ms - 1_000, "seconds")
+        if end_ms % 1_000 == 0
+        else _written_time(end_ms - 1, "milliseconds")
+    )
+
+
+def _instant(time_ms: int) -> str:
+    return _written_time(time_ms, "milliseconds" if time_ms % 1_000 else "seconds")
+
+
+def _written_time(time_ms: int, precision: str) -> str:
+    try:
+        return (_EPOCH + timedelta(milliseconds=time_ms)).isoformat(timespec=precision)
+    except OverflowError:
+        raise ConsentRefused(f"{PATH}.period", "lies outside the years that FHIR can write") from None

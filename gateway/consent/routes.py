@@ -1,0 +1,146 @@
+"""Consents, accountings and emergencies over HTTP.
+
+    POST   Consent                           propose one; it waits for the patient's signature
+    GET    Consent?patient=…                 what lets you read, and what is proposed
+    GET    Consent/proposed-…/$to-sign       the file for `consilium consent import`
+    GET    AuditEvent?patient=…              who asked for the patient's records, and who received them
+    GET    AuditEvent/…/$receipt             the proof of one line
+    GET    AuditEvent/$proof?patient=…       the proof of all lines: none is missing
+    POST   Patient/…/$break-the-glass        an emergency, for two persons to sign
+
+Both are searched as charts are: `search` is handed what the ledger says in their place.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from aiohttp import hdrs, web
+
+from consilium.gateway.consent import accounting, consents, drafts, emergency
+from consilium.gateway.consent.accounting import KEPT_S, Accountings
+from consilium.gateway.consent.consents import Consents
+from consilium.gateway.consent.drafts import Drafts
+from consilium.gateway.core.capability import Served
+from consilium.gateway.core.requester import Asker
+from consilium.gateway.rest.addresses import ROOT, base_of, patient_of
+from consilium.gateway.rest.authentication import Askers, require_scope, who_asks
+from consilium.gateway.rest.responses import JSON, answer, attachment, body_of, read_resource
+from consilium.gateway.search import routes as searching
+from consilium.ledger.errors import Refused
+
+_OPERATION: Final = "urn:consilium:operation:"
+
+SERVED: Final = Served(
+    interactions={"Consent": ("create", "delete")},
+    operations={
+        "Consent": {"to-sign": f"{_OPERATION}to-sign"},
+        "AuditEvent": {"receipt": f"{_OPERATION}receipt", "proof": f"{_OPERATION}proof"},
+        "Patient": {"break-the-glass": f"{_OPERATION}break-the-glass"},
+    },
+)
+
+
+def routes(askers: Askers, proposals: Drafts, accountings: Accountings) -> list[web.RouteDef]:
+    """All of these; they come before what reads and searches any type."""
+    served = _Decisions(askers, proposals, accountings)
+    proposed, granted = f"{drafts.PREFIX}[0-9a-f]{{32}}", f"{consents.PREFIX}[0-9a-f]{{32}}"
+    event = ROOT + "/AuditEvent/{id:[0-9a-f]{64}}"
+    return [
+        web.post(f"{ROOT}/Consent", served.propose),
+        web.get(f"{ROOT}/Consent/{{id:{proposed}}}", served.read_proposal),
+        web.delete(f"{ROOT}/Consent/{{id:{proposed}}}", served.withdraw),
+        web.get(f"{ROOT}/Consent/{{id:{proposed}}}/$to-sign", served.to_sign),
+        web.get(f"{ROOT}/Consent/{{id:{granted}}}", served.read_consent),
+        *searching.routes(askers, Consents(proposals), only="Consent"),
+        web.get(f"{ROOT}/AuditEvent/$proof", served.proof),
+        web.get(event, served.read_event),
+        web.get(f"{event}/$receipt", served.receipt),
+        *searching.routes(askers, accountings, only=accounting.TYPE),
+        web.post(f"{ROOT}/Patient/{{id:[0-9a-f]{{32}}}}/$break-the-glass", served.break_the_glass),
+    ]
+
+
+class _Decisions:
+    def __init__(self, askers: Askers, proposals: Drafts, accountings: Accountings) -> None:
+        self._askers = askers
+        self._drafts = proposals
+        self._accountings = accountings
+
+    # --- consents ---
+
+    async def propose(self, request: web.Request) -> web.StreamResponse:
+        asker = await self._who(request, "c", "Consent")
+        await read_resource(request)
+        found = await self._drafts.propose(asker.session, await body_of(request), base_of(request))
+        if asker.patient not in (None, found.patient):
+            await self._drafts.withdraw(found.id)
+            raise Refused("gateway.denied")
+        place = f"{base_of(request)}/Consent/{found.id}"
+        return await answer(request, drafts.as_resource(found), status=201, headers={hdrs.LOCATION: place})
+
+    async def read_proposal(self, request: web.Request) -> web.StreamResponse:
+        return await answer(request, drafts.as_resource(await self._proposal(request, "r")))
+
+    async def to_sign(self, request: web.Request) -> web.StreamResponse:
+        found = await self._proposal(request, "r")
+        return attachment(found.file, JSON, f"consent-{found.id}.json")
+
+    async def withdraw(self, request: web.Request) -> web.StreamResponse:
+        await self._drafts.withdraw((await self._proposal(request, "d")).id)
+        return web.Response(status=204)
+
+    async def _proposal(self, request: web.Request, interaction: str) -> drafts.Proposed:
+        asker = await self._who(request, interaction, "Consent")
+        found = await self._drafts.find(asker.session, request.match_info["id"])
+        if found is None or asker.patient not in (None, found.patient):
+            raise Refused("gateway.not_found", "no such proposal waits for a signature")
+        return found
+
+    async def read_consent(self, request: web.Request) -> web.StreamResponse:
+        asker = await self._who(request, "r", "Consent")
+        found = await consents.find(asker.session, request.match_info["id"], asker.patient)
+        if found is None:
+            raise Refused("gateway.not_found", "no such consent lets you read")
+        return await answer(request, found)
+
+    # --- who read ---
+
+    async def read_event(self, request: web.Request) -> web.StreamResponse:
+        asker = await self._who(request, "r", accounting.TYPE)
+        if (found := self._accountings.find(asker, request.match_info["id"])) is None:
+            raise _forgotten()
+        return await answer(request, found[0].resource)
+
+    async def receipt(self, request: web.Request) -> web.StreamResponse:
+        asker = await self._who(request, "r", accounting.TYPE)
+        if (found := self._accountings.find(asker, request.match_info["id"])) is None:
+            raise _forgotten()
+        transaction = found[1].transaction
+        raw = await asker.session.rpc.verdict_receipt(transaction)
+        return attachment(raw, "application/octet-stream", f"{transaction.hex()}.receipt")
+
+    async def proof(self, request: web.Request) -> web.StreamResponse:
+        asker = await self._who(request, "s", accounting.TYPE)
+        patient = patient_of(request.query.get("patient", "").removeprefix("Patient/"))
+        found = await self._accountings.ask(asker, patient, within_s=KEPT_S)
+        return attachment(found.accounting.to_json(), "application/json", "accounting.proof.json")
+
+    # --- emergencies ---
+
+    async def break_the_glass(self, request: web.Request) -> web.StreamResponse:
+        asker = await self._who(request, "r", "Patient")
+        patient = patient_of(request.match_info["id"])
+        if asker.patient not in (None, patient):
+            raise Refused("gateway.denied")
+        parameters = await read_resource(request)
+        return await answer(request, await emergency.declaration(asker, patient, parameters))
+
+    async def _who(self, request: web.Request, interaction: str, resource_type: str) -> Asker:
+        asker = await who_asks(request, self._askers)
+        require_scope(asker, interaction, resource_type)
+        return asker
+
+
+def _forgotten() -> Refused:
+    return Refused("gateway.not_found", "search for AuditEvents by patient first: they are kept for minutes")

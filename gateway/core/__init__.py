@@ -1,0 +1,1 @@
+"""Types and settings that all parts of the FHIR endpoint share."""

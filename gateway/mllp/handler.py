@@ -1,0 +1,158 @@
+"""From a frame to its answer: what is in it goes on the road, and is *accepted* once the road has it on disk.
+
+A sender that heard no answer sends the message again, with the number that it had (MSH-10). Then it is the same
+delivery, and has the same answer. Some senders begin to count anew each day: another message under an old number is
+another one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import json
+from collections.abc import Callable
+from typing import Final
+
+import structlog
+
+from consilium.gateway.mllp import acknowledgements
+from consilium.gateway.mllp.changes import Changed, Changes
+from consilium.gateway.mllp.frames import Frame, framed
+from consilium.gateway.mllp.header import Header, header_of
+from consilium.gateway.mllp.message_store import Standing
+from consilium.gateway.mllp.record_ids import Names
+from consilium.ingest.queue.api import Delivery, Road
+from consilium.ingest.readers.hl7v2.framing import Message, messages
+from consilium.ingest.readers.hl7v2.survey import Trailers
+from consilium.ingest.readers.reader import Claim
+from consilium.ingest.validation.problems import refuse
+from consilium.ledger.crypto import Tag
+from consilium.ledger.errors import Refused
+from consilium.runtime.logging.throttle import LogThrottle
+
+BATCH_MESSAGES_MAX: Final = 10_000
+REFUSALS_SAID: Final = 20
+"""Of one sender for one cause, before the log has them ever less often."""
+SOURCE: Final = "hl7v2"
+"""One for all senders: the systems of a hospital speak of the same patients."""
+_LOCKS: Final = 64
+_KEY: Final = Tag("consilium/messages-delivery/1")
+_UNKNOWN: Final = "receiving.unknown_patient"
+_BATCHES: Final = frozenset({b"BHS", b"FHS"})
+_log: Final = structlog.get_logger("gateway")
+
+
+class Taking:
+    """See the module. `tell` learns what messages claim of two patients: no message changes that by itself.
+    It may block."""
+
+    def __init__(
+        self,
+        road: Road,
+        names: Names,
+        standing: Standing,
+        clock_ms: Callable[[], int],
+        tell: Callable[[Claim], None],
+    ) -> None:
+        self._road = road
+        self._standing = standing
+        self._changes = Changes(names, standing)
+        self._clock_ms = clock_ms
+        self._tell = tell
+        self._throttle = LogThrottle(at_once=REFUSALS_SAID)
+        self._locks = [asyncio.Lock() for _ in range(_LOCKS)]
+        """What was said before of a patient is compared with what is said: by one message at a time."""
+
+    async def answer(self, frame: Frame) -> bytes:
+        """Take what is in a frame. Returns the answers, in frames; empty where the sender wants none."""
+        if frame.is_cut:
+            refusal = Refused("mllp.unfinished")
+            return framed(acknowledgements.refused(header_of(frame.content) or Header(), refusal))
+        found = await asyncio.to_thread(_messages, frame.content)
+        if isinstance(found, Refused):
+            return framed(acknowledgements.refused(header_of(frame.content) or Header(), found))
+        trailers = Trailers()
+        for message in found:
+            trailers.add(message)
+        faults = trailers.faults()
+        said = [await self._one(message, refuse(faults) if faults else None) for message in found]
+        said = [one for one in said if one]
+        if said and any(one[:3] in _BATCHES for message in found for one in message.around):
+            return framed(acknowledgements.batch(said))
+        return b"".join(map(framed, said))
+
+    async def _one(self, message: Message, fault: Refused | None) -> bytes:
+        header = header_of(message.segments[0]) if message.segments else None
+        if header is None:
+            return acknowledgements.refused(Header(), Refused("bundle.bad_message"))
+        if header.is_answer:
+            return b""
+        try:
+            if fault is not None:
+                raise fault
+            header.require_taken()
+            await self._take(message, _key(message, header))
+        except Refused as refusal:
+            self._say(refusal.code, header)
+            return acknowledgements.refused(header, refusal)
+        return acknowledgements.accepted(header)
+
+    def _say(self, code: str, header: Header) -> None:
+        sender = header.text(4) or header.text(3)
+        if (unsaid := self._throttle.due((code, sender))) is not None:
+            kind, number = header.text(9), header.text(10)
+            _log.warning("mllp.refused", code=code, sender=sender, kind=kind, number=number, unsaid=unsaid)
+
+    async def _take(self, message: Message, key: bytes) -> None:
+        """Raises Refused."""
+        if await self._road.standing(key) is not None:
+            await asyncio.to_thread(
+                self._standing.finish, key
+            )  # whoever took it in may have been killed then
+            return
+        persons = [one.split(message.segments[0][3:4])[3:4] for one in message.segments if one[:3] == b"PID"]
+        async with self._locks[hash(str(persons)) % _LOCKS]:
+            changed = await asyncio.to_thread(self._changes.of, message, self._clock_ms())
+            begun = await asyncio.to_thread(self._standing.begin, key, changed.said, changed.over)
+            try:
+                await self._deliver(key, changed)
+            except Refused:
+                await asyncio.to_thread(self._standing.undo, key, begun)
+                raise
+            await asyncio.to_thread(self._settle, key, changed)
+        for claim in changed.claims:
+            await asyncio.to_thread(self._tell, claim)
+
+    async def _deliver(self, key: bytes, changed: Changed) -> None:
+        changes = (changed.patient, *changed.changes) if changed.is_told else tuple(changed.changes)
+        try:
+            if changes:
+                await self._road.take(Delivery(key, SOURCE, changes))
+        except Refused as refusal:
+            if refusal.code != _UNKNOWN or changed.is_told:
+                raise
+            await self._road.take(Delivery(key, SOURCE, (changed.patient, *changes)))
+
+    def _settle(self, key: bytes, changed: Changed) -> None:
+        self._standing.finish(key)
+        if changed.traits is not None:
+            self._standing.describe(changed.patient.reference, changed.traits)
+
+
+def _messages(content: bytes) -> list[Message] | Refused:
+    """The messages of a frame; why there are none."""
+    found = []
+    try:
+        for message in messages(io.BytesIO(content)):
+            found.append(message)
+            if len(found) > BATCH_MESSAGES_MAX:
+                raise Refused("bundle.oversized", f"more than {BATCH_MESSAGES_MAX} messages in a batch")
+    except Refused as refusal:
+        return refusal
+    return found
+
+
+def _key(message: Message, header: Header) -> bytes:
+    """Of a delivery. MSH-7 does not belong to it: some senders write it anew when they send a message again."""
+    said = [header.raw(number).hex() for number in (3, 4, 9, 10)]
+    return _KEY.digest(json.dumps([said, [one.hex() for one in message.segments[1:]]]).encode())

@@ -1,0 +1,219 @@
+"""The port for HL7 v2 messages: connections that stay open for days, each with its messages one after the other.
+
+A message is answered before the next one of its connection is looked at, so their order stays. Where there is no place
+for a newcomer, whoever has been silent for longest goes: a firewall that forgets connections leaves dead ones behind.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket as sockets
+import ssl
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+import structlog
+
+from consilium.gateway.mllp import acknowledgements
+from consilium.gateway.mllp.frames import END, Frame, Frames, framed
+from consilium.gateway.mllp.header import header_of
+from consilium.gateway.mllp.settings import Network, may_send
+from consilium.ledger.errors import Refused
+from consilium.runtime.logging.throttle import LogThrottle
+from consilium.runtime.net.abort import cut
+from consilium.runtime.net.listener import Door
+
+CONNECTIONS_MAX: Final = 128
+FRAME_TIMEOUT_S: Final = 120.0
+"""A message that has begun must have come whole by then."""
+HANDSHAKE_TIMEOUT_S: Final = 10.0
+ANSWER_TIMEOUT_S: Final = 30.0
+"""So long a sender may take to read an answer."""
+CHUNK_BYTES: Final = 64 * 1024
+LARGE_BYTES: Final = 1024 * 1024
+LARGE_AT_ONCE_MAX: Final = 4
+"""Messages beyond LARGE_BYTES are read by turns: memory holds a few of them."""
+LINGER_S: Final = 5.0
+"""So long what is left of a message that is too large is read and thrown away, so that its sender reads the answer."""
+KEEPALIVE: Final = ((sockets.SOL_SOCKET, sockets.SO_KEEPALIVE, 1),)
+
+_log: Final = structlog.get_logger("gateway")
+
+Answer = Callable[[Frame], Awaitable[bytes]]
+
+
+@dataclass(eq=False, slots=True)
+class _Connection:
+    host: str
+    raw: sockets.socket
+    heard_s: float = field(default_factory=time.monotonic)
+    is_busy: bool = False
+
+
+class Listener:
+    """Listens until it is closed. `tls` gives the certificate that is shown by now. Raises OSError where the port is
+    taken."""
+
+    def __init__(
+        self,
+        host: str,
+        port: int,
+        senders: Sequence[Network],
+        tls: Callable[[], ssl.SSLContext | None],
+        answer: Answer,
+    ) -> None:
+        self._senders = senders
+        self._tls = tls
+        self._answer = answer
+        self._door = Door("mllp", host, port)
+        self.port: int = self._door.port
+        self._open: dict[asyncio.Task[None], _Connection] = {}
+        self._large = asyncio.Semaphore(LARGE_AT_ONCE_MAX)
+        self._throttle = LogThrottle()
+        self._accepting = asyncio.create_task(self._door.run(self._let_in), name="mllp.accept")
+
+    async def close(self) -> None:
+        """Let nobody in any more, and end all connections. What was not answered is sent again."""
+        tasks = [self._accepting, *self._open]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        self._door.close()
+
+    def _let_in(self, raw: sockets.socket, host: str) -> None:
+        if not may_send(host, self._senders):
+            self._say("mllp.not_allowed", host)
+            raw.close()
+            return
+        if len(self._open) >= CONNECTIONS_MAX:
+            silent = [task for task, one in self._open.items() if not one.is_busy]
+            if not silent:
+                self._say("mllp.too_many_connections", host)
+                raw.close()
+                return
+            min(silent, key=lambda task: self._open[task].heard_s).cancel()
+        for option in KEEPALIVE:
+            raw.setsockopt(*option)
+        one = _Connection(host, raw)
+        task = asyncio.create_task(self._serve(one), name="mllp.connection")
+        self._open[task] = one
+        task.add_done_callback(self._closed)
+
+    def _closed(self, task: asyncio.Task[None]) -> None:
+        one = self._open.pop(task)
+        if one.raw.fileno() >= 0:
+            one.raw.close()
+        if not task.cancelled() and (error := task.exception()) is not None:
+            _log.error("mllp.failed", host=one.host, exc_info=error)
+
+    async def _serve(self, one: _Connection) -> None:
+        reader = asyncio.StreamReader(limit=CHUNK_BYTES)
+        protocol = asyncio.StreamReaderProtocol(reader)
+        transport: asyncio.Transport | None = None
+        try:
+            tls = self._tls()
+            limit = {} if tls is None else {"ssl_handshake_timeout": HANDSHAKE_TIMEOUT_S}
+            loop = asyncio.get_running_loop()
+            transport, _ = await loop.connect_accepted_socket(lambda: protocol, one.raw, ssl=tls, **limit)
+            writer = asyncio.StreamWriter(transport, protocol, reader, loop)
+            await _Conversation(one, reader, writer, self._answer, self._large).run()
+            transport.close()
+        except Refused as refusal:
+            self._say(refusal.code, one.host)
+            if transport is not None:
+                transport.close()
+        except (TimeoutError, OSError) as error:
+            _log.info("mllp.connection_lost", host=one.host, error=str(error) or type(error).__name__)
+        finally:
+            if transport is not None and not transport.is_closing():
+                cut(transport)
+
+    def _say(self, code: str, host: str) -> None:
+        if (unsaid := self._throttle.due((code, host))) is not None:
+            _log.warning(code, host=host, unsaid=unsaid)
+
+
+class _Conversation:
+    """What is said over one connection."""
+
+    def __init__(
+        self,
+        one: _Connection,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
+        answer: Answer,
+        large: asyncio.Semaphore,
+    ) -> None:
+        self._one = one
+        self._reader = reader
+        self._writer = writer
+        self._answer = answer
+        self._large = large
+        self._frames = Frames()
+
+    async def run(self) -> None:
+        """Until the sender ends it. Raises Refused `mllp.*` where it cannot go on, and TimeoutError where nobody reads
+        the answers."""
+        while True:
+            if self._frames.is_waiting:
+                async with contextlib.AsyncExitStack() as turn:
+                    await self._rest(turn)
+            elif chunk := await self._reader.read(CHUNK_BYTES):
+                await self._hear(chunk)
+            else:
+                return
+
+    async def _rest(self, turn: contextlib.AsyncExitStack) -> None:
+        """What is missing of a message that has begun."""
+        has_turn = False
+        until_s = time.monotonic() + FRAME_TIMEOUT_S
+        while True:
+            if self._frames.size > LARGE_BYTES and not has_turn:
+                waited_s = time.monotonic()
+                await turn.enter_async_context(self._large)
+                has_turn, until_s = True, until_s + time.monotonic() - waited_s
+            try:
+                async with asyncio.timeout(until_s - time.monotonic()):
+                    chunk = await self._reader.read(CHUNK_BYTES)
+            except TimeoutError:
+                raise await self._refused(Refused("mllp.unfinished")) from None
+            if not chunk:
+                raise Refused("mllp.unfinished")
+            if await self._hear(chunk):
+                return
+
+    async def _hear(self, chunk: bytes) -> int:
+        """Answer the messages that are whole. Returns how many there were."""
+        self._one.is_busy = True
+        count = 0
+        try:
+            for frame in self._frames.feed(chunk):
+                await self._say(await self._answer(frame))
+                count += 1
+        except Refused as refusal:
+            raise await self._refused(refusal) from None
+        finally:
+            self._one.is_busy = self._frames.is_waiting
+            self._one.heard_s = time.monotonic()
+        return count
+
+    async def _refused(self, refusal: Refused) -> Refused:
+        """Tell the sender why this is the end, where it said so much of its message that it can be answered."""
+        header = header_of(self._frames.begun)
+        if header is not None:
+            await self._say(framed(acknowledgements.refused(header, refusal)))
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(LINGER_S):
+                    while chunk := await self._reader.read(CHUNK_BYTES):
+                        if END in chunk:
+                            break
+        return refusal
+
+    async def _say(self, answer: bytes) -> None:
+        if answer:
+            self._writer.write(answer)
+            async with asyncio.timeout(ANSWER_TIMEOUT_S):
+                await self._writer.drain()

@@ -1,0 +1,56 @@
+"""What a message takes back without saying it of a single result: a visit, a document, parts of a list.
+
+Sources: HL7 v2.5.1 chapters 3 (A23), 6 (DG1-21), 9 (T09 to T11, TXA-13, TXA-19).
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from consilium.ingest.readers.hl7v2 import identity
+from consilium.ingest.readers.hl7v2.identity import About, Words
+from consilium.ingest.readers.hl7v2.messages import Read
+from consilium.ingest.validation.problems import Problem, refuse
+
+_VISIT_DELETED: Final = "A23"
+_DOCUMENT_CANCELLED: Final = "T11"
+_REPLACING: Final = frozenset({"T09", "T10"})
+_CANCELLED, _OBSOLETE = "CA", "OB"
+_LISTS: Final = ("AL1", "DG1")
+
+
+def ended(found: Read) -> dict[Words, bool]:
+    """Topics of which nothing stands any more, and whether that is because it was wrong. Raises Refused
+    `bundle.dangling_reference`."""
+    if found.kind == "ADT" and found.event == _VISIT_DELETED:
+        stay = _stay(found)
+        return dict.fromkeys((stay, ("diagnoses", *stay), ("measured", *stay)), True)
+    topics: dict[Words, bool] = {}
+    for txa in found.all("TXA")[:1] if found.kind == "MDM" else []:
+        said = txa.text(19).upper()
+        if found.event == _DOCUMENT_CANCELLED and not txa.text(12):
+            raise refuse([Problem("bundle.dangling_reference", "TXA-12", "it does not say which document")])
+        if found.event == _DOCUMENT_CANCELLED or said in (_CANCELLED, _OBSOLETE):
+            topics[identity.document(txa.text(12), found.segments[0])] = said != _OBSOLETE
+        if found.event in _REPLACING and txa.text(13):
+            topics[identity.document(txa.text(13), found.segments[0])] = False
+    return topics
+
+
+def lists(found: Read) -> dict[Words, About]:
+    """Lists that the message has, though nothing may be in them: `AL1|1||""`."""
+    if found.kind != "ADT":
+        return {}
+    stay = _stay(found)
+    each = [identity.in_a_list(one, stay) for name in _LISTS for one in found.all(name)]
+    return {about.topic: about for about in each}
+
+
+def deleted(found: Read) -> set[About]:
+    """Diagnoses that the message says to delete."""
+    stay = _stay(found)
+    return {identity.in_a_list(one, stay) for one in found.all("DG1") if one.text(21).upper() == "D"}
+
+
+def _stay(found: Read) -> Words:
+    return identity.visit(list(found.segments))

@@ -1,0 +1,172 @@
+"""The endpoint's HTTP application: every part's routes, behind what holds for all of them.
+
+A refusal becomes an OperationOutcome, whoever raises it. Pages of other origins, such as an app in a browser, may call
+the endpoint if they are on the list.
+
+Source: FHIR R4 http.html; fetch.spec.whatwg.org (CORS).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Awaitable, Callable, Container, Iterable
+from typing import Final, Protocol, runtime_checkable
+
+import structlog
+from aiohttp import hdrs, web
+
+from consilium.gateway.charts.polling import QUESTION
+from consilium.gateway.rest.addresses import BASE
+from consilium.gateway.rest.outcomes import Told, kind_of, outcome, outcome_of
+from consilium.gateway.rest.responses import BODY_BYTES_MAX, answer, encode
+from consilium.ledger.errors import Refused
+from consilium.runtime.net.abort import cut
+
+ANSWERED_S: Final = 60.0
+"""From a request's headers to its answer, the body and the network's decisions between them."""
+WRITTEN_S: Final = 60.0
+RETRY_AFTER_S: Final = 5
+PREFLIGHT_AGE_S: Final = 600
+EXPOSED: Final = "ETag, Last-Modified, Location, Content-Location, Retry-After, WWW-Authenticate"
+
+MOVING: Final = frozenset({"_count", "_format", "_lastUpdated", "_since"})
+"""Parameters by which the same question differs from time to time."""
+
+SLASH: Final = "{slash:/?}"
+"""At the end of every address: clients that put `[type]/` and a query together leave one there."""
+_A_PATIENT: Final = re.compile(r"/fhir/Patient/[0-9a-f]{32}")
+_Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+_ORIGINS: Final = web.AppKey("origins", Container[str])
+_log = structlog.get_logger("gateway")
+
+
+@runtime_checkable
+class Long(Protocol):
+    """An answer that takes longer than others to write."""
+
+    def written_s(self, at_least_s: float) -> float:
+        """How long that may take."""
+        ...
+
+
+def application(
+    routes: Iterable[web.RouteDef],
+    *,
+    base: str = "",
+    origins: Container[str] = (),
+    heard: Callable[[object], object] = lambda protocol: None,
+) -> web.Application:
+    """`base` is the endpoint's public address, with `/fhir` and without a slash at the end; empty: that by which it is
+    called. `origins` are those of pages that may call it. `heard` is told of each connection that sends a request."""
+
+    @web.middleware
+    async def bounded(request: web.Request, handler: _Handler) -> web.StreamResponse:
+        heard(request.protocol)
+        return await _written(request, handler)
+
+    app = web.Application(middlewares=[bounded, _open_to_pages, _telling], client_max_size=BODY_BYTES_MAX)
+    app[BASE] = base
+    app[_ORIGINS] = origins
+    app.add_routes([web.RouteDef(one.method, one.path + SLASH, one.handler, one.kwargs) for one in routes])
+    return app
+
+
+async def _written(request: web.Request, handler: _Handler) -> web.StreamResponse:
+    """Answer, and write that out, each within its time: a client that neither sends nor reads holds nothing for
+    long."""
+    try:
+        async with asyncio.timeout(ANSWERED_S):
+            response = await handler(request)
+    except TimeoutError:
+        response = _plain(
+            503, outcome_of("error", "timeout", f"There was no answer within {ANSWERED_S:g} s.")
+        )
+        response.headers[hdrs.RETRY_AFTER] = str(RETRY_AFTER_S)
+        response.force_close()
+    limit_s = response.written_s(WRITTEN_S) if isinstance(response, Long) else WRITTEN_S
+    try:
+        async with asyncio.timeout(limit_s):
+            await response.prepare(request)
+            await response.write_eof()
+    except TimeoutError:
+        cut(request.transport)
+    except ConnectionError:  # the client is gone: nobody waits for the answer
+        pass
+    return response
+
+
+def question_of(request: web.Request) -> str:
+    """What tells a machine that asks the same again and again from a person (`polling`)."""
+    path = request.path.rstrip("/")
+    if request.method != hdrs.METH_GET or _A_PATIENT.fullmatch(path):
+        return ""
+    asked = sorted(f"{name}={value}" for name, value in request.query.items() if name not in MOVING)
+    return f"{path}?{'&'.join(asked)}"
+
+
+@web.middleware
+async def _telling(request: web.Request, handler: _Handler) -> web.StreamResponse:
+    """Refusals, and what aiohttp refuses by itself, as OperationOutcomes."""
+    QUESTION.set(question_of(request))
+    try:
+        return await handler(request)
+    except Refused as refusal:
+        return await _refused(request, refusal)
+    except web.HTTPNotFound:
+        return await _refused(
+            request, Refused("gateway.not_found", f"nothing is served at {request.path[:200]}")
+        )
+    except web.HTTPRequestEntityTooLarge:
+        told = outcome_of("error", "too-long", f"The body has more than {BODY_BYTES_MAX} bytes.")
+        return _plain(413, told)
+    except web.HTTPMethodNotAllowed as error:
+        allowed = ", ".join(sorted(error.allowed_methods))
+        told = outcome_of("error", "not-supported", f"{request.method} is not served here; {allowed} is.")
+        return _plain(405, told, {hdrs.ALLOW: allowed})
+
+
+async def _refused(request: web.Request, refusal: Refused) -> web.StreamResponse:
+    kind = kind_of(refusal)
+    headers: dict[str, str] = {}
+    if kind.status == 401:
+        headers[hdrs.WWW_AUTHENTICATE] = 'Bearer realm="fhir"'
+    if kind.status in (429, 503):
+        headers[hdrs.RETRY_AFTER] = str(RETRY_AFTER_S)
+    if kind.status >= 500:
+        _log.warning("gateway.refused", code=refusal.code, detail=refusal.detail)
+        if not isinstance(refusal, Told):  # what the node said of itself is for the log
+            refusal = Refused("gateway.unreachable")
+    if refusal.code == "gateway.no_format":
+        return _plain(kind.status, outcome(refusal), headers)
+    try:
+        return await answer(request, outcome(refusal), status=kind.status, headers=headers)
+    except Refused:  # it accepts nothing that we write
+        return _plain(kind.status, outcome(refusal), headers)
+
+
+def _plain(status: int, told: object, headers: dict[str, str] | None = None) -> web.Response:
+    """JSON, whatever the request accepts."""
+    return web.Response(
+        status=status, body=encode(told), content_type="application/fhir+json", headers=headers
+    )
+
+
+@web.middleware
+async def _open_to_pages(request: web.Request, handler: _Handler) -> web.StreamResponse:
+    origin = request.headers.get(hdrs.ORIGIN)
+    allowed = request.app[_ORIGINS]
+    if origin is None or not (origin in allowed or "*" in allowed):
+        return await handler(request)
+    if request.method == hdrs.METH_OPTIONS:
+        asked = request.headers.get(hdrs.ACCESS_CONTROL_REQUEST_HEADERS, "authorization, content-type")
+        response: web.StreamResponse = web.Response(status=204)
+        response.headers[hdrs.ACCESS_CONTROL_ALLOW_METHODS] = "GET, POST, PUT, PATCH, DELETE"
+        response.headers[hdrs.ACCESS_CONTROL_ALLOW_HEADERS] = asked
+        response.headers[hdrs.ACCESS_CONTROL_MAX_AGE] = str(PREFLIGHT_AGE_S)
+    else:
+        response = await handler(request)
+    response.headers[hdrs.ACCESS_CONTROL_ALLOW_ORIGIN] = origin
+    response.headers[hdrs.ACCESS_CONTROL_EXPOSE_HEADERS] = EXPOSED
+    response.headers.add(hdrs.VARY, hdrs.ORIGIN)
+    return response

@@ -1,0 +1,50 @@
+"""Who sends a request: a token in its header, which stands for a person of the institution and what an app may do.
+
+Source: RFC 6750, section 2.1.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final, Protocol
+
+from aiohttp import hdrs, web
+
+from consilium.gateway.core.purpose import PURPOSE_HEADER, for_purpose
+from consilium.gateway.core.requester import Asker
+from consilium.ledger.errors import Refused
+
+TOKEN_CHARS_MAX: Final = 8_192
+
+
+class Askers(Protocol):
+    """Whom tokens stand for. `gateway.smart` gives them out."""
+
+    async def asker(self, token: str) -> Asker:
+        """Raises Refused `gateway.unauthorised`."""
+        ...
+
+
+async def who_asks(request: web.Request, askers: Askers) -> Asker:
+    """Raises Refused `gateway.unauthorised`, and as `for_purpose`."""
+    return for_purpose(await askers.asker(bearer(request)), request.headers.get(PURPOSE_HEADER))
+
+
+def bearer(request: web.Request) -> str:
+    """A request's token. Raises Refused `gateway.unauthorised`."""
+    scheme, _, token = request.headers.get(hdrs.AUTHORIZATION, "").partition(" ")
+    is_token = token.isascii() and 0 < len(token.strip()) <= TOKEN_CHARS_MAX
+    if scheme.lower() != "bearer" or not is_token:
+        raise Refused("gateway.unauthorised", "the request has no header `Authorization: Bearer …`")
+    return token.strip()
+
+
+def themselves(asker: Asker) -> dict[str, Any]:
+    """The person who asks, as the Practitioner that `fhirUser` names."""
+    person = {"resourceType": "Practitioner", "id": asker.session.identity.hex(), "active": True}
+    return {**person, "name": [{"text": asker.name}]} if asker.name else person
+
+
+def require_scope(asker: Asker, interaction: str, resource_type: str) -> None:
+    """`interaction` is one of SMART's letters: `r` to read, `s` to search. Raises Refused `gateway.out_of_scope`."""
+    if not asker.scopes.may(interaction, resource_type):
+        raise Refused("gateway.out_of_scope", f"{resource_type}.{interaction}")

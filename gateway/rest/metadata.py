@@ -1,0 +1,43 @@
+"""What is served, and whether it is: `/fhir/metadata`, `/livez` and `/healthz`. They need no token.
+
+`/health` is `/healthz`. Who restarts processes asks `/livez`: an endpoint whose node is away is well.
+
+Source: FHIR R4 http.html#capabilities.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, Final
+
+from aiohttp import web
+
+from consilium.client.operations.charts.accounting_export import instant
+from consilium.gateway.core.capability import Served, statement
+from consilium.gateway.rest.addresses import ROOT, base_of
+from consilium.gateway.rest.responses import answer
+
+ALIVE: Final = "/livez"
+HEALTH: Final = ("/healthz", "/health")
+
+
+def routes(parts: Sequence[Served], health: Callable[[], Awaitable[dict[str, Any]]]) -> list[web.RouteDef]:
+    """`health` says how the endpoint is; `healthy` is one of its members."""
+    started = instant(int(time.time() * 1000))
+
+    async def metadata(request: web.Request) -> web.StreamResponse:
+        return await answer(request, statement(parts, base_of(request), started))
+
+    async def say(request: web.Request) -> web.StreamResponse:
+        told = await health()
+        return web.json_response(told, status=200 if told["healthy"] else 503)
+
+    async def live(request: web.Request) -> web.StreamResponse:
+        return web.json_response({"alive": True})
+
+    return [
+        web.get(f"{ROOT}/metadata", metadata),
+        web.get(ALIVE, live),
+        *(web.get(path, say) for path in HEALTH),
+    ]

@@ -1,0 +1,264 @@
+"""Reading by id: a resource, a version of it, all its versions, everything of a patient, and what its author wrote.
+
+`Binary/[record]` is the untouched original of any resource: as it is, or as a FHIR Binary for who accepts nothing else.
+
+Source: FHIR R4 http.html#read, #vread, #history; operation-patient-everything.html; binary.html.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+from collections.abc import Iterator, Sequence
+from typing import Any, Final, Protocol
+from urllib.parse import urlencode
+
+from aiohttp import hdrs, web
+
+from consilium.client.operations.charts.accounting_export import NO_NAMES, Names, instant
+from consilium.client.wallet.did_document import IDENTITY_SYSTEM
+from consilium.formats.fhir import definitions
+from consilium.gateway.charts.chart import Charts, Entry, OpenChart
+from consilium.gateway.core.capability import Served
+from consilium.gateway.core.requester import Asker
+from consilium.gateway.rest.addresses import ID, ROOT, TYPE, base_of, patient_of, self_of
+from consilium.gateway.rest.authentication import Askers, require_scope, themselves, who_asks
+from consilium.gateway.rest.bundles import bundle_entry, raw, searchset
+from consilium.gateway.rest.parameters import Given, given
+from consilium.gateway.rest.responses import JSON, answer, attachment, format_of, http_date
+from consilium.ingest.validation.periods import data_period
+from consilium.ledger.errors import Refused
+
+SERVED: Final = Served(
+    interactions=dict.fromkeys(sorted(definitions.resource_types()), ("read", "vread", "history-instance")),
+    operations={
+        "Patient": {"everything": "http://hl7.org/fhir/OperationDefinition/Patient-everything"},
+    },
+)
+EVERYTHING: Final = ("_count", "_from", "_since", "_sort", "_type", "end", "start")
+"""Parameters of `$everything`; `_from` stands in the links to further pages."""
+NEWEST_FIRST: Final = "-_lastUpdated"
+
+
+class Accepted(Protocol):
+    """What somebody wrote a moment ago, and no chart has yet."""
+
+    async def read(self, asker: Asker, kind: str, identifier: str) -> Entry | None:
+        """The newest version, for who wrote it; None where a chart has it, or nobody does."""
+        ...
+
+
+def routes(
+    askers: Askers, charts: Charts, names: Names = NO_NAMES, accepted: Accepted | None = None
+) -> list[web.RouteDef]:
+    """See the module. `names` are what institutions are called: they write records, and are no part of any chart."""
+    reader = _Reader(askers, charts, names, accepted)
+    everything = f"{ROOT}/Patient/{ID}/$everything"
+    return [
+        web.get(everything, reader.everything),
+        web.post(everything, reader.everything),
+        web.get(f"{ROOT}/Binary/{ID}", reader.original),
+        web.get(f"{ROOT}/{TYPE}/{ID}", reader.read),
+        web.get(f"{ROOT}/{TYPE}/{ID}/_history", reader.history),
+        web.get(f"{ROOT}/{TYPE}/{ID}/_history/{{version:[A-Za-z0-9.\\-]{{1,64}}}}", reader.vread),
+    ]
+
+
+class _Reader:
+    def __init__(self, askers: Askers, charts: Charts, names: Names, accepted: Accepted | None) -> None:
+        self._accepted = accepted
+        self._askers = askers
+        self._charts = charts
+        self._institutions = {identity.hex(): name for identity, name in names.items()}
+
+    async def read(self, request: web.Request) -> web.StreamResponse:
+        kind, identifier = request.match_info["type"], request.match_info["id"]
+        asker = await who_asks(request, self._askers)
+        if (kind, identifier) == ("Practitioner", asker.session.identity.hex()):
+            return await answer(request, themselves(asker))
+        require_scope(asker, "r", kind)
+        if kind == "Organization" and identifier in self._institutions:
+            return await answer(request, _institution(identifier, self._institutions[identifier]))
+        if self._accepted and (fresh := await self._accepted.read(asker, kind, identifier)) is not None:
+            return await _one(request, fresh)
+        for chart in await self._where(asker, kind, identifier):
+            if (entry := chart.find(kind, identifier)) is not None:
+                return await _one(request, entry)
+        raise _missing(kind, identifier)
+
+    async def vread(self, request: web.Request) -> web.StreamResponse:
+        for entry in await self._versions(request):
+            if entry.version == request.match_info["version"]:
+                return await _one(request, entry)
+        raise _missing(request.match_info["type"], request.match_info["id"])
+
+    async def history(self, request: web.Request) -> web.StreamResponse:
+        versions, base = await self._versions(request), base_of(request)
+        entries = [
+            {
+                "fullUrl": f"{base}/{one.type}/{one.id}",
+                "resource": raw(one),
+                "request": {
+                    "method": "POST" if one.version == "1" else "PUT",
+                    "url": one.type if one.version == "1" else f"{one.type}/{one.id}",
+                },
+                "response": {
+                    "status": "201" if one.version == "1" else "200",
+                    "etag": _etag(one),
+                    "lastModified": instant(one.recorded_ms),
+                },
+            }
+            for one in versions
+        ]
+        bundle = {
+            "resourceType": "Bundle",
+            "type": "history",
+            "total": len(entries),
+            "link": [{"relation": "self", "url": self_of(request)}],
+            "entry": entries,
+        }
+        return await answer(request, bundle)
+
+    async def everything(self, request: web.Request) -> web.StreamResponse:
+        asker = await who_asks(request, self._askers)
+        require_scope(asker, "r", "Patient")
+        asked = await given(request, EVERYTHING)
+        chart = await self._charts.open(asker, patient_of(request.match_info["id"]))
+        base = base_of(request)
+        wanted = await asyncio.to_thread(
+            lambda: list(_wanted(chart, asked))
+        )  # a chart may have 10,000 times of care
+        found = [one for one in wanted if asker.scopes.may("r", one.type)]
+        if (order := asked.one("_sort")) == NEWEST_FIRST:
+            found.reverse()
+        elif order is not None:
+            raise Refused("gateway.bad_request", f"_sort={order[:100]}: there is {NEWEST_FIRST} here")
+        start, count = asked.number("_from") or 0, asked.number("_count")
+        page = found[start:] if count is None else found[start : start + count]
+        further = None
+        if count and start + count < len(found):
+            more = [
+                (name, text)
+                for name, texts in asked.texts.items()
+                for text in texts
+                if name not in ("_from", "_format")
+            ]
+            query = urlencode([*more, ("_from", start + count)])
+            further = f"{base}{request.path.removeprefix(ROOT)}?{query}"
+        entries = [bundle_entry(one, base) for one in page]
+        return await answer(request, searchset(entries, self_of(request), len(found), further))
+
+    async def original(self, request: web.Request) -> web.StreamResponse:
+        """What an author wrote, of whatever type: as it is, or as a Binary for who accepts FHIR alone."""
+        identifier = request.match_info["id"]
+        asker = await who_asks(request, self._askers)
+        for chart in await self._where(asker, "Binary", identifier):
+            binary = chart.find("Binary", identifier)
+            if binary is not None:
+                require_scope(asker, "r", "Binary")
+                if _wants_fhir(request):
+                    return await _one(request, binary)
+                return attachment(_content(binary), str(binary.resource.get("contentType", "")))
+            for entry in _all(chart):
+                if entry.original and entry.record.hex() == identifier:
+                    require_scope(asker, "r", entry.type)
+                    if not _wants_fhir(request):
+                        return attachment(entry.original, JSON)
+                    data = base64.b64encode(entry.original).decode()
+                    made = {"resourceType": "Binary", "id": identifier, "contentType": JSON, "data": data}
+                    return await answer(request, made)
+        raise _missing("Binary", identifier)
+
+    async def _versions(self, request: web.Request) -> list[Entry]:
+        """All versions that may be read, the newest first."""
+        kind, identifier = request.match_info["type"], request.match_info["id"]
+        asker = await who_asks(request, self._askers)
+        require_scope(asker, "r", kind)
+        for chart in await self._where(asker, kind, identifier):
+            newest = chart.find(kind, identifier)
+            found = [*([newest] if newest is not None else []), *chart.older.get((kind, identifier), ())]
+            if found:
+                return found
+        raise _missing(kind, identifier)
+
+    async def _where(self, asker: Asker, kind: str, identifier: str) -> Sequence[OpenChart]:
+        """The charts in which it may be: the patient's own, that of the launch, or those that are open."""
+        if kind == "Patient" and not any(
+            one.find(kind, identifier) is not None for one in self._charts.opened(asker)
+        ):
+            return [await self._charts.open(asker, patient_of(identifier))]
+        if asker.patient is not None:
+            return [await self._charts.open(asker, asker.patient)]
+        return self._charts.opened(asker)
+
+
+def _wanted(chart: OpenChart, asked: Given) -> Iterator[Entry]:
+    """The resources of these types, recorded since, and of a time of care between `start` and `end`, as far as they say
+    when they are from."""
+    types = set(asked.listed("_type"))
+    since, start, end = (asked.time(name) for name in ("_since", "start", "end"))
+    for entry in chart:
+        if (types and entry.type not in types) or (since and entry.recorded_ms < (since.start_ms or 0)):
+            continue
+        if start or end:
+            of = data_period(entry.resource) if entry.type != "Patient" else None
+            is_before = start and of and of.end_ms is not None and of.end_ms <= (start.start_ms or 0)
+            is_after = end and of and end.end_ms is not None and (of.start_ms or 0) >= end.end_ms
+            if is_before or is_after:
+                continue
+        yield entry
+
+
+def _all(chart: OpenChart) -> list[Entry]:
+    return [*chart, *(one for versions in chart.older.values() for one in versions)]
+
+
+def _institution(identifier: str, name: str) -> dict[str, Any]:
+    """An institution of the network, as `meta.source` of its records and the actors of consents name it."""
+    known = [{"system": IDENTITY_SYSTEM, "value": identifier}]
+    return {
+        "resourceType": "Organization",
+        "id": identifier,
+        "identifier": known,
+        "active": True,
+        "name": name,
+    }
+
+
+def _missing(kind: str, identifier: str) -> Refused:
+    return Refused("gateway.not_found", f"{kind}/{identifier} is in no chart that you have open")
+
+
+def _etag(entry: Entry) -> str:
+    return f'W/"{entry.version}"'
+
+
+async def _one(request: web.Request, entry: Entry) -> web.StreamResponse:
+    headers: dict[str, str] = {hdrs.ETAG: _etag(entry)}
+    if entry.recorded_ms:
+        headers[hdrs.LAST_MODIFIED] = http_date(entry.recorded_ms)
+    known = [one.strip() for one in request.headers.get(hdrs.IF_NONE_MATCH, "").split(",")]
+    if "*" in known or headers[hdrs.ETAG] in known or f'"{entry.version}"' in known:
+        return web.Response(status=304, headers={**headers, hdrs.CACHE_CONTROL: "no-store"})
+    return await answer(request, raw(entry), headers=headers)
+
+
+def _content(binary: Entry) -> bytes:
+    """What is in a Binary, empty where its author wrote no base64."""
+    try:
+        return base64.b64decode(str(binary.resource.get("data", "")))
+    except ValueError:
+        return b""
+
+
+def _wants_fhir(request: web.Request) -> bool:
+    """Whether the client accepts FHIR, and not just anything."""
+    if "_format" in request.query:
+        return True
+    if "*/*" in request.headers.get(hdrs.ACCEPT, "*/*"):
+        return False
+    try:
+        format_of(request)
+    except Refused:
+        return False
+    return True

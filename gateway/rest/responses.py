@@ -1,0 +1,177 @@
+"""A resource as the request wants to have it: JSON or XML, packed or not, and nothing where the client has it already.
+
+Decimals keep their digits: `1.10` is no `1.1`. Answers are patients' records, so no cache on the way may keep one.
+
+Source: FHIR R4 http.html, sections 3.1.0.1.10 (mime types), 3.1.0.1.11 (`_format`), 3.1.0.1.3 (ETag); json.html.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from codecs import BOM_UTF8
+from collections.abc import Callable, Mapping
+from decimal import Decimal
+from email.utils import formatdate
+from typing import Any, Final
+
+import msgspec
+from aiohttp import hdrs, web
+
+from consilium.formats.fhir import xml
+from consilium.ledger.errors import Refused
+
+JSON: Final = "application/fhir+json"
+XML: Final = xml.MEDIA_TYPE
+FHIR_VERSION: Final = "4.0"
+PACKED_FROM_BYTES: Final = 2_048
+HEAVY_BYTES: Final = 256 * 1024
+"""A larger answer is packed, and written for people, in a thread."""
+HEAVY_XML_BYTES: Final = 16 * 1024
+"""One of more JSON is written as XML in a thread."""
+BODY_BYTES_MAX: Final = 1024 * 1024
+
+PRIVATE: Final = {hdrs.CACHE_CONTROL: "no-store", "X-Content-Type-Options": "nosniff"}
+"""Headers of every answer that has something of a patient: nobody on the way keeps it, or takes it for a page."""
+
+_FORMATS: Final[Mapping[str, str]] = {
+    "json": JSON,
+    "text/json": JSON,
+    "application/json": JSON,
+    JSON: JSON,
+    "application/*": JSON,
+    "*/*": JSON,
+    "xml": XML,
+    "text/xml": XML,
+    "application/xml": XML,
+    XML: XML,
+}
+_MEDIA_TYPE: Final = re.compile(r"[\w.+-]{1,60}/[\w.+-]{1,60}", re.ASCII)
+_VERSION: Final = re.compile(r"4\.0(\.[0-9]+)?")
+_encoder: Final = msgspec.json.Encoder(decimal_format="number")
+_decoder: Final = msgspec.json.Decoder(float_hook=Decimal)
+
+
+def encode(value: Any) -> bytes:
+    """A resource as JSON."""
+    return _encoder.encode(value)
+
+
+def decode(raw: bytes) -> Any:
+    """A resource from JSON: numbers with a fraction are Decimal. Raises msgspec.DecodeError."""
+    return _decoder.decode(raw)
+
+
+def format_of(request: web.Request) -> str:
+    """JSON or XML, as `_format` or else the header `Accept` says. Raises Refused `gateway.no_format`."""
+    asked = request.query.get("_format")
+    if asked is not None:
+        # a plus that nobody escaped arrives as a space
+        found = _format(asked.strip().replace(" ", "+"))
+        if found is None:
+            raise Refused("gateway.no_format", f"_format={asked[:100]}")
+        return found
+    accepted = request.headers.get(hdrs.ACCEPT, "") or "*/*"
+    wishes = sorted(
+        (
+            (-weight, place, name)
+            for place, part in enumerate(accepted.split(","))
+            for name, weight in [_wish(part)]
+            if weight > 0
+        )
+    )
+    for _, _, name in wishes:
+        if (found := _format(name)) is not None:
+            return found
+    raise Refused("gateway.no_format", f"Accept: {accepted[:100]}")
+
+
+def _wish(part: str) -> tuple[str, float]:
+    """A media range without its weight, and that."""
+    name, *parameters = (one.strip() for one in part.split(";"))
+    weight, kept = 1.0, [name]
+    for parameter in parameters:
+        key, _, value = parameter.partition("=")
+        if key.strip().lower() == "q":
+            try:
+                weight = float(value)
+            except ValueError:
+                weight = 0.0
+        else:
+            kept.append(parameter)
+    return ";".join(kept), weight
+
+
+def _format(name: str) -> str | None:
+    """The format of a media type, None where it is not served, or for another version of FHIR."""
+    kind, *parameters = (one.strip() for one in name.lower().split(";"))
+    for parameter in parameters:
+        key, _, value = parameter.partition("=")
+        if key.strip() == "fhirversion" and not _VERSION.fullmatch(value.strip('" ')):
+            return None
+    return _FORMATS.get(kind)
+
+
+async def answer(
+    request: web.Request,
+    resource: Any,
+    *,
+    status: int = 200,
+    headers: Mapping[str, str] | None = None,
+) -> web.Response:
+    """A response with a resource: a value, or a `msgspec.Raw` of its JSON. Raises Refused `gateway.no_format`."""
+    media_type = format_of(request)
+    body = encode(resource)
+    if media_type == XML:
+        body = await _off_loop(len(body) >= HEAVY_XML_BYTES, lambda: xml.xml_of(decode(body)).encode())
+    elif request.query.get("_pretty") == "true":
+        body = await _off_loop(len(body) >= HEAVY_BYTES, lambda: msgspec.json.format(body, indent=2) + b"\n")
+    response = web.Response(
+        status=status,
+        body=body,
+        headers={
+            hdrs.CONTENT_TYPE: f"{media_type}; fhirVersion={FHIR_VERSION}; charset=utf-8",
+            **PRIVATE,
+            **(headers or {}),
+        },
+        zlib_executor_size=HEAVY_BYTES,
+    )
+    if len(body) >= PACKED_FROM_BYTES and "gzip" in request.headers.get(hdrs.ACCEPT_ENCODING, "").lower():
+        response.enable_compression(web.ContentCoding.gzip)
+        response.headers[hdrs.VARY] = hdrs.ACCEPT_ENCODING
+    return response
+
+
+def attachment(raw: bytes, media_type: str, name: str = "") -> web.Response:
+    """Bytes to be saved. A browser shows none of them as a page of this address."""
+    headers = {
+        hdrs.CONTENT_TYPE: media_type if _MEDIA_TYPE.fullmatch(media_type) else "application/octet-stream",
+        hdrs.CONTENT_DISPOSITION: f'attachment; filename="{name}"' if name else "attachment",
+        "Content-Security-Policy": "sandbox",
+        **PRIVATE,
+    }
+    return web.Response(body=raw, headers=headers)
+
+
+def http_date(time_ms: int) -> str:
+    """A time as headers have it."""
+    return formatdate(time_ms / 1000, usegmt=True)
+
+
+async def _off_loop(is_heavy: bool, work: Callable[[], bytes]) -> bytes:
+    return await asyncio.to_thread(work) if is_heavy else work()
+
+
+async def body_of(request: web.Request) -> bytes:
+    """A request's body, without the mark that some editors put before UTF-8."""
+    return (await request.read()).removeprefix(BOM_UTF8)
+
+
+async def read_resource(request: web.Request) -> Any:
+    """The resource in a request's body. Raises Refused `gateway.unsupported_media`, `gateway.bad_request`."""
+    if request.content_type not in (JSON, "application/json"):
+        raise Refused("gateway.unsupported_media", f"Content-Type: {request.content_type[:100]}")
+    try:
+        return decode(await body_of(request))
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise Refused("gateway.bad_request", f"the body is no JSON in UTF-8: {error}") from None

@@ -1,0 +1,32 @@
+"""JSON of a known shape that is no FHIR, as the portal's pages send and get it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, TypeVar
+
+import msgspec
+from aiohttp import web
+
+from consilium.gateway.rest.responses import PRIVATE
+from consilium.ledger.errors import Refused
+
+T = TypeVar("T")
+
+
+async def read_value(request: web.Request, kind: type[T]) -> T:
+    """What a page sent. Raises Refused `gateway.bad_request`."""
+    try:
+        return msgspec.json.decode(await request.read(), type=kind)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise Refused("gateway.bad_request", str(error)) from None
+
+
+def answered(value: Any, status: int = 200, headers: Mapping[str, str] | None = None) -> web.Response:
+    """Something as JSON."""
+    return web.Response(
+        status=status,
+        body=msgspec.json.encode(value),
+        content_type="application/json",
+        headers={**PRIVATE, **(headers or {})},
+    )

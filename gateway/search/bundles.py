@@ -1,0 +1,56 @@
+"""A page as a Bundle that answers a search.
+
+Source: FHIR R4 bundle.html#searchset, search.html#3.1.1.4.5.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final
+from urllib.parse import urlencode
+
+from consilium.gateway.charts.chart import Entry
+from consilium.gateway.rest.bundles import bundle_entry, searchset
+from consilium.gateway.search.pages import Page
+from consilium.gateway.search.projection import is_whole, shown
+from consilium.gateway.search.query import Query
+
+CURSOR: Final = "_cursor"
+
+
+def bundle_of(page: Page, base: str, address: str, cursor: str | None) -> dict[str, Any]:
+    """The Bundle of a page. `base` is the endpoint's address, `address` that of the search, where `cursor` leads to the
+    next page."""
+    query = page.query
+    is_count = query.summary == "count"
+    bundle = searchset(
+        [
+            *(_entry(one, query, base, "match") for one in page.matches),
+            *(_entry(one, query, base, "include") for one in page.included),
+            *_ignored(query.ignored),
+        ],
+        f"{address}?{urlencode(query.given)}".rstrip("?"),
+        page.total if query.total or is_count else None,
+        None if cursor is None else f"{address}?{CURSOR}={cursor}",
+    )
+    if is_count:
+        del bundle["entry"]
+    return bundle
+
+
+def _entry(entry: Entry, query: Query, base: str, mode: str) -> dict[str, Any]:
+    found = bundle_entry(entry, base, mode)
+    return found if is_whole(query, entry.type) else {**found, "resource": shown(entry.resource, query)}
+
+
+def _ignored(names: Sequence[str]) -> list[dict[str, Any]]:
+    """What the asker should know of a query that was not obeyed in all."""
+    if not names:
+        return []
+    issue = {
+        "severity": "warning",
+        "code": "not-supported",
+        "details": {"text": f"These parameters were ignored: {', '.join(names)}"},
+    }
+    outcome = {"resourceType": "OperationOutcome", "id": "ignored", "issue": [issue]}
+    return [{"resource": outcome, "search": {"mode": "outcome"}}]

@@ -1,0 +1,64 @@
+"""Which resources of a chart meet a query's criteria.
+
+What can be looked up goes first, as sets that are cut with each other; what must be compared then looks at the few
+that are left."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from consilium.gateway.charts.chart import OpenChart
+from consilium.gateway.search.index import TypeIndex, index_of
+from consilium.gateway.search.query import Chained, Comparison, Criterion, Missing, ReferredTo
+
+
+def places(chart: OpenChart, index: TypeIndex, criteria: Sequence[Criterion]) -> Sequence[int]:
+    """Which entries of a type meet all criteria, in the order of the chart."""
+    known: list[frozenset[int]] = []
+    others: list[Criterion] = []
+    for criterion in criteria:
+        if isinstance(criterion, Comparison) and criterion.is_look_up:
+            known.append(_known(index, criterion))
+        else:
+            others.append(criterion)
+    found: Sequence[int] = range(len(index.entries))
+    if known:
+        known.sort(key=len)
+        found = sorted(known[0].intersection(*known[1:]))
+    for criterion in others:
+        found = _meeting(chart, index, criterion, found)
+    return found
+
+
+def _known(index: TypeIndex, criterion: Comparison) -> frozenset[int]:
+    of_value = index.places(criterion.parameter, criterion.aspect)
+    found = [of_value.get(one.exact, frozenset()) for one in criterion.wanted]
+    return found[0] if len(found) == 1 else frozenset().union(*found)
+
+
+def _meeting(chart: OpenChart, index: TypeIndex, criterion: Criterion, among: Iterable[int]) -> list[int]:
+    """Those `among` them that meet a criterion, in their order."""
+    match criterion:
+        case Comparison(parameter, wanted, aspect, negated):
+            values = index.values(parameter, aspect)
+            tests = [one.holds for one in wanted]
+            return [
+                place
+                for place in among
+                if any(test(value) for value in values[place] for test in tests) is not negated
+            ]
+        case Missing(parameter, is_missing):
+            values = index.values(parameter)
+            return [place for place in among if (not values[place]) is is_missing]
+        case Chained(parameter, there):
+            names: set[tuple[str, str]] = set()
+            for kind, one in there.items():
+                those = index_of(chart, kind)
+                names.update((kind, those.entries[place].id) for place in places(chart, those, [one]))
+            values = index.values(parameter)
+            return [place for place in among if not names.isdisjoint(values[place])]
+        case ReferredTo(source, parameter, there):
+            those = index_of(chart, source)
+            referring = those.values(parameter)
+            keys = {key for place in places(chart, those, [there]) for key in referring[place]}
+            return [place for place in among if (index.type, index.entries[place].id) in keys]

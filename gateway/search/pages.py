@@ -1,0 +1,81 @@
+"""One page of what a query finds in open charts.
+
+Source: FHIR R4 search.html, http.html#paging.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from consilium.gateway.charts.chart import Entry, OpenChart
+from consilium.gateway.search.cursors import Place
+from consilium.gateway.search.includes import included
+from consilium.gateway.search.index import TypeIndex, index_of
+from consilium.gateway.search.matching import places
+from consilium.gateway.search.query import Query
+from consilium.gateway.search.sorting import in_order
+
+
+@dataclass(slots=True)
+class Page:
+    """`total` counts the matches of all pages; `further` is where the next page begins, None on the last one."""
+
+    query: Query
+    matches: Sequence[Entry]
+    included: Sequence[Entry]
+    total: int
+    further: Place | None = None
+
+
+def search(
+    charts: Sequence[OpenChart],
+    query: Query,
+    *,
+    after: Place | None = None,
+    may: Callable[[str], bool] = lambda _: True,
+) -> Page:
+    """The page that begins after a place, else the first. What is included is limited to types that the asker `may`
+    have. A chart that nobody searched before is indexed here, so a large one is searched off the event loop. Raises
+    Refused."""
+    indexes = [index_of(chart, query.type) for chart in charts]
+    found: list[int] = []  # numbers alone: ten thousand small objects would set off the collector
+    before = 0
+    for chart, index in zip(charts, indexes, strict=True):
+        found += [before + place for place in places(chart, index, query.criteria)]
+        before += len(index.entries)
+    if query.summary == "count":
+        return Page(query, (), (), len(found))
+    ordered = in_order(indexes, found, query.sort)
+    start = 0 if after is None else _start(indexes, ordered, after)
+    matched = [_entry(indexes, place) for place in ordered[start : start + query.count]]
+    along = [
+        one
+        for chart in (charts if query.including else ())
+        for one in included(chart, _of_chart(chart, matched), query.including, may)
+    ]
+    end = start + len(matched)
+    further = Place(query.type, query.given, matched[-1].id, end) if matched and end < len(ordered) else None
+    return Page(query, matched, along, len(ordered), further)
+
+
+def _entry(indexes: Sequence[TypeIndex], place: int) -> Entry:
+    """The entry at a place that counts those of all indexes."""
+    for index in indexes:
+        if place < len(index.entries):
+            return index.entries[place]
+        place -= len(index.entries)
+    raise IndexError(place)
+
+
+def _start(indexes: Sequence[TypeIndex], ordered: Sequence[int], after: Place) -> int:
+    """Behind the last match that was sent, wherever it stands; where it stood, if it is there no more."""
+    passed = min(after.passed, len(ordered))
+    if passed and _entry(indexes, ordered[passed - 1]).id == after.last:
+        return passed
+    moved = (number for number, place in enumerate(ordered, 1) if _entry(indexes, place).id == after.last)
+    return next(moved, max(passed - 1, 0))
+
+
+def _of_chart(chart: OpenChart, matched: Sequence[Entry]) -> list[Entry]:
+    return [one for one in matched if chart.find(one.type, one.id) is one]

@@ -1,0 +1,121 @@
+"""Numbers and quantities: a value as exact as it was written, and for a quantity its unit.
+
+`5.40` is what rounds to it, from 5.395 to 5.405; with a prefix such as `lt`, it is exactly 5.4. A measured value such
+as `<5` may be anything below. Units are compared as codes, and not converted.
+
+Source: FHIR R4 search.html#number, search.html#quantity.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from decimal import Decimal, InvalidOperation
+from typing import Any, Final, NamedTuple
+
+from consilium.gateway.search.wanting import Wanted, bad_value, plain, split, split_prefix
+
+CURRENCIES: Final = "urn:iso:std:iso:4217"
+NUMBER_CHARS_MAX: Final = 40
+EXPONENT_MAX: Final = 1_000
+_INFINITE: Final = Decimal("Infinity")
+_BELOW: Final = ("<", "<=")
+
+
+class Amount(NamedTuple):
+    """From `low` to `high`, both in it, and the same for a plain value. `unit` is as people read it, `code` as its
+    system has it."""
+
+    low: Decimal
+    high: Decimal
+    system: str = ""
+    code: str = ""
+    unit: str = ""
+
+
+def read(value: Any, data_type: str) -> Iterator[Amount]:
+    """The amount of an element; none of a quantity without a value."""
+    if data_type == "Range":
+        yield from _between(value)
+    elif data_type == "Money":
+        if "value" in value:
+            number = _decimal(value["value"])
+            yield Amount(number, number, CURRENCIES, value.get("currency", ""))
+    elif not isinstance(value, Mapping):
+        number = _decimal(value)
+        yield Amount(number, number)
+    elif "value" in value:
+        number = _decimal(value["value"])
+        comparator = value.get("comparator")
+        yield Amount(
+            -_INFINITE if comparator in _BELOW else number,
+            _INFINITE if comparator and comparator not in _BELOW else number,
+            *_unit(value),
+        )
+
+
+def _between(value: Mapping[str, Any]) -> Iterator[Amount]:
+    low, high = value.get("low", {}), value.get("high", {})
+    if "value" in low or "value" in high:
+        yield Amount(
+            _decimal(low["value"]) if "value" in low else -_INFINITE,
+            _decimal(high["value"]) if "value" in high else _INFINITE,
+            *_unit(low or high),
+        )
+
+
+def _unit(value: Mapping[str, Any]) -> tuple[str, str, str]:
+    return value.get("system", ""), value.get("code", ""), value.get("unit", "")
+
+
+def _decimal(value: Any) -> Decimal:
+    found = value if isinstance(value, Decimal) else Decimal(str(value))
+    if not found.is_finite():
+        raise ValueError(value)
+    return found
+
+
+def wanted_number(text: str) -> Wanted:
+    """A number with its prefix. Raises Refused."""
+    return Wanted(_test(text, text))
+
+
+def wanted(text: str) -> Wanted:
+    """`5.4`, `5.4|system|code` or `5.4||unit`, with a prefix. Raises Refused."""
+    number, *unit = (plain(part) for part in split(text, "|"))
+    if len(unit) not in (0, 2):
+        raise bad_value(text, "is no quantity: write 5.4, 5.4|system|code or 5.4||unit")
+    test = _test(number, text)
+    system, code = unit or ("", "")
+    if not system and not code:
+        return Wanted(test)
+    if not system:
+        return Wanted(lambda one: code in (one.code, one.unit) and test(one))
+    return Wanted(lambda one: one.system == system and (not code or code == one.code) and test(one))
+
+
+def _test(written: str, text: str) -> Callable[[Amount], bool]:
+    prefix, digits = split_prefix(written)
+    try:
+        number = Decimal(digits) if len(digits) <= NUMBER_CHARS_MAX else Decimal("NaN")
+    except InvalidOperation:
+        number = Decimal("NaN")
+    if not number.is_finite() or abs(number.adjusted()) > EXPONENT_MAX:
+        raise bad_value(text, "has no number")
+    exponent = number.as_tuple().exponent
+    half = Decimal(5).scaleb(int(exponent) - 1)
+    if prefix == "ap":
+        half = max(half, abs(number) / 10)
+    return _TESTS[prefix](number, half)
+
+
+_TESTS: Final[Mapping[str, Callable[[Decimal, Decimal], Callable[[Amount], bool]]]] = {
+    "eq": lambda number, half: lambda one: number - half <= one.low and (one.high < number + half),
+    "ne": lambda number, half: lambda one: not (number - half <= one.low and one.high < number + half),
+    "gt": lambda number, half: lambda one: one.high > number,
+    "lt": lambda number, half: lambda one: one.low < number,
+    "ge": lambda number, half: lambda one: one.high >= number,
+    "le": lambda number, half: lambda one: one.low <= number,
+    "sa": lambda number, half: lambda one: one.low > number,
+    "eb": lambda number, half: lambda one: one.high < number,
+    "ap": lambda number, half: lambda one: one.low <= number + half and number - half <= one.high,
+}

@@ -1,0 +1,161 @@
+"""Searches over HTTP: `GET [type]?…`, `POST [type]/_search`, and `GET Patient/[id]/[type]?…`.
+
+A search looks into the charts of the patients whom it names. Without one, it looks into that of the launch, or into
+those that the asker has open.
+
+Source: FHIR R4 http.html#search, search.html#errors (`Prefer: handling`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from collections.abc import Callable, Sequence
+from typing import Final
+from urllib.parse import parse_qsl
+
+from aiohttp import hdrs, web
+
+from consilium.formats.fhir import definitions
+from consilium.gateway.charts.chart import Charts, OpenChart
+from consilium.gateway.core.capability import Served
+from consilium.gateway.core.requester import Asker
+from consilium.gateway.rest.addresses import ROOT, TYPE, base_of
+from consilium.gateway.rest.authentication import Askers, require_scope, who_asks
+from consilium.gateway.rest.responses import answer
+from consilium.gateway.search.bundles import CURSOR, bundle_of
+from consilium.gateway.search.cursors import Cursors, Place
+from consilium.gateway.search.pages import search
+from consilium.gateway.search.parameters import parameters, types
+from consilium.gateway.search.query import IGNORED, PARAMETERS_MAX, Query, parse, patients_of, types_of
+from consilium.ledger.errors import Refused
+
+FORM: Final = "application/x-www-form-urlencoded"
+CHARSETS: Final = {"utf-8": "utf-8", "us-ascii": "utf-8", "iso-8859-1": "latin-1"}
+"""Of forms: what a client may name, and how its escapes are read."""
+KEY_BYTES: Final = 32
+
+
+def _referring(name: str) -> list[str]:
+    """The parameters of all types that lead to a type."""
+    return [
+        f"{kind}:{one.name}" for kind in types() for one in parameters(kind).values() if name in one.leads_to
+    ]
+
+
+SERVED: Final = Served(
+    interactions=dict.fromkeys(types(), ("search-type",)),
+    parameters={
+        name: [{"name": one.name, "type": one.type} for one in parameters(name).values()] for name in types()
+    },
+    details={
+        name: {
+            "searchInclude": [f"{name}:{one.name}" for one in parameters(name).values() if one.leads_to],
+            "searchRevInclude": _referring(name),
+        }
+        for name in types()
+    },
+)
+
+
+def routes(
+    askers: Askers,
+    charts: Charts,
+    clock_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
+    *,
+    only: str | None = None,
+) -> list[web.RouteDef]:
+    """See the module. `clock_ms` is for dates that are to be near; `only` is the one type that these `charts` have."""
+    searcher = _Searcher(askers, charts, clock_ms)
+    kind = TYPE if only is None else f"{{type:{only}}}"
+    return [
+        web.get(f"{ROOT}/{kind}", searcher.search),
+        web.post(f"{ROOT}/{kind}/_search", searcher.search_by_form),
+        web.get(f"{ROOT}/Patient/{{patient:[0-9a-f]{{32}}}}/{kind}", searcher.search),
+    ]
+
+
+class _Searcher:
+    def __init__(self, askers: Askers, charts: Charts, clock_ms: Callable[[], int]) -> None:
+        self._askers = askers
+        self._charts = charts
+        self._clock_ms = clock_ms
+        self._cursors = Cursors(secrets.token_bytes(KEY_BYTES))
+
+    async def search(self, request: web.Request) -> web.StreamResponse:
+        return await self._answer(request, list(request.query.items()))
+
+    async def search_by_form(self, request: web.Request) -> web.StreamResponse:
+        return await self._answer(request, [*request.query.items(), *await _form(request)])
+
+    async def _answer(self, request: web.Request, given: Sequence[tuple[str, str]]) -> web.StreamResponse:
+        asker = await who_asks(request, self._askers)
+        kind, base, mark = request.match_info["type"], base_of(request), _mark(asker)
+        if kind not in definitions.resource_types():
+            raise Refused("gateway.not_found", f"FHIR R4 has no type {kind}")
+        after = self._after(kind, given, mark)
+        query = parse(
+            kind,
+            given if after is None else after.given,
+            base=base,
+            now_ms=self._clock_ms(),
+            lenient="handling=lenient" in request.headers.get("Prefer", "").replace(" ", ""),
+        )
+        for searched in types_of(query):
+            require_scope(asker, "s", searched)
+        patient = request.match_info.get("patient")
+        charts = await self._charts_for(asker, query, patient)
+        page = await asyncio.to_thread(
+            search, charts, query, after=after, may=lambda one: asker.scopes.may("r", one)
+        )
+        cursor = None if page.further is None else self._cursors.write(page.further, mark)
+        address = f"{base}/{kind}" if patient is None else f"{base}/Patient/{patient}/{kind}"
+        return await answer(request, bundle_of(page, base, address, cursor))
+
+    def _after(self, kind: str, given: Sequence[tuple[str, str]], mark: bytes) -> Place | None:
+        """Where the page begins, if the request has a cursor; it stands alone."""
+        cursors = [value for name, value in given if name == CURSOR]
+        if not cursors:
+            return None
+        place = self._cursors.read(cursors[0], mark)
+        if place.type != kind or any(name not in {CURSOR, *IGNORED} for name, _ in given):
+            raise Refused(
+                "search.bad_cursor", f"{CURSOR} goes with the address that it came with, and nothing else"
+            )
+        return place
+
+    async def _charts_for(self, asker: Asker, query: Query, patient: str | None) -> Sequence[OpenChart]:
+        named = patients_of(query) if patient is None else [bytes.fromhex(patient)]
+        if not named and asker.patient is not None:
+            named = [asker.patient]
+        if len(named) == 1:
+            return [await self._charts.open(asker, named[0])]
+        charts = await self._charts.open_many(asker, named) if named else self._charts.opened(asker)
+        if not named and not charts:
+            raise Refused("search.no_patient")
+        return charts
+
+
+async def _form(request: web.Request) -> list[tuple[str, str]]:
+    """The names and values in a body. What cannot be read is refused: without it, the search would be another one.
+    Raises Refused `gateway.unsupported_media`, `search.over_limit`."""
+    if not request.body_exists:
+        return []
+    charset = CHARSETS.get((request.charset or "utf-8").lower())
+    if request.content_type != FORM or charset is None:
+        told = request.headers.get(hdrs.CONTENT_TYPE, "there is none")
+        raise Refused("gateway.unsupported_media", f"Content-Type: {told[:100]}")
+    raw = await request.read()
+    number = raw.count(b"&") + 1
+    if number > PARAMETERS_MAX:
+        raise Refused(
+            "search.over_limit", f"the search has {number} parameters; the limit is {PARAMETERS_MAX}"
+        )
+    return parse_qsl(raw.decode(charset, "replace").strip(), keep_blank_values=True, encoding=charset)
+
+
+def _mark(asker: Asker) -> bytes:
+    """Whose a cursor is."""
+    identity, purpose, application = asker.whose
+    return b"\0".join((identity, purpose.encode(), application or b""))

@@ -1,3 +1,0 @@
-"""What is asked of whole charts, over HTTP: a file for each kind of request."""
-
-from consilium.gateway.server.lists.routes.parts import Parts as Parts

@@ -1,0 +1,79 @@
+"""An application proves itself by what it signs: with the algorithms that SMART names, for minutes, and once.
+
+Source: SMART App Launch 2.2.0, client-confidential-asymmetric.html; RFC 7523.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from authlib.oauth2.rfc6749 import (
+    InvalidClientError,
+)
+from authlib.oauth2.rfc7523 import JWTBearerClientAssertion
+from joserfc import jwt
+from joserfc.errors import JoseError
+from joserfc.jwk import KeySet
+
+from consilium.gateway.smart.clients import KEY_METHOD, KnownClient
+from consilium.gateway.smart.oauth import Place, Request
+from consilium.gateway.smart.sentences import plain
+from consilium.gateway.smart.store import Store
+
+ASSERTION_S_MAX: Final = 300
+LEEWAY_S: Final = 60
+JTI_CHARS_MAX: Final = 256
+ALGORITHMS: Final = ("RS384", "ES384")
+
+
+class Assertion(JWTBearerClientAssertion):
+    """See the module."""
+
+    CLIENT_AUTH_METHOD = KEY_METHOD
+
+    def __init__(self, place: Place, store: Store) -> None:
+        super().__init__(leeway=LEEWAY_S)
+        self._place = place
+        self._store = store
+
+    def __call__(
+        self, query_client: Callable[[str], KnownClient | None], request: Request
+    ) -> KnownClient | None:
+        """See the class."""
+        self._keys = request.keys
+        try:
+            found: KnownClient | None = super().__call__(query_client, request)
+        except JoseError as error:
+            raise InvalidClientError(plain(error.description or str(error))) from None
+        return found
+
+    def resolve_client_public_key(self, client: KnownClient) -> KeySet:
+        """They were fetched before."""
+        if self._keys is None:
+            raise InvalidClientError("The application is registered without a key.")
+        return self._keys
+
+    def process_assertion_claims(self, assertion: str, resolve_key: KeySet) -> Any:
+        """With the algorithms that SMART names, and no other."""
+        try:
+            token = jwt.decode(assertion, resolve_key, algorithms=ALGORITHMS)
+        except (JoseError, ValueError, TypeError) as error:
+            told = f"The assertion is not signed with {' or '.join(ALGORITHMS)} by a registered key: {error}"
+            raise InvalidClientError(plain(told)) from None
+        self.verify_claims(token.claims)
+        return token.claims
+
+    def get_audiences(self) -> list[str]:
+        """See Place."""
+        return self._place.audiences
+
+    def validate_jti(self, claims: Mapping[str, Any], jti: Any) -> bool:
+        """Good once, and not for long."""
+        if not isinstance(jti, str) or not 0 < len(jti) <= JTI_CHARS_MAX:
+            raise InvalidClientError(f"The claim jti has 1 to {JTI_CHARS_MAX} characters.")
+        if claims["exp"] > time.time() + ASSERTION_S_MAX + LEEWAY_S:
+            raise InvalidClientError(f"An assertion ends within {ASSERTION_S_MAX} seconds.")
+        until_ms = int((claims["exp"] + LEEWAY_S + 1) * 1_000)
+        return self._store.see(claims["iss"], jti, until_ms)

@@ -1,0 +1,136 @@
+"""For what an application gets tokens: a code, with PKCE and tried once; a refresh token; or a key of its own.
+
+Source: SMART App Launch 2.2.0, app-launch.html, backend-services.html; RFC 7636; RFC 9700.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import Any, Final
+
+from authlib.oauth2.rfc6749 import (
+    InvalidRequestError,
+)
+from authlib.oauth2.rfc6749.grants import AuthorizationCodeGrant, ClientCredentialsGrant, RefreshTokenGrant
+from authlib.oauth2.rfc7636 import CodeChallenge
+from authlib.oidc.core.grants import OpenIDCode
+from joserfc.jwk import RSAKey
+
+from consilium.gateway.smart import scopes
+from consilium.gateway.smart.clients import KEY_METHOD, PUBLIC_METHOD, KnownClient
+from consilium.gateway.smart.oauth import Code, KnownToken, Login, Place, Request
+from consilium.gateway.smart.store import REFRESH
+
+ACCESS_S: Final = 3_600
+CODE_S: Final = 60
+ID_TOKEN_ALGORITHM: Final = "RS256"
+METHODS: Final = (KEY_METHOD, PUBLIC_METHOD)
+
+
+class Pkce(CodeChallenge):
+    SUPPORTED_CODE_CHALLENGE_METHOD: Final = ["S256"]
+
+    def validate_code_challenge(self, grant: Any, redirect_uri: Any) -> None:
+        data = grant.request.payload.data
+        if not data.get("code_challenge") or data.get("code_challenge_method") != "S256":
+            raise InvalidRequestError("Send a code_challenge, with the code_challenge_method S256.")
+        super().validate_code_challenge(grant, redirect_uri)
+
+
+class CodeGrant(AuthorizationCodeGrant):
+    TOKEN_ENDPOINT_AUTH_METHODS: Final = METHODS
+
+    def save_authorization_code(self, code: str, request: Request) -> None:
+        data, client = request.payload.data, request.client
+        self.server.codes.add(
+            code,
+            Code(
+                client=client.client_id,
+                redirect=data.get("redirect_uri") or client.get_default_redirect_uri(),
+                scope=request.scope,
+                challenge=data["code_challenge"],
+                nonce=data.get("nonce"),
+                login=request.user,
+            ),
+            self.server.clock_ms() + CODE_S * 1_000,
+        )
+
+    def query_authorization_code(self, code: str, client: KnownClient) -> Code | None:
+        """A code is tried once, by whomever. Who brings one again has read somebody else's: what came of it ends."""
+        found: Code | None = self.server.codes.find(code)
+        if found is None:
+            return None
+        if found.is_tried:
+            if found.grant is not None:
+                self.server.store.end(found.grant)
+            return None
+        found.is_tried = True
+        return found if found.client == client.client_id else None
+
+    def delete_authorization_code(self, authorization_code: Code) -> None:
+        """It is kept as one that was tried until it ends."""
+
+    def authenticate_user(self, authorization_code: Code) -> Login:
+        return authorization_code.login
+
+
+class RefreshGrant(RefreshTokenGrant):
+    TOKEN_ENDPOINT_AUTH_METHODS: Final = METHODS
+    INCLUDE_NEW_REFRESH_TOKEN: Final = True
+
+    def authenticate_refresh_token(self, refresh_token: str) -> KnownToken | None:
+        found = self.server.store.token(refresh_token)
+        if found is None or found.kind != REFRESH:
+            return None
+        if found.used:
+            self.server.store.end(found.grant)
+            return None
+        return KnownToken(found)
+
+    def authenticate_user(self, refresh_token: KnownToken) -> Login:
+        grant = refresh_token.token.grant
+        return Login(grant.subject, grant.practitioner, grant.until_ms, 0, grant.patient)
+
+    def revoke_old_credential(self, refresh_token: KnownToken) -> None:
+        """`save_token` did so in the same step."""
+
+
+class ServiceGrant(ClientCredentialsGrant):
+    TOKEN_ENDPOINT_AUTH_METHODS: Final = (KEY_METHOD,)
+
+
+class IdToken(OpenIDCode):
+    """Who logged in, for applications that ask (`openid fhirUser`)."""
+
+    def __init__(self, place: Place, signing: RSAKey) -> None:
+        super().__init__()
+        self._place = place
+        self._signing = signing
+
+    def exists_nonce(self, nonce: str, request: Request) -> bool:
+        """A code is good once, and has one nonce."""
+        return False
+
+    def get_client_algorithm(self, client: KnownClient) -> str:
+        return ID_TOKEN_ALGORITHM
+
+    def get_encode_header(self, client: KnownClient) -> dict[str, str]:
+        return {"alg": ID_TOKEN_ALGORITHM, "kid": self._signing.kid or ""}
+
+    def resolve_client_private_key(self, client: KnownClient) -> RSAKey:
+        return self._signing
+
+    def get_compatible_claims(self, request: Request) -> dict[str, Any]:
+        now_s = int(time.time())
+        return {
+            "iss": self._place.issuer,
+            "aud": request.client.client_id,
+            "iat": now_s,
+            "exp": now_s + ACCESS_S,
+        }
+
+    def generate_user_info(self, user: Login, scope: str) -> dict[str, str]:
+        known = {"sub": user.practitioner.hex()}
+        if scopes.FHIR_USER in scope.split():
+            known["fhirUser"] = f"{self._place.fhir}/Practitioner/{user.practitioner.hex()}"
+        return known

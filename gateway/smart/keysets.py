@@ -1,0 +1,110 @@
+"""The public keys by which applications and the hospital's login prove themselves, as JWK sets.
+
+A set at an address is fetched when it is needed, kept for a while, and fetched again when somebody signs with a key
+that it lacks, so that a key can be changed at any time; but not more often than every REFRESH_MIN_S, since anybody can
+name a key that nobody has.
+
+Source: RFC 7517.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import Any, Final
+
+import aiohttp
+import msgspec
+from joserfc.errors import JoseError
+from joserfc.jwk import KeySet
+
+from consilium.gateway.smart.clients import KEYS_MAX, is_safe
+from consilium.ledger.errors import Refused
+
+JSON_BYTES_MAX: Final = 256 * 1024
+FETCH_TIMEOUT_S: Final = 5.0
+KEPT_S: Final = 3_600.0
+REFRESH_MIN_S: Final = 30.0
+ADDRESSES_KEPT_MAX: Final = 1_024
+
+
+class Fetcher:
+    """Reads JSON from the addresses that the operator named."""
+
+    def __init__(self, session: aiohttp.ClientSession) -> None:
+        self.session: Final = session
+        self._sets: dict[str, tuple[float, KeySet]] = {}
+        self._turns: dict[str, asyncio.Lock] = {}
+
+    async def json(self, url: str) -> dict[str, Any]:
+        """An object. Raises Refused `smart.unreachable`."""
+        if not is_safe(url):
+            raise Refused("smart.unreachable", f"{url}: neither HTTPS nor on this computer")
+        try:
+            async with self.session.get(
+                url,
+                allow_redirects=False,
+                headers={"Accept": "application/json"},
+                timeout=aiohttp.ClientTimeout(total=FETCH_TIMEOUT_S),
+            ) as answer:
+                return await read_object(answer, url)
+        except (aiohttp.ClientError, TimeoutError) as error:
+            raise Refused("smart.unreachable", f"{url}: {error or 'no answer'}") from None
+
+    async def keys(self, url: str, lacking: str | None = None) -> KeySet:
+        """The set at an address; a newer one where it lacks the key with this `kid`. Raises Refused `smart.bad_keys`,
+        `smart.unreachable`."""
+        async with self._turns.setdefault(url, asyncio.Lock()):
+            now_s = time.monotonic()
+            known = self._sets.get(url)
+            if known is not None:
+                age_s = now_s - known[0]
+                is_there = lacking is None or lacking in kids_of(known[1])
+                if age_s < (KEPT_S if is_there else REFRESH_MIN_S):
+                    return known[1]
+            found = key_set(await self.json(url), url)
+            if len(self._sets) >= ADDRESSES_KEPT_MAX:
+                self._sets.clear()
+            self._sets[url] = (now_s, found)
+            return found
+
+
+async def read_object(answer: aiohttp.ClientResponse, url: str) -> dict[str, Any]:
+    """A JSON object of bounded size. Raises Refused `smart.unreachable`."""
+    raw = b""
+    async for part in answer.content.iter_any():
+        raw += part
+        if len(raw) > JSON_BYTES_MAX:
+            raise Refused("smart.unreachable", f"{url}: more than {JSON_BYTES_MAX} bytes")
+    try:
+        found = msgspec.json.decode(raw)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        found = None
+    if answer.status != 200 or not isinstance(found, dict):
+        told = found.get("error_description") or found.get("error") if isinstance(found, dict) else None
+        raise Refused(
+            "smart.unreachable", f"{url}: status {answer.status}: {str(told or 'no JSON object')[:200]}"
+        )
+    return found
+
+
+def key_set(found: dict[str, Any], where: str) -> KeySet:
+    """A JWK set as it was read. Raises Refused `smart.bad_keys`."""
+    keys = found.get("keys")
+    if (
+        not isinstance(keys, list)
+        or not 0 < len(keys) <= KEYS_MAX
+        or not all(isinstance(one, dict) for one in keys)
+    ):
+        raise Refused("smart.bad_keys", f"{where}: expected a JWK set with 1 to {KEYS_MAX} keys")
+    if any("d" in one or one.get("kty") == "oct" for one in keys):
+        raise Refused("smart.bad_keys", f"{where}: it holds a secret. Give the public keys")
+    try:
+        return KeySet.import_key_set({"keys": keys})
+    except (JoseError, ValueError, TypeError, KeyError) as error:
+        raise Refused("smart.bad_keys", f"{where}: {error}") from None
+
+
+def kids_of(keys: KeySet) -> set[str | None]:
+    """The names of the keys in a set."""
+    return {one.kid for one in keys.keys}

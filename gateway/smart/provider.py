@@ -1,0 +1,230 @@
+"""The hospital's own login: an OpenID Connect provider says who sits in front of the browser.
+
+Authlib has the rules: what the request has, how this endpoint proves itself, what an id token must say. Only the
+sending is done here, by aiohttp.
+
+Source: OpenID Connect Core 1.0, section 3.1; Discovery 1.0, section 4; Back-Channel Logout 1.0, section 2; RFC 7636.
+"""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple, Protocol
+
+import aiohttp
+from authlib.oauth2.auth import ClientAuth
+from authlib.oauth2.rfc6749.parameters import prepare_grant_uri, prepare_token_request
+from authlib.oauth2.rfc7636 import create_s256_code_challenge
+from authlib.oidc.core import CodeIDToken
+from authlib.oidc.discovery import get_well_known_url
+from joserfc import jws, jwt
+from joserfc.errors import JoseError
+from joserfc.jwt import JWTClaimsRegistry
+
+from consilium.gateway.smart.clients import is_safe
+from consilium.gateway.smart.keysets import FETCH_TIMEOUT_S, Fetcher, read_object
+from consilium.ledger.errors import Refused
+
+ALGORITHMS: Final = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512")
+"""Of id tokens. None takes a shared secret, and none is `none`."""
+SCOPE: Final = "openid profile"
+LEEWAY_S: Final = 60
+SECRET_BYTES: Final = 48
+LOGOUT: Final = "http://schemas.openid.net/event/backchannel-logout"
+LOGOUT_S: Final = 300
+"""So long a logout token is good."""
+
+
+class Who(NamedTuple):
+    """Somebody who logged in. `login` and `browser` are `sub` and `sid` of the provider, by which it says that they
+    have left."""
+
+    subject: str
+    name: str
+    login: str = ""
+    browser: str = ""
+
+
+class Left(NamedTuple):
+    """Somebody who logged out at the provider; what is empty was not said. `word` comes once, until `until_s`."""
+
+    login: str
+    browser: str
+    word: str
+    until_s: int
+
+
+@dataclass(frozen=True, slots=True)
+class Attempt:
+    """One try to log in: what only this endpoint knows of it."""
+
+    state: str = field(default_factory=lambda: secrets.token_urlsafe(SECRET_BYTES))
+    nonce: str = field(default_factory=lambda: secrets.token_urlsafe(SECRET_BYTES))
+    verifier: str = field(default_factory=lambda: secrets.token_urlsafe(SECRET_BYTES))
+
+
+class Provider(Protocol):
+    """A login. All raise Refused `smart.login_failed`, `smart.unreachable`."""
+
+    async def address(self, attempt: Attempt) -> str:
+        """Where the browser is sent to."""
+        ...
+
+    async def who(self, attempt: Attempt, returned: Mapping[str, str]) -> Who:
+        """Who came back, by what the browser brought."""
+        ...
+
+    async def left(self, token: str) -> Left:
+        """Who logged out, as the provider itself says."""
+        ...
+
+
+class OpenIdProvider:
+    """Implements `Provider`. `callback` is the address to which browsers come back, `claim` what names a person."""
+
+    def __init__(
+        self,
+        fetcher: Fetcher,
+        *,
+        issuer: str,
+        client_id: str,
+        client_secret: str,
+        callback: str,
+        claim: str = "sub",
+    ) -> None:
+        self._fetcher = fetcher
+        self._issuer = issuer
+        self._client_id = client_id
+        self._auth = ClientAuth(client_id, client_secret, "client_secret_basic" if client_secret else "none")
+        self._callback = callback
+        self._claim = claim
+        self._found: dict[str, Any] | None = None
+
+    async def address(self, attempt: Attempt) -> str:
+        """See Provider."""
+        about = await self._about()
+        return str(
+            prepare_grant_uri(
+                about["authorization_endpoint"],
+                client_id=self._client_id,
+                response_type="code",
+                redirect_uri=self._callback,
+                scope=SCOPE,
+                state=attempt.state,
+                nonce=attempt.nonce,
+                code_challenge=create_s256_code_challenge(attempt.verifier),
+                code_challenge_method="S256",
+            )
+        )
+
+    async def who(self, attempt: Attempt, returned: Mapping[str, str]) -> Who:
+        """See Provider."""
+        if "code" not in returned:
+            told = returned.get("error_description") or returned.get("error") or "it sent no code"
+            raise Refused("smart.login_failed", told[:200])
+        tokens = await self._exchange(returned["code"], attempt)
+        claims = await self._claims(tokens, attempt)
+        subject = claims.get(self._claim)
+        if not isinstance(subject, str) or not subject:
+            raise Refused("smart.login_failed", f"the id token has no claim {self._claim}")
+        name = claims.get("name")
+        return Who(subject, _text(name), _text(claims.get("sub")), _text(claims.get("sid")))
+
+    async def left(self, token: str) -> Left:
+        """See Provider."""
+        claims = (await self._signed(token)).claims
+        rules = JWTClaimsRegistry(
+            leeway=LEEWAY_S,
+            iss={"essential": True, "value": self._issuer},
+            aud={"essential": True, "value": self._client_id},
+            iat={"essential": True},
+            jti={"essential": True},
+        )
+        try:
+            rules.validate(claims)
+        except (JoseError, ValueError, TypeError) as error:
+            raise Refused("smart.login_failed", f"the logout token does not hold: {error}") from None
+        events = claims.get("events")
+        found = Left(
+            _text(claims.get("sub")),
+            _text(claims.get("sid")),
+            _text(claims["jti"]),
+            int(claims["iat"]) + LOGOUT_S,
+        )
+        is_recent = abs(time.time() - claims["iat"]) <= LOGOUT_S
+        if not isinstance(events, dict) or LOGOUT not in events or "nonce" in claims or not is_recent:
+            raise Refused("smart.login_failed", "this is no logout token of the last minutes")
+        if not found.word or not (found.login or found.browser):
+            raise Refused("smart.login_failed", "the logout token names nobody")
+        return found
+
+    async def _about(self) -> dict[str, Any]:
+        if self._found is None:
+            found = await self._fetcher.json(get_well_known_url(self._issuer, external=True))
+            if found.get("issuer") != self._issuer:
+                raise Refused("smart.login_failed", f"{self._issuer} says that it is {found.get('issuer')}")
+            for name in ("authorization_endpoint", "token_endpoint", "jwks_uri"):
+                if not isinstance(found.get(name), str) or not is_safe(found[name]):
+                    raise Refused("smart.login_failed", f"{self._issuer}: {name} is no address by HTTPS")
+            self._found = found
+        return self._found
+
+    async def _exchange(self, code: str, attempt: Attempt) -> dict[str, Any]:
+        about = await self._about()
+        body = prepare_token_request(
+            "authorization_code", redirect_uri=self._callback, code=code, code_verifier=attempt.verifier
+        )
+        headers = {"Accept": "application/json", "Content-Type": "application/x-www-form-urlencoded"}
+        url, headers, body = self._auth.prepare("POST", about["token_endpoint"], headers, body)
+        try:
+            async with self._fetcher.session.post(
+                url,
+                data=body,
+                headers=headers,
+                allow_redirects=False,
+                timeout=aiohttp.ClientTimeout(total=FETCH_TIMEOUT_S),
+            ) as answer:
+                return await read_object(answer, url)
+        except (aiohttp.ClientError, TimeoutError) as error:
+            raise Refused("smart.unreachable", f"{url}: {error or 'no answer'}") from None
+
+    async def _claims(self, tokens: dict[str, Any], attempt: Attempt) -> Mapping[str, Any]:
+        raw = tokens.get("id_token")
+        if not isinstance(raw, str):
+            raise Refused("smart.login_failed", "the provider sent no id token")
+        try:
+            token = await self._signed(raw)
+            claims = CodeIDToken(
+                token.claims,
+                token.header,
+                {
+                    "iss": {"essential": True, "value": self._issuer},
+                    "aud": {"essential": True, "value": self._client_id},
+                },
+                {
+                    "nonce": attempt.nonce,
+                    "client_id": self._client_id,
+                    "access_token": tokens.get("access_token"),
+                },
+            )
+            claims.validate(leeway=LEEWAY_S)
+        except (JoseError, ValueError, TypeError) as error:
+            raise Refused("smart.login_failed", f"the id token does not hold: {error}") from None
+        return dict(claims)
+
+    async def _signed(self, raw: str) -> jwt.Token:
+        """A token, whose signature is the provider's."""
+        about = await self._about()
+        try:
+            named = jws.extract_compact(raw.encode()).headers().get("kid")
+            keys = await self._fetcher.keys(about["jwks_uri"], named if isinstance(named, str) else None)
+            return jwt.decode(raw, keys, algorithms=ALGORITHMS)
+        except (JoseError, ValueError, TypeError) as error:
+            raise Refused("smart.login_failed", f"the id token does not hold: {error}") from None
+
+
+def _text(value: Any) -> str:
+    return value if isinstance(value, str) else ""

@@ -1,0 +1,50 @@
+"""Whom a token stands for: what every request to the endpoint asks first, and is answered from memory."""
+
+from __future__ import annotations
+
+from consilium.gateway.core.requester import TREATMENT, Asker
+from consilium.gateway.smart import scopes
+from consilium.gateway.smart.clients import Clients
+from consilium.gateway.smart.shifts import Shifts
+from consilium.gateway.smart.store import ACCESS, Store, Token
+from consilium.ledger.errors import Refused
+
+
+class TokenAskers:
+    """Implements `web.asking.Askers`. With `only`, tokens of that application alone are good: what staff do beside
+    records has no scope that another one could be given."""
+
+    def __init__(self, clients: Clients, store: Store, shifts: Shifts, only: str | None = None) -> None:
+        self._clients = clients
+        self._store = store
+        self._shifts = shifts
+        self._only = only
+
+    def known(self, token: str) -> Token:
+        """An access token that is good here, and the login behind it. Raises Refused `gateway.unauthorised`,
+        `gateway.out_of_scope`."""
+        known = self._store.token(token)
+        if known is None or known.kind != ACCESS:
+            raise Refused("gateway.unauthorised", "the token is unknown, or has ended")
+        if self._only not in (None, known.grant.client):
+            raise Refused("gateway.out_of_scope", f"this is for {self._only} alone")
+        return known
+
+    async def asker(self, token: str) -> Asker:
+        """The person, through their application. Raises Refused, as `known`; and as `Shifts.begin`, where a service's
+        key has to be made anew."""
+        known = self.known(token)
+        grant, client = known.grant, self._clients.find(known.grant.client)
+        if client is None:
+            raise Refused("gateway.unauthorised", f"the application {grant.client} is no longer registered")
+        granted = scopes.read(known.scope)
+        return Asker(
+            session=await self._shifts.session(grant.practitioner),
+            purpose=granted.purpose or TREATMENT,
+            scopes=granted,
+            patient=grant.patient,
+            application=bytes.fromhex(client.application) if client.application else None,
+            automated=not grant.subject,
+            name=grant.name,
+            purposes=client.purposes,
+        )

@@ -1,0 +1,133 @@
+"""Tokens for applications, what they ask about them, and how they end them.
+
+Source: RFC 6749, section 5.2; RFC 7009; RFC 7662.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Final
+
+import msgspec
+from aiohttp import hdrs, web
+from authlib.oauth2 import OAuth2Error
+from authlib.oauth2.rfc6749 import InvalidClientError
+from joserfc import jws
+from joserfc.errors import JoseError
+from joserfc.jwk import KeySet
+
+from consilium.gateway.core.rate_limit import Pace
+from consilium.gateway.rest.values import answered
+from consilium.gateway.smart.clients import Clients
+from consilium.gateway.smart.keysets import Fetcher, key_set
+from consilium.gateway.smart.launches import ENDPOINT as LAUNCH
+from consilium.gateway.smart.logins import require_plain
+from consilium.gateway.smart.oauth import Answer, Request
+from consilium.gateway.smart.patients import Patients
+from consilium.gateway.smart.routes.exchanging import Handler, parameters, sent
+from consilium.gateway.smart.sentences import plain
+from consilium.gateway.smart.server import Server
+from consilium.gateway.smart.shifts import Shifts
+from consilium.ledger.errors import Refused
+
+TOKENS_PER_MINUTE_MAX: Final = 300
+"""Of one application from one address."""
+TOKEN: Final = "token"
+INTROSPECTION: Final = "introspection"
+REVOCATION: Final = "revocation"
+
+
+class Applications:
+    """Answers them. Authlib's calls wait for the disk, so they run in a thread, one at a time."""
+
+    def __init__(
+        self, server: Server, clients: Clients, shifts: Shifts, patients: Patients, fetcher: Fetcher
+    ) -> None:
+        self._server = server
+        self._clients = clients
+        self._shifts = shifts
+        self._patients = patients
+        self._fetcher = fetcher
+        self._turn = asyncio.Lock()
+        self._tokens = Pace(TOKENS_PER_MINUTE_MAX, server.clock_ms)
+
+    def routes(self) -> list[web.RouteDef]:
+        """All of these."""
+        return [
+            web.post("/smart/token", self._answering(TOKEN)),
+            web.post("/smart/introspect", self._answering(INTROSPECTION)),
+            web.post("/smart/revoke", self._answering(REVOCATION)),
+            web.post("/smart/launch", self._answering(LAUNCH)),
+        ]
+
+    def _answering(self, name: str) -> Handler:
+        async def answer(request: web.Request) -> web.StreamResponse:
+            try:
+                return sent(await self._answer(name, request))
+            except OAuth2Error as error:
+                return sent(self._server.handle_error_response(None, error))
+            except Refused as refusal:
+                told = {"error": "temporarily_unavailable", "error_description": refusal.words}
+                return answered(told, 503, {hdrs.RETRY_AFTER: "5"})
+
+        return answer
+
+    async def _answer(self, name: str, request: web.Request) -> Answer:
+        data = parameters(await request.post())
+        require_plain(data)
+        client, kid = _who(data)
+        wait_s = self._tokens.wait_s(f"{request.remote} {client}")
+        if wait_s:
+            told = f"At most {TOKENS_PER_MINUTE_MAX} requests a minute are answered."
+            return Answer(
+                429,
+                {"error": "temporarily_unavailable", "error_description": told},
+                ((hdrs.RETRY_AFTER, str(wait_s)),),
+            )
+        asked = Request(
+            "POST",
+            f"{self._server.place.issuer}/{name}",
+            request.headers,
+            data,
+            await self._keys_of(client, kid) if "client_assertion" in data else None,
+            await self._patients.find(data.get("patient", "")) if name == LAUNCH else None,
+        )
+        ends = self._whose(data.get("token", "")) if name == REVOCATION else None
+        async with self._turn:
+            if name == TOKEN:
+                answer: Answer = await asyncio.to_thread(self._server.create_token_response, asked)
+            else:
+                answer = await asyncio.to_thread(self._server.create_endpoint_response, name, asked)
+        if ends is not None:
+            await self._shifts.end(ends)
+        return answer
+
+    def _whose(self, token: str) -> bytes | None:
+        known = self._server.store.token(token)
+        return None if known is None else known.grant.practitioner
+
+    async def _keys_of(self, identifier: str, kid: str | None) -> KeySet | None:
+        client = self._clients.find(identifier)
+        if client is None or client.is_public:
+            return None
+        try:
+            if client.jwks is not None:
+                return key_set(client.jwks, client.id)
+            return await self._fetcher.keys(client.jwks_url, kid)
+        except Refused as refusal:
+            raise InvalidClientError(f"The application's keys: {plain(refusal.words)}") from None
+
+
+def _who(data: Mapping[str, str]) -> tuple[str, str | None]:
+    """Who a request says it is from, and by which key: before anything is proved."""
+    raw = data.get("client_assertion")
+    if raw is None:
+        return data.get("client_id", ""), None
+    try:
+        found = jws.extract_compact(raw.encode())
+        claims = msgspec.json.decode(found.payload)
+        named, kid = claims["sub"], found.headers().get("kid")
+    except (JoseError, ValueError, TypeError, KeyError, RecursionError):
+        raise InvalidClientError("The client_assertion is no signed JWT with a claim sub.") from None
+    return (named if isinstance(named, str) else ""), (kid if isinstance(kid, str) else None)

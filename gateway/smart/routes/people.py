@@ -1,0 +1,113 @@
+"""Who logs in, in a browser. What cannot be told to the application that sent them here is a page.
+
+Source: SMART App Launch 2.2.0, app-launch.html; OpenID Connect Back-Channel Logout 1.0.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from typing import Final
+from urllib.parse import urlsplit
+
+from aiohttp import hdrs, web
+from authlib.oauth2 import OAuth2Error
+
+from consilium.gateway.core.rate_limit import Pace
+from consilium.gateway.rest.values import answered
+from consilium.gateway.smart import demo, pages
+from consilium.gateway.smart.logins import BROWSER_BYTES, LOGIN_S, Logins, WhichPatient
+from consilium.gateway.smart.oauth import Answer
+from consilium.gateway.smart.routes.exchanging import Handler, parameters, sent
+from consilium.gateway.smart.sentences import plain, sentence_of
+from consilium.gateway.smart.server import Server
+from consilium.ledger.errors import Refused
+
+LOGINS_PER_MINUTE_MAX: Final = 600
+"""From one address: behind a proxy that may be a whole hospital."""
+COOKIE: Final = "consilium-login"
+
+
+def routes(server: Server, logins: Logins, *, is_demo: bool) -> list[web.RouteDef]:
+    """`is_demo`: the login that asks for no password is served too."""
+    browsers = _Browsers(server, logins)
+    found = [
+        web.get("/smart/authorize", _shown(browsers.authorize)),
+        web.post("/smart/authorize", _shown(browsers.authorize)),
+        web.get("/smart/callback", _shown(browsers.callback)),
+        web.post("/smart/patient", _shown(browsers.patient)),
+        web.post("/smart/logout", browsers.logout),
+    ]
+    if is_demo:
+        found.append(web.get(f"/smart/{demo.PATH}", _shown(browsers.who_are_you)))
+    return found
+
+
+class _Browsers:
+    def __init__(self, server: Server, logins: Logins) -> None:
+        self._server = server
+        self._logins = logins
+        self._began = Pace(LOGINS_PER_MINUTE_MAX, server.clock_ms)
+
+    async def authorize(self, request: web.Request) -> web.Response:
+        wait_s = self._began.wait_s(request.remote or "")
+        if wait_s:
+            return pages.failed("Too many logins begin here.", f"Try again in {wait_s} seconds.", 429)
+        data = parameters(await request.post() if request.method == hdrs.METH_POST else request.query)
+        browser = request.cookies.get(COOKIE) or secrets.token_urlsafe(BROWSER_BYTES)
+        response = sent(await self._logins.begin(data, browser))
+        response.set_cookie(
+            COOKIE,
+            browser,
+            max_age=LOGIN_S,
+            path=urlsplit(self._server.place.issuer).path,
+            httponly=True,
+            secure=self._server.place.issuer.startswith("https:"),
+            samesite="Lax",
+        )
+        return response
+
+    async def callback(self, request: web.Request) -> web.Response:
+        data = parameters(request.query)
+        return _next(await self._logins.returned(data, request.cookies.get(COOKIE, "")))
+
+    async def patient(self, request: web.Request) -> web.Response:
+        data = parameters(await request.post())
+        return _next(await self._logins.chosen(data, request.cookies.get(COOKIE, "")))
+
+    async def logout(self, request: web.Request) -> web.Response:
+        """The hospital's login says who has left (`backchannel_logout_uri`)."""
+        try:
+            data = parameters(await request.post())
+            await self._logins.left(data.get("logout_token", ""))
+        except OAuth2Error as error:
+            return sent(self._server.handle_error_response(None, error))
+        except Refused as refusal:
+            told = {"error": "invalid_request", "error_description": plain(refusal.words)}
+            return answered(told, 400)
+        return answered({})
+
+    async def who_are_you(self, request: web.Request) -> web.Response:
+        demo.require_here(request)
+        people = await asyncio.to_thread(self._server.store.people)
+        return pages.who_are_you(
+            request.query.get("state", ""), [(one.subject, one.name or one.subject) for one in people]
+        )
+
+
+def _next(found: Answer | WhichPatient) -> web.Response:
+    if isinstance(found, WhichPatient):
+        return pages.which_patient(found.application, found.choice, found.wrong)
+    return sent(found)
+
+
+def _shown(handler: Handler) -> Handler:
+    async def handle(request: web.Request) -> web.StreamResponse:
+        try:
+            return await handler(request)
+        except OAuth2Error as error:
+            return pages.failed(sentence_of(error))
+        except Refused as refusal:
+            return pages.failed(refusal.words, refusal.entry.remedy)
+
+    return handle

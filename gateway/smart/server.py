@@ -1,0 +1,141 @@
+"""Tokens for applications: Authlib's authorization server, told what an application, a code and a token are here.
+
+What is asked of it is OAuth's own business, and Authlib's: which parameters, in which order, refused with which error.
+What is said here is where things are kept (`oauth` has their shapes), and where it is stricter than OAuth: by what
+applications prove themselves (`assertions`), how tokens are given out (`grants`), and who may ask about them or end
+them (`token_endpoints`).
+
+Calls block for the disk, and are made in a thread, one at a time.
+
+Source: SMART App Launch 2.2.0, client-confidential-asymmetric.html, backend-services.html; RFC 9700.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable
+from typing import Any, Final
+
+from authlib.oauth2 import OAuth2Error
+from authlib.oauth2.rfc6749 import AuthorizationServer
+from joserfc.jwk import RSAKey
+
+from consilium.gateway.smart import scopes
+from consilium.gateway.smart.assertions import Assertion
+from consilium.gateway.smart.clients import KEY_METHOD, Clients, KnownClient
+from consilium.gateway.smart.grants import ACCESS_S, CodeGrant, IdToken, Pkce, RefreshGrant, ServiceGrant
+from consilium.gateway.smart.launches import LAUNCHES_MAX, Launch, LaunchEndpoint
+from consilium.gateway.smart.oauth import Answer, Code, Login, Place, Request
+from consilium.gateway.smart.sentences import sentence_of
+from consilium.gateway.smart.store import ACCESS, REFRESH, Grant, Store, new_grant_id
+from consilium.gateway.smart.token_endpoints import Introspection, Revocation
+from consilium.gateway.smart.words import Words
+
+SERVICE_ACCESS_S: Final = 300
+"""As SMART recommends for services: nobody is there to see what they do."""
+CODES_MAX: Final = 10_000
+TOKEN_BYTES: Final = 32
+
+
+class Server(AuthorizationServer):
+    """See the module. `signing` signs what says who logged in (id tokens)."""
+
+    def __init__(
+        self, place: Place, clients: Clients, store: Store, signing: RSAKey, clock_ms: Callable[[], int]
+    ) -> None:
+        super().__init__()
+        self.place: Final = place
+        self.store: Final = store
+        self.signing: Final = signing
+        self.clock_ms: Final = clock_ms
+        self.codes: Final = Words[Code]("codes", CODES_MAX, clock_ms)
+        self.launches: Final = Words[Launch]("launches", LAUNCHES_MAX, clock_ms)
+        self._clients = clients
+        self.register_client_auth_method(KEY_METHOD, Assertion(place, store))
+        self.register_grant(CodeGrant, [Pkce(), IdToken(place, signing)])
+        self.register_grant(RefreshGrant)
+        self.register_grant(ServiceGrant)
+        self.register_endpoint(Introspection)
+        self.register_endpoint(Revocation)
+        self.register_endpoint(LaunchEndpoint)
+
+    def query_client(self, client_id: str) -> KnownClient | None:
+        """A registered application."""
+        found = self._clients.find(client_id)
+        return None if found is None else KnownClient(found)
+
+    def validate_requested_scope(self, scope: str | None) -> None:
+        """`KnownClient.get_allowed_scope` is asked next, and says what is wrong."""
+
+    def generate_token(
+        self,
+        grant_type: str,
+        client: KnownClient,
+        user: Login | None = None,
+        scope: str | None = None,
+        expires_in: int | None = None,
+        include_refresh_token: bool = True,
+    ) -> dict[str, Any]:
+        """Random tokens; a refresh token where it was asked for."""
+        granted = client.get_allowed_scope(scope)
+        token: dict[str, Any] = {
+            "access_token": secrets.token_urlsafe(TOKEN_BYTES),
+            "token_type": "Bearer",
+            "expires_in": SERVICE_ACCESS_S if user is None else ACCESS_S,
+            "scope": granted,
+        }
+        if include_refresh_token and scopes.ONLINE in granted.split():
+            token["refresh_token"] = secrets.token_urlsafe(TOKEN_BYTES)
+        return token
+
+    def save_token(self, token: dict[str, Any], request: Request) -> None:
+        """Keep what was made, and say in which patient's chart it opens."""
+        now_ms = self.clock_ms()
+        code, spent = request.authorization_code, request.refresh_token
+        grant = spent.token.grant if spent is not None else _grant(request, token["scope"], now_ms)
+        if code is not None:
+            code.grant = grant
+        until_ms = min(now_ms + token["expires_in"] * 1_000, grant.until_ms)
+        token["expires_in"] = max(0, until_ms - now_ms) // 1_000
+        made = {ACCESS: (token["access_token"], token["scope"], until_ms)}
+        if "refresh_token" in token:
+            made[REFRESH] = (token["refresh_token"], grant.scope, grant.until_ms)
+        self.store.add_tokens(grant, made, None if spent is None else spent.token)
+        if grant.patient is not None:
+            token["patient"] = grant.patient.hex()
+            token["need_patient_banner"] = True
+
+    def create_oauth2_request(self, request: Request) -> Request:
+        """It is one already."""
+        return request
+
+    def handle_response(self, status: int, body: Any, headers: list[tuple[str, str]]) -> Answer:
+        """See Answer."""
+        return Answer(status, body, tuple(headers))
+
+    def handle_error_response(self, request: Request | None, error: OAuth2Error) -> Answer:
+        """With a sentence, whatever Authlib says of it."""
+        error.description = sentence_of(error)
+        return self.handle_response(*error())
+
+    def send_signal(self, name: str, *args: Any, **kwargs: Any) -> None:
+        """Nobody listens."""
+
+
+def _grant(request: Request, scope: str, now_ms: int) -> Grant:
+    client, login = request.client.client, request.user
+    if login is None:
+        until_ms = now_ms + SERVICE_ACCESS_S * 1_000
+        return Grant(new_grant_id(), client.id, bytes.fromhex(client.answers), scope, None, until_ms)
+    return Grant(
+        id=new_grant_id(),
+        client=client.id,
+        practitioner=login.practitioner,
+        scope=scope,
+        patient=login.patient,
+        until_ms=login.until_ms,
+        subject=login.subject,
+        name=login.name,
+        login=login.login,
+        browser=login.browser,
+    )

@@ -1,0 +1,63 @@
+"""Who the hospital's login names, as the practitioner that they are on the ledger.
+
+Somebody unknown is enrolled by the institution at their first login, where the configuration lets that be; else the
+operator says first who they are (`consilium gateway staff add`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from consilium.client.crypto import boxes
+from consilium.client.operations.records import records
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.contracts.people import identity
+from consilium.gateway.smart.store import Person, Store
+from consilium.ledger.errors import Refused
+
+SUBJECT_CHARS_MAX: Final = 255
+"""As OpenID Connect lets a subject have."""
+NAME_CHARS_MAX: Final = 128
+
+
+Named = Callable[[bytes, str], None]
+"""Is told what the login calls a practitioner who was enrolled here."""
+
+
+class Staff:
+    """`institution` is the institution's own session at its node."""
+
+    def __init__(self, institution: Session, store: Store, enrols: bool, named: Named) -> None:
+        self._institution = institution
+        self._store = store
+        self._enrols = enrols
+        self._named = named
+        self._turn = asyncio.Lock()
+
+    async def find(self, subject: str, name: str = "") -> Person:
+        """Who somebody is. Raises Refused `smart.unknown_person`; as `records.enrol`."""
+        if not 0 < len(subject) <= SUBJECT_CHARS_MAX:
+            raise Refused("smart.login_failed", f"a subject has 1 to {SUBJECT_CHARS_MAX} characters")
+        async with self._turn:
+            known = await asyncio.to_thread(self._store.person, subject)
+            if known is not None:
+                return known
+            if not self._enrols:
+                raise Refused("smart.unknown_person", f"nobody has said which practitioner {subject} is")
+            return await self._enrol(subject, name[:NAME_CHARS_MAX])
+
+    def everybody(self) -> list[tuple[bytes, str]]:
+        """Who works here, and what they are called. Blocks for the disk."""
+        return [(one.practitioner, one.name or one.subject) for one in self._store.people()]
+
+    async def _enrol(self, subject: str, name: str) -> Person:
+        wallet = Wallet.create(name, "practitioner")
+        sealed = boxes.seal_to(self._institution.wallet.encryption_public, wallet.root)
+        person = Person(subject, wallet.identity, name, sealed)
+        await records.enrol(self._institution, identity.PRACTITIONER, wallet)
+        await asyncio.to_thread(self._store.put_person, person)
+        await asyncio.to_thread(self._named, wallet.identity, name)
+        return person

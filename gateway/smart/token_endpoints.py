@@ -1,0 +1,62 @@
+"""What applications ask about tokens (introspection), and how they end them (revocation).
+
+Source: RFC 7662, RFC 7009.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from authlib.oauth2.rfc7009 import RevocationEndpoint
+from authlib.oauth2.rfc7662 import IntrospectionEndpoint
+
+from consilium.gateway.smart import scopes
+from consilium.gateway.smart.clients import KnownClient
+from consilium.gateway.smart.grants import METHODS
+from consilium.gateway.smart.oauth import KnownToken, Request
+from consilium.gateway.smart.store import ACCESS
+
+
+class Introspection(IntrospectionEndpoint):
+    CLIENT_AUTH_METHODS: Final = METHODS
+
+    def query_token(self, token_string: str, token_type_hint: str | None) -> KnownToken | None:
+        found = self.server.store.token(token_string)
+        return None if found is None else KnownToken(found)
+
+    def check_permission(self, token: KnownToken, client: KnownClient, request: Request) -> bool:
+        """Its own tokens; everybody's where it is registered to check them."""
+        return client.client.checks or token.check_client(client)
+
+    def introspect_token(self, token: KnownToken) -> dict[str, Any]:
+        known, grant = token.token, token.token.grant
+        told: dict[str, Any] = {
+            "active": True,
+            "scope": known.scope,
+            "client_id": grant.client,
+            "token_type": "Bearer",
+            "exp": known.until_ms // 1_000,
+            "iat": known.since_ms // 1_000,
+            "iss": self.server.place.issuer,
+            "sub": grant.practitioner.hex(),
+        }
+        if grant.patient is not None:
+            told["patient"] = grant.patient.hex()
+        if scopes.FHIR_USER in known.scope.split():
+            told["fhirUser"] = f"{self.server.place.fhir}/Practitioner/{grant.practitioner.hex()}"
+        return told
+
+
+class Revocation(RevocationEndpoint):
+    CLIENT_AUTH_METHODS: Final = METHODS
+
+    def query_token(self, token_string: str, token_type_hint: str | None) -> KnownToken | None:
+        found = self.server.store.token(token_string)
+        return None if found is None else KnownToken(found)
+
+    def revoke_token(self, token: KnownToken, request: Request) -> None:
+        """An access token ends by itself, a refresh token with all that came of the login."""
+        if token.token.kind == ACCESS:
+            self.server.store.end_token(token.token)
+        else:
+            self.server.store.end(token.token.grant)

@@ -1,0 +1,171 @@
+"""Everything about logins put together, for as long as the endpoint runs.
+
+async with opened(settings, institution, hospital, fhir="https://…/fhir", host="127.0.0.1") as smart:
+    app.add_routes(smart.routes)
+    asker = await smart.askers.asker(token)
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import aiohttp
+import msgspec
+import structlog
+from aiohttp import web
+from joserfc.jwk import RSAKey
+
+from consilium.client.session import Session
+from consilium.gateway.bulk.wiring import Hospital
+from consilium.gateway.core.capability import Served
+from consilium.gateway.smart.clients import PORTAL, Clients, Origins
+from consilium.gateway.smart.demo import DemoLogin
+from consilium.gateway.smart.keysets import Fetcher
+from consilium.gateway.smart.logins import Logins
+from consilium.gateway.smart.oauth import Place
+from consilium.gateway.smart.patients import Patients
+from consilium.gateway.smart.provider import Attempt, Left, OpenIdProvider, Provider, Who
+from consilium.gateway.smart.requesters import TokenAskers
+from consilium.gateway.smart.routes import applications, describing, people, screens as at_screens
+from consilium.gateway.smart.screens import Screens
+from consilium.gateway.smart.server import Server
+from consilium.gateway.smart.settings import LoginSettings
+from consilium.gateway.smart.shifts import Shifts
+from consilium.gateway.smart.staff import Named, Staff
+from consilium.gateway.smart.standing import Standing
+from consilium.gateway.smart.store import Store
+from consilium.ledger.errors import Refused
+from consilium.runtime.files import create_secret, read_secret
+
+SIGNING_FILE: Final = "id-tokens.jwk"
+SIGNING_BITS: Final = 2_048
+SWEPT_S: Final = 5.0
+
+_log = structlog.get_logger("gateway")
+
+
+@dataclass(frozen=True, slots=True)
+class Smart:
+    """What the endpoint needs of it: whom tokens stand for (`at_portal`: those of the portal alone), who is known, the
+    routes of logins, what is said of them in the CapabilityStatement, and whose pages may call. `sweeping` ends logins,
+    and must go on."""
+
+    askers: TokenAskers
+    at_portal: TokenAskers
+    staff: Staff
+    routes: list[web.RouteDef]
+    served: Served
+    origins: Origins
+    sweeping: asyncio.Task[None]
+    standing: Standing
+
+
+@asynccontextmanager
+async def opened(
+    settings: LoginSettings,
+    institution: Session,
+    hospital: Hospital,
+    *,
+    fhir: str,
+    host: str,
+    pages: Sequence[str] = (),
+    named: Named = lambda practitioner, name: None,
+) -> AsyncIterator[Smart]:
+    """See the module. `institution` is the institution's session at its own node, `fhir` the endpoint's public address,
+    `host` what it listens on, `pages` the addresses of the node's portal; `named` as `Staff` has it. Raises Refused
+    `smart.*`, `config.*`."""
+    folder = hospital.folder
+    place = Place(fhir.rstrip("/"))
+    clients = Clients(folder, pages)
+    store = await asyncio.to_thread(Store, folder, lambda: institution.clock_ms)
+    try:
+        signing = await asyncio.to_thread(_signing_key, folder / SIGNING_FILE)
+        server = Server(place, clients, store, signing, lambda: institution.clock_ms)
+        shifts = Shifts(institution, store)
+        at_portal = TokenAskers(clients, store, shifts, PORTAL)
+        screens = await asyncio.to_thread(Screens, institution, store, folder)
+
+        async with aiohttp.ClientSession() as http:
+            fetcher = Fetcher(http)
+            provider = _provider(settings, fetcher, place, host)
+            staff = Staff(institution, store, settings.enrols_staff, named)
+            patients = Patients(institution, hospital.known, hospital.systems)
+            logins = Logins(server, provider, staff, shifts, patients)
+            tokens = applications.Applications(server, clients, shifts, patients, fetcher)
+            sweeping = asyncio.create_task(_sweep(store, shifts, screens), name="gateway.logins")
+            try:
+                yield Smart(
+                    askers=TokenAskers(clients, store, shifts),
+                    at_portal=at_portal,
+                    staff=staff,
+                    routes=[
+                        *describing.routes(server),
+                        *people.routes(server, logins, is_demo=settings.demo),
+                        *tokens.routes(),
+                        *at_screens.routes(at_portal, screens),
+                    ],
+                    served=describing.served(place.issuer),
+                    origins=Origins(clients),
+                    sweeping=sweeping,
+                    standing=Standing(clients, store, shifts),
+                )
+            finally:
+                sweeping.cancel()
+                await asyncio.gather(sweeping, return_exceptions=True)
+    finally:
+        store.close()
+
+
+class _Nobody:
+    """Implements `provider.Provider` where no login is set up."""
+
+    async def address(self, attempt: Attempt) -> str:
+        raise Refused("smart.no_login")
+
+    async def who(self, attempt: Attempt, returned: Mapping[str, str]) -> Who:
+        raise Refused("smart.no_login")
+
+    async def left(self, token: str) -> Left:
+        raise Refused("smart.no_login")
+
+
+def _provider(settings: LoginSettings, fetcher: Fetcher, place: Place, host: str) -> Provider:
+    if settings.demo:
+        return DemoLogin(place, host)
+    if not settings.issuer:
+        return _Nobody()
+    return OpenIdProvider(
+        fetcher,
+        issuer=settings.issuer,
+        client_id=settings.client_id,
+        client_secret=read_secret(Path(settings.client_secret)) if settings.client_secret else "",
+        callback=f"{place.issuer}/callback",
+        claim=settings.person_claim,
+    )
+
+
+def _signing_key(path: Path) -> RSAKey:
+    """By which applications know who logged in; made at the first start."""
+    if not path.exists():
+        made = RSAKey.generate_key(SIGNING_BITS, auto_kid=True)
+        create_secret(path, msgspec.json.encode(made.as_dict(private=True)).decode())
+    try:
+        return RSAKey.import_key(msgspec.json.decode(read_secret(path)))
+    except (msgspec.DecodeError, ValueError, TypeError):
+        raise Refused("config.malformed_secret", f"{path}: expected an RSA key as a JWK") from None
+
+
+async def _sweep(store: Store, shifts: Shifts, screens: Screens) -> None:
+    while True:
+        await asyncio.sleep(SWEPT_S)
+        try:
+            for practitioner in await asyncio.to_thread(store.sweep):
+                await shifts.end(practitioner)
+            await screens.sweep()
+        except Refused as refusal:
+            _log.warning("gateway.sweep_failed", code=refusal.code, detail=refusal.detail)

@@ -1,0 +1,50 @@
+"""What staff left here about a patient, destroyed once the ledger erased them: by itself it would end days later."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from consilium.client.wallet import Wallet
+from consilium.gateway.staff import handovers, patients, unfinished
+from consilium.gateway.staff.draft_store import Shelf
+from consilium.gateway.staff.handovers import Handover
+from consilium.ledger.errors import Refused
+
+_ID: Final = re.compile(r"\b[0-9a-f]{32}\b")
+
+
+def clear_erased(folder: Path, wallet: Wallet, is_erased: Callable[[bytes], bool]) -> None:
+    """`folder` is for the endpoint's files. Blocks for the disk."""
+
+    def names_erased(text: str) -> bool:
+        return any(is_erased(bytes.fromhex(one)) for one in _ID.findall(text))
+
+    for name, limits in ((patients.FOLDER, patients.LIMITS), (unfinished.FOLDER, unfinished.LIMITS)):
+        shelf = Shelf(folder / name, wallet, limits)
+        for names in shelf.names():
+            # what is not about one patient may name some, as a handover does that is being written
+            about = names[-1] if _ID.fullmatch(names[-1]) else _read(shelf, names).decode()
+            if names_erased(about):
+                shelf.drop(names)
+    shelf = Shelf(folder / handovers.FOLDER, wallet, handovers.LIMITS)
+    for names in shelf.names():
+        if raw := _read(shelf, names):
+            handover = msgspec.json.decode(raw, type=Handover)
+            lines = [one for one in handover.lines if not is_erased(bytes.fromhex(one.patient))]
+            if not lines:
+                shelf.drop(names)
+            elif len(lines) < len(handover.lines):
+                shelf.put(names, msgspec.json.encode(msgspec.structs.replace(handover, lines=lines)))
+
+
+def _read(shelf: Shelf, names: tuple[str, ...]) -> bytes:
+    """Empty where it has ended meanwhile, or was sealed to another key: then it ends by itself."""
+    try:
+        return shelf.find(names) or b""
+    except Refused:
+        return b""

@@ -1,0 +1,195 @@
+"""What staff leave at their institution, over HTTP, for the portal's pages.
+
+POST   /staff/declarations               an emergency that waits for a second person; answers its code
+GET    /staff/declarations/CODE          what the second person is to sign: the code is enough
+POST   /staff/declarations/CODE          their signature
+GET    /staff/unfinished[/ABOUT]         what one was writing
+POST   /staff/unfinished/ABOUT           keep it
+DELETE /staff/unfinished/ABOUT?after=N   it is finished, with version N
+GET    /staff/patients                   whom one had to do with in this shift
+POST   /staff/patients                   one more
+GET    /staff/handovers                  what one gave and was given
+POST   /staff/handovers                  hand patients over
+POST   /staff/handovers/ID/confirmed     one has read it
+GET    /staff/people                     whom one can hand over to
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import Annotated, Final
+
+import msgspec
+from aiohttp import web
+from msgspec import Meta
+
+from consilium.client.session import Session
+from consilium.gateway.core.rate_limit import Pace
+from consilium.gateway.core.requester import Asker
+from consilium.gateway.rest.authentication import Askers, who_asks
+from consilium.gateway.rest.values import answered, read_value
+from consilium.gateway.staff import declarations, handovers, patients, unfinished
+from consilium.gateway.staff.declarations import Declarations
+from consilium.gateway.staff.draft_store import Limits, Shelf
+from consilium.gateway.staff.handovers import Handover, Handovers
+from consilium.gateway.staff.patients import Attended, Patients
+from consilium.gateway.staff.unfinished import Unfinished
+from consilium.ledger.errors import Refused
+
+ROOT: Final = "/staff"
+CODES_PER_MINUTE_MAX: Final = 6_000
+"""From one address: behind a proxy that may be a whole hospital, where each page that waits asks once a second. Whoever
+guesses finds one of 28⁸ codes in ten minutes with a chance of one in six million."""
+VERSION_DIGITS_MAX: Final = 15
+
+People = Callable[[], Iterable[tuple[bytes, str]]]
+"""Who works here, and what they are called; blocks for the disk."""
+
+
+class Kept(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A text to keep. `after` is as `Unfinished.keep` has it."""
+
+    text: Annotated[str, Meta(max_length=unfinished.TEXT_BYTES_MAX)]
+    after: Annotated[int, Meta(ge=0)]
+
+
+class Staffroom:
+    """Handles the requests. `institution` is its own session at its node, `folder` is for the endpoint's files."""
+
+    def __init__(self, askers: Askers, institution: Session, folder: Path, people: People) -> None:
+        self._askers = askers
+        self._people = people
+        self._clock_ms: Callable[[], int] = lambda: institution.clock_ms
+        self._pace = Pace(CODES_PER_MINUTE_MAX, self._clock_ms)
+        self._declarations = Declarations(institution.chain_id, institution.identity, self._clock_ms)
+
+        def shelf(name: str, limits: Limits) -> Shelf:
+            return Shelf(folder / name, institution.wallet, limits)
+
+        self._unfinished = Unfinished(shelf(unfinished.FOLDER, unfinished.LIMITS))
+        self._handovers = Handovers(shelf(handovers.FOLDER, handovers.LIMITS))
+        self._patients = Patients(shelf(patients.FOLDER, patients.LIMITS))
+
+    def routes(self) -> list[web.RouteDef]:
+        """All of these."""
+        code, about = f"{ROOT}/declarations/{{code}}", f"{ROOT}/unfinished/{{about:[0-9a-z-]{{1,40}}}}"
+        return [
+            web.post(f"{ROOT}/declarations", self._declare),
+            web.get(code, self._waiting),
+            web.post(code, self._sign),
+            web.get(f"{ROOT}/unfinished", self._all_unfinished),
+            web.get(about, self._find),
+            web.post(about, self._keep),
+            web.delete(about, self._drop),
+            web.get(f"{ROOT}/patients", self._attended),
+            web.post(f"{ROOT}/patients", self._attend),
+            web.get(f"{ROOT}/handovers", self._given),
+            web.post(f"{ROOT}/handovers", self._give),
+            web.post(f"{ROOT}/handovers/{{id:[0-9a-f]{{32}}}}/confirmed", self._confirm),
+            web.get(f"{ROOT}/people", self._colleagues),
+        ]
+
+    # --- emergencies ---
+
+    async def _declare(self, request: web.Request) -> web.Response:
+        asker = await self._person(request)
+        asked = await read_value(request, declarations.Asked)
+        code, made = self._declarations.begin(asker.session.identity, asker.name, asked)
+        return answered({"code": code, "until_ms": made.until_ms}, 201)
+
+    async def _waiting(self, request: web.Request) -> web.Response:
+        self._require_pace(request)
+        return answered(self._declarations.find(request.match_info["code"]))
+
+    async def _sign(self, request: web.Request) -> web.Response:
+        self._require_pace(request)
+        second = await read_value(request, declarations.Second)
+        self._declarations.sign(request.match_info["code"], second)
+        return answered({}, 201)
+
+    def _require_pace(self, request: web.Request) -> None:
+        if wait_s := self._pace.wait_s(request.remote or ""):
+            raise Refused("gateway.too_often", f"again in {wait_s} s")
+
+    # --- what one was writing ---
+
+    async def _all_unfinished(self, request: web.Request) -> web.Response:
+        asker = await self._person(request)
+        return answered(await asyncio.to_thread(self._unfinished.of, asker.session.identity))
+
+    async def _find(self, request: web.Request) -> web.Response:
+        asker = await self._person(request)
+        about = request.match_info["about"]
+        return answered(await asyncio.to_thread(self._unfinished.find, asker.session.identity, about))
+
+    async def _keep(self, request: web.Request) -> web.Response:
+        asker = await self._person(request)
+        asked, about = await read_value(request, Kept), request.match_info["about"]
+        keep, who = self._unfinished.keep, asker.session.identity
+        return answered(await asyncio.to_thread(keep, who, about, asked.text, asked.after, self._clock_ms()))
+
+    async def _drop(self, request: web.Request) -> web.Response:
+        asker = await self._person(request)
+        about, after = request.match_info["about"], request.query.get("after", "")
+        if not (after.isascii() and after.isdigit() and len(after) <= VERSION_DIGITS_MAX):
+            raise Refused("gateway.bad_request", "after: the version that was seen last, 0 for none")
+        await asyncio.to_thread(self._unfinished.drop, asker.session.identity, about, int(after))
+        return answered({})
+
+    # --- handing over ---
+
+    async def _attended(self, request: web.Request) -> web.Response:
+        asker = await self._person(request)
+        return answered(await asyncio.to_thread(self._patients.of, asker.session.identity))
+
+    async def _attend(self, request: web.Request) -> web.Response:
+        asker = await self._person(request)
+        patient = await read_value(request, Attended)
+        await asyncio.to_thread(self._patients.attend, asker.session.identity, patient)
+        return answered({}, 201)
+
+    async def _given(self, request: web.Request) -> web.Response:
+        asker = await self._person(request)
+        return answered(await asyncio.to_thread(self._handovers.of, asker.session.identity))
+
+    async def _give(self, request: web.Request) -> web.Response:
+        asker = await self._person(request)
+        asked = await read_value(request, handovers.Asked)
+        people = await asyncio.to_thread(self._people)
+        if asked.to == asker.session.identity.hex() or asked.to not in {who.hex() for who, _ in people}:
+            raise Refused("gateway.bad_request", "to: nobody else of this institution")
+        give = self._handovers.give
+        return answered(await asyncio.to_thread(give, asker.session.identity, asked, self._clock_ms()), 201)
+
+    async def _confirm(self, request: web.Request) -> web.Response:
+        asker = await self._person(request)
+        confirm, identifier = self._take_over, request.match_info["id"]
+        return answered(await asyncio.to_thread(confirm, asker.session.identity, identifier))
+
+    def _take_over(self, taker: bytes, identifier: str) -> Handover:
+        """Who takes patients over hands them over in turn."""
+        confirmed = self._handovers.confirm(taker, identifier, self._clock_ms())
+        with suppress(Refused):  # a list that is full keeps nobody from taking over
+            for line in confirmed.lines:
+                self._patients.attend(taker, Attended(line.patient, line.name))
+        return confirmed
+
+    async def _colleagues(self, request: web.Request) -> web.Response:
+        asker = await self._person(request)
+        found = dict(await asyncio.to_thread(self._people))
+        others = [{"id": who.hex(), "name": name} for who, name in found.items()]
+        return answered([one for one in others if one["id"] != asker.session.identity.hex()])
+
+    async def _person(self, request: web.Request) -> Asker:
+        return await person(request, self._askers)
+
+
+async def person(request: web.Request, askers: Askers) -> Asker:
+    """Raises Refused `gateway.unauthorised`; `gateway.denied` to a program, or one that sees a single patient."""
+    asker = await who_asks(request, askers)
+    if asker.automated or asker.patient is not None:
+        raise Refused("gateway.denied")
+    return asker

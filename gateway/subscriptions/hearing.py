@@ -1,0 +1,149 @@
+"""Hearing of what may be news: the ledger's events by their cursor, and the consents that applications propose.
+
+What concerns a subscription is on the disk before the cursor moves. Whether it is news nobody has asked yet: that is
+asked when it is told.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+import structlog
+
+from consilium.client.rpc import Cursor, RpcClient
+from consilium.client.rpc.answers import EventAt
+from consilium.gateway.consent.drafts import Drafts
+from consilium.gateway.subscriptions import requests, topics
+from consilium.gateway.subscriptions.kept import OFF
+from consilium.gateway.subscriptions.store import Store
+from consilium.ledger.errors import Refused
+
+LOST_S: Final = 1.0
+BEGUN_S: Final = 10.0
+KEPT_EVERY: Final = 1_000
+"""After so many events that concern nobody, the cursor is kept all the same."""
+SCANNED_S: Final = 1.0
+
+_log = structlog.get_logger("gateway")
+
+
+class Hearing:
+    """`news` is told of each subscription for which something waits. `run` goes on until it is cancelled."""
+
+    def __init__(
+        self,
+        rpc: RpcClient,
+        store: Store,
+        drafts: Drafts,
+        clock_ms: Callable[[], int],
+        news: Callable[[str], None],
+        base: str = "",
+    ) -> None:
+        self._rpc = rpc
+        self._store = store
+        self._drafts = drafts
+        self._clock_ms = clock_ms
+        self._news = news
+        self._base = base
+        self._position: Cursor | None = None
+        self._begun = asyncio.Event()
+        self._scanning = asyncio.Lock()
+
+    async def position(self) -> Cursor:
+        """Up to where events were heard: what comes later is news for who subscribes at this moment. Raises Refused
+        `gateway.unreachable`."""
+        try:
+            async with asyncio.timeout(BEGUN_S):
+                await self._begun.wait()
+        except TimeoutError:
+            raise Refused("gateway.unreachable", "the node's events are not heard") from None
+        await self.scan()
+        if self._position is None:
+            raise Refused("gateway.unreachable")
+        return self._position
+
+    async def run(self) -> None:
+        """See the class."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._follow())
+            group.create_task(self._watch())
+
+    # --- the ledger ---
+
+    async def _follow(self) -> None:
+        silent = False
+        while True:
+            try:
+                if self._position is None:
+                    self._position = await self._beginning()
+                self._begun.set()
+                passed = 0
+                async for item in self._rpc.subscribe(self._position, topics.KINDS):
+                    silent = False
+                    passed = await self._hear(item, passed)
+                    self._position = item.cursor
+            except Refused as refusal:
+                if not silent:
+                    _log.warning("gateway.news_not_heard", code=refusal.code, detail=refusal.detail)
+                silent = True
+            await asyncio.sleep(LOST_S)
+
+    async def _beginning(self) -> Cursor:
+        """Where the events were left; where nobody waits for any, with the next one."""
+        known = await asyncio.to_thread(self._store.heard)
+        if known is not None and self._store.all():
+            return known
+        begun = Cursor(int((await self._rpc.status())["height"]) + 1, -1)
+        await asyncio.to_thread(self._store.hear, begun, (), b"", b"", 0)
+        return begun
+
+    async def _hear(self, item: EventAt, passed: int) -> int:
+        """Note an event. Returns how many were passed over since the cursor was kept."""
+        found = topics.concerns(item.event)
+        told = [] if found is None else self._for(found[0], found[1], item.cursor)
+        if not told and passed < KEPT_EVERY:
+            return passed + 1
+        patient, about = (b"", b"") if found is None else found[1:]
+        await asyncio.to_thread(self._store.hear, item.cursor, told, patient, about, item.event.time_ms)
+        for one in told:
+            self._news(one)
+        return 0
+
+    def _for(self, urls: frozenset[str], patient: bytes, cursor: Cursor | None) -> list[str]:
+        """The subscriptions that something may concern."""
+        found = []
+        for one in self._store.all():
+            is_new = cursor is None or Cursor.parse(one.since) < cursor
+            if one.asked.topic in urls and one.status != OFF and is_new:
+                whose = requests.patients(one.asked, one.who.patient, self._base)
+                if whose is None or patient in whose:
+                    found.append(one.id)
+        return found
+
+    # --- proposed consents ---
+
+    async def _watch(self) -> None:
+        while True:
+            await asyncio.sleep(SCANNED_S)
+            if any(one.asked.topic == topics.CONSENT.url for one in self._store.all()):
+                try:
+                    await self.scan()
+                except Refused as refusal:
+                    _log.warning("gateway.news_not_heard", code=refusal.code, detail=refusal.detail)
+
+    async def scan(self) -> None:
+        """Hear of the consents that were proposed since the last time."""
+        async with self._scanning:
+            heard = await asyncio.to_thread(self._store.proposals)
+            waiting = await asyncio.to_thread(self._drafts.waiting)
+            for identifier, patient in waiting.items():
+                if identifier not in heard:
+                    told = self._for(frozenset({topics.CONSENT.url}), patient, None)
+                    now_ms = self._clock_ms()
+                    await asyncio.to_thread(self._store.hear_proposal, identifier, told, patient, now_ms)
+                    for one in told:
+                        self._news(one)
+            if gone := heard - waiting.keys():
+                await asyncio.to_thread(self._store.forget_proposals, gone)

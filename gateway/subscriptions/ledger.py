@@ -1,0 +1,104 @@
+"""What the ledger would decide, foreseen by its own rules.
+
+Asking it is logged, and patients see it. So it is asked for nothing that it would deny: a subscription to all charts
+leaves no trace in those that it does not open.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from functools import partial
+from typing import Final, Protocol
+
+from consilium.client.certified_state import CertifiedState
+from consilium.client.operations.network import credentials
+from consilium.client.operations.network.history import records_of
+from consilium.client.rpc import RpcClient
+from consilium.contracts.access import accounting, disclosures
+from consilium.contracts.access.decision import Question, decide_all
+from consilium.contracts.access.facts import gather
+from consilium.contracts.records import records
+from consilium.gateway.core.requester import Asker
+from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
+
+TRIED_EVERY_S: Final = 0.05
+TRIES_MAX: Final = 100
+
+
+class Foresight(Protocol):
+    """What sources ask before they look."""
+
+    async def records_in(self, patient: bytes, bundle: bytes) -> Sequence[bytes]:
+        """The records that came in one bundle."""
+        ...
+
+    async def readable(self, asker: Asker, wanted: Sequence[bytes]) -> set[bytes]:
+        """Those records that the asker could read at this moment."""
+        ...
+
+    async def may_see_accounting(self, asker: Asker, patient: bytes) -> bool:
+        """Whether the asker could see who read a patient's records."""
+        ...
+
+
+class Ledger:
+    """Implements `Foresight` with the institution's node."""
+
+    def __init__(self, rpc: RpcClient) -> None:
+        self._rpc = rpc
+
+    async def records_in(self, patient: bytes, bundle: bytes) -> Sequence[bytes]:
+        """See `Foresight`."""
+        lines = [one for one in await records_of(self._rpc, patient) if one.bundle == bundle]
+        if lines:
+            await self._certified(records.BUNDLES.key(lines[0].author, bundle))
+        return [one.record for one in lines if one.visible]
+
+    async def _certified(self, key: bytes) -> None:
+        """Wait until a bundle is complete in certified state, which is a block behind the events. Raises Refused
+        `gateway.unreachable`."""
+        for _ in range(TRIES_MAX):
+            raw, _ = await self._rpc.state(key)
+            if raw is not None and records.BUNDLES.decode(raw).complete:
+                return
+            await asyncio.sleep(TRIED_EVERY_S)
+        raise Refused("gateway.unreachable", "the network does not certify what was recorded")
+
+    async def readable(self, asker: Asker, wanted: Sequence[bytes]) -> set[bytes]:
+        """See `Foresight`."""
+        session, reader = asker.session, asker.session.identity
+        institution = (await session.identity_of(reader)).sponsor or reader
+        time_ms = await session.tip_ms()
+        keys = [records.RECORDS.key(one) for one in wanted]
+        state = CertifiedState(self._rpc, dict(zip(keys, await self._rpc.states(keys), strict=True)))
+
+        def is_readable(record: bytes, view: StateReader) -> bool:
+            known = records.visible_record(view, record)
+            if known is None:
+                return False
+            if known.author == institution:
+                return True
+            facts = gather(view, reader, records.patient_of(view, known), time_ms)
+            asked = []
+            for place in (known.compartment, *known.also):
+                compartment = records.COMPARTMENTS.get(view, place)
+                general = compartment is not None and compartment.general
+                asked.append(Question(facts, place, general, asker.purpose, time_ms))
+            return decide_all(asked).allow
+
+        found = set()
+        for one in wanted:
+            if await state.judge(partial(is_readable, one)):
+                found.add(one)
+        return found
+
+    async def may_see_accounting(self, asker: Asker, patient: bytes) -> bool:
+        """See `Foresight`."""
+        session, reader = asker.session, asker.session.identity
+        time_ms, credential = await session.tip_ms(), await credentials.auditor_of(session, reader)
+        basis = await CertifiedState(self._rpc).judge(
+            lambda view: disclosures.basis_of(view, reader, patient, credential, time_ms)
+        )
+        return basis != accounting.NO_BASIS

@@ -1,0 +1,105 @@
+"""Making events of what waits: who subscribed is asked about as if they asked themselves, at this moment."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final
+
+from consilium.gateway.charts.chart import Entry
+from consilium.gateway.charts.polling import QUESTION
+from consilium.gateway.core.requester import Asker
+from consilium.gateway.rest.responses import encode
+from consilium.gateway.subscriptions import notifications, requests
+from consilium.gateway.subscriptions.kept import Subscription, Told, Waiting
+from consilium.gateway.subscriptions.sources import Source, meeting
+from consilium.gateway.subscriptions.store import Store
+from consilium.ledger.errors import Refused
+
+LOOKED_AT_ONCE: Final = 8
+NOTIFICATION_BYTES_MAX: Final = 4 * 1024 * 1024
+"""Resources that do not fit are left out: the event names them."""
+DENIED: Final = frozenset({"accounting.denied", "gateway.denied", "gateway.ended"})
+
+
+class Looking:
+    """`sources` are those of the topics, `base` is the endpoint's address."""
+
+    def __init__(
+        self, store: Store, sources: Mapping[str, Source], base: str, clock_ms: Callable[[], int]
+    ) -> None:
+        self._store = store
+        self._sources = sources
+        self._base = base
+        self._clock_ms = clock_ms
+        self._room = asyncio.Semaphore(LOOKED_AT_ONCE)
+
+    async def look(self, one: Subscription, asker: Asker, waiting: Waiting) -> None:
+        """Number what is news of it, and take it out of the queue. Raises Refused where that cannot be known at the
+        moment: then it waits."""
+        source = self._sources[one.asked.topic]
+        asking = QUESTION.set("")  # what is new is asked for once, whoever asks `$events` how often
+        async with self._room:
+            try:
+                news = await source.news(asker, waiting.patient, waiting.about)
+                queries = requests.queries(one.asked, self._base, self._clock_ms())
+                if news and queries:
+                    news = await meeting(await source.chart(asker, waiting.patient), queries, news)
+            except Refused as refusal:
+                if refusal.code not in DENIED:
+                    raise
+                news = []
+            finally:
+                QUESTION.reset(asking)
+        found = [(f"{entry.type}/{entry.id}", about) for entry, about in news if _may(asker, entry.type)]
+        await asyncio.to_thread(self._store.tell, one.id, waiting, found)
+
+    async def sift(self, one: Subscription, asker: Asker, waiting: Waiting) -> None:
+        """Take what is no news out of the queue, and leave the rest. Raises as `look`."""
+        async with self._room:
+            is_news = await self._sources[one.asked.topic].may_be(asker, waiting.patient, waiting.about)
+        if not is_news:
+            await asyncio.to_thread(self._store.tell, one.id, waiting, [])
+
+    async def standing(self, one: Subscription, asker: Asker, events: Sequence[Told]) -> list[Told]:
+        """Those events of which the subscriber may still know. Raises as `look`."""
+        source, found = self._sources[one.asked.topic], []
+        for event in events:
+            is_read = _may(asker, event.focus.partition("/")[0])
+            if is_read and await source.stands(asker, event.patient, event.about):
+                found.append(event)
+        return found
+
+    async def notification(
+        self,
+        one: Subscription,
+        asker: Asker | None,
+        kind: str,
+        events: Sequence[Told] = (),
+        content: str = "",
+    ) -> bytes:
+        """What is sent, with the resources that open at this moment, where they are wanted. Raises as `look`."""
+        content, room = content or one.asked.content, NOTIFICATION_BYTES_MAX
+        resources: dict[str, Entry] = {}
+        if content == requests.FULL and asker is not None:
+            for event in events:
+                entry = await self._opened(one, asker, event)
+                room -= 0 if entry is None else len(entry.body or encode(entry.resource))
+                if entry is not None and room >= 0:
+                    resources[event.focus] = entry
+        now_ms = self._clock_ms()
+        return encode(notifications.notification(one, kind, self._base, now_ms, events, content, resources))
+
+    async def _opened(self, one: Subscription, asker: Asker, event: Told) -> Entry | None:
+        try:
+            chart = await self._sources[one.asked.topic].chart(asker, event.patient)
+        except Refused as refusal:
+            if refusal.code not in DENIED:
+                raise
+            return None
+        kind, _, identifier = event.focus.partition("/")
+        return chart.find(kind, identifier)
+
+
+def _may(asker: Asker, kind: str) -> bool:
+    return asker.scopes.may("r", kind)

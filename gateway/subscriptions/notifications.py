@@ -1,0 +1,81 @@
+"""Notifications and statuses, as subscribers of FHIR R4 read them.
+
+Source: Subscriptions R5 Backport 1.1.0, StructureDefinition-backport-subscription-notification-r4.html and
+StructureDefinition-backport-subscription-status-r4.html.
+"""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from consilium.gateway.charts.chart import Entry
+from consilium.gateway.rest.bundles import raw
+from consilium.gateway.subscriptions.kept import Subscription, Told
+from consilium.gateway.subscriptions.requests import DEFINITIONS, EMPTY, instant
+
+HANDSHAKE, HEARTBEAT, EVENTS = "handshake", "heartbeat", "event-notification"
+QUERY_STATUS, QUERY_EVENTS = "query-status", "query-event"
+STATUS_PROFILE: Final = f"{DEFINITIONS}backport-subscription-status-r4"
+BUNDLE_PROFILE: Final = f"{DEFINITIONS}backport-subscription-notification-r4"
+
+
+def status_of(
+    one: Subscription, kind: str, base: str, events: Sequence[Told] = (), content: str = EMPTY
+) -> dict[str, Any]:
+    """How a subscription is, and which events it is told."""
+    given: list[dict[str, Any]] = [
+        {"name": "subscription", "valueReference": {"reference": f"{base}/Subscription/{one.id}"}},
+        {"name": "topic", "valueCanonical": one.asked.topic},
+        {"name": "status", "valueCode": one.status},
+        {"name": "type", "valueCode": kind},
+        {"name": "events-since-subscription-start", "valueString": str(one.told)},
+    ]
+    for event in events:
+        part: list[dict[str, Any]] = [
+            {"name": "event-number", "valueString": str(event.number)},
+            {"name": "timestamp", "valueInstant": instant(event.time_ms)},
+        ]
+        if content != EMPTY:
+            part.append({"name": "focus", "valueReference": {"reference": f"{base}/{event.focus}"}})
+        given.append({"name": "notification-event", "part": part})
+    if one.error:
+        given.append({"name": "error", "valueCodeableConcept": {"text": one.error}})
+    return {"resourceType": "Parameters", "meta": {"profile": [STATUS_PROFILE]}, "parameter": given}
+
+
+def notification(
+    one: Subscription,
+    kind: str,
+    base: str,
+    now_ms: int,
+    events: Sequence[Told] = (),
+    content: str = EMPTY,
+    resources: Mapping[str, Entry] | None = None,
+) -> dict[str, Any]:
+    """What a hook is sent. `resources` are those that go along, by their focus."""
+    entries: list[dict[str, Any]] = [
+        {
+            "fullUrl": uuid.uuid4().urn,
+            "resource": status_of(one, kind, base, events, content),
+            "request": {"method": "GET", "url": f"Subscription/{one.id}/$status"},
+            "response": {"status": "200"},
+        }
+    ]
+    for focus, entry in (resources or {}).items():
+        entries.append(
+            {
+                "fullUrl": f"{base}/{focus}",
+                "resource": raw(entry),
+                "request": {"method": "GET", "url": focus},
+                "response": {"status": "200"},
+            }
+        )
+    return {
+        "resourceType": "Bundle",
+        "meta": {"profile": [BUNDLE_PROFILE]},
+        "type": "history",
+        "timestamp": instant(now_ms),
+        "entry": entries,
+    }

@@ -1,0 +1,275 @@
+"""Subscriptions over HTTP.
+
+    POST, GET    Subscription                 subscribe; one's own subscriptions
+    GET, PUT, DELETE    Subscription/[id]
+    GET    Subscription/[id]/$status          how it is; Subscription/$status: all of one's own
+    GET    Subscription/[id]/$events          what it was told, or should have been
+    GET    Subscription/[id]/$get-ws-binding-token    how to hear of it over a WebSocket
+
+It takes no scope of its own: who may read something may be told of it.
+
+Source: Subscriptions R5 Backport 1.1.0, operations.html; FHIR R4 http.html#create.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from typing import Any, Final
+
+import msgspec
+from aiohttp import hdrs, web
+
+from consilium.client.session import new_id
+from consilium.gateway.core.capability import Served
+from consilium.gateway.core.requester import Asker
+from consilium.gateway.core.subscribers import Subscriber, Subscribers
+from consilium.gateway.rest.addresses import ROOT, base_of, self_of
+from consilium.gateway.rest.authentication import Askers, who_asks
+from consilium.gateway.rest.parameters import given
+from consilium.gateway.rest.responses import answer, read_resource
+from consilium.gateway.subscriptions import notifications, requests
+from consilium.gateway.subscriptions.hearing import Hearing
+from consilium.gateway.subscriptions.kept import ACTIVE, OFF, REQUESTED, Subscription
+from consilium.gateway.subscriptions.lines import WORD_S, Lines
+from consilium.gateway.subscriptions.looking import Looking
+from consilium.gateway.subscriptions.sender import Sending
+from consilium.gateway.subscriptions.store import Store
+from consilium.gateway.subscriptions.topics import TOPICS
+from consilium.gateway.subscriptions.webhooks import Hooks
+from consilium.ledger.errors import Refused
+
+TYPE: Final = "Subscription"
+EVENTS_PER_ANSWER: Final = 100
+LOOKS_PER_ANSWER: Final = 100
+"""So much of what waits is looked at for `$events`."""
+WEBSOCKET_PATH: Final = f"{ROOT}/notifications"
+_WORD: Final = "$get-ws-binding-token"
+_PATH: Final = f"{ROOT}/{TYPE}"
+_ONE: Final = f"{_PATH}/{{id:[0-9a-f]{{32}}}}"
+_OPERATION: Final = "http://hl7.org/fhir/uv/subscriptions-backport/OperationDefinition/backport-subscription-"
+
+SERVED: Final = Served(
+    interactions={TYPE: ("create", "read", "update", "delete", "search-type")},
+    operations={TYPE: {name: f"{_OPERATION}{name}" for name in ("status", "events", _WORD[1:])}},
+    details={
+        TYPE: {
+            "extension": [
+                {
+                    "url": f"{requests.DEFINITIONS}capabilitystatement-subscriptiontopic-canonical",
+                    "valueCanonical": one,
+                }
+                for one in TOPICS
+            ],
+            "supportedProfile": [requests.PROFILE],
+        }
+    },
+)
+
+
+class Desk:
+    """Takes subscriptions, and answers for them."""
+
+    def __init__(
+        self,
+        askers: Askers,
+        subscribers: Subscribers,
+        store: Store,
+        hearing: Hearing,
+        sending: Sending,
+        looking: Looking,
+        hooks: Hooks,
+        lines: Lines,
+    ) -> None:
+        self._askers = askers
+        self._subscribers = subscribers
+        self._store = store
+        self._hearing = hearing
+        self._sending = sending
+        self._looking = looking
+        self._hooks = hooks
+        self._lines = lines
+
+    def routes(self) -> list[web.RouteDef]:
+        """They go before the routes that read any type by its id."""
+        return [
+            web.post(_PATH, self.create),
+            web.get(_PATH, self.search),
+            web.get(WEBSOCKET_PATH, self._lines.open),
+            *(make(f"{_PATH}/$status", self.statuses) for make in (web.get, web.post)),
+            *(make(f"{_PATH}/{_WORD}", self.bind) for make in (web.get, web.post)),
+            *(make(f"{_ONE}/{_WORD}", self.bind) for make in (web.get, web.post)),
+            web.get(_ONE, self.read),
+            web.put(_ONE, self.update),
+            web.delete(_ONE, self.remove),
+            *(make(f"{_ONE}/$status", self.status) for make in (web.get, web.post)),
+            *(make(f"{_ONE}/$events", self.events) for make in (web.get, web.post)),
+        ]
+
+    # --- subscribing ---
+
+    async def create(self, request: web.Request) -> web.StreamResponse:
+        """Subscribe. The hook is shaken hands with afterwards."""
+        _, who = await self._who(request)
+        wanted = self._read(await read_resource(request), who, base_of(request))
+        since = str(await self._hearing.position())
+        made = Subscription(new_id().hex(), who, wanted, _begun(wanted), "", since)
+        await asyncio.to_thread(self._store.add, made)
+        self._sending.changed(made.id)
+        place = f"{base_of(request)}/{TYPE}/{made.id}"
+        return await answer(request, _resource(made), status=201, headers={hdrs.LOCATION: place})
+
+    async def update(self, request: web.Request) -> web.StreamResponse:
+        """Change a subscription, or begin one anew that is in error. Headers are kept where the hook is the same."""
+        _, who, known = await self._own(request)
+        resource = await read_resource(request)
+        wanted = self._read(resource, who, base_of(request))
+        if wanted.endpoint == known.asked.endpoint and "header" not in resource["channel"]:
+            wanted = msgspec.structs.replace(wanted, headers=known.asked.headers)
+        status = OFF if resource.get("status") == OFF else _begun(wanted)
+        since = str(await self._hearing.position()) if known.status == OFF else known.since
+        made = await asyncio.to_thread(self._store.change, known.id, wanted, status, since)
+        if made is None:
+            raise _unknown()
+        self._sending.changed(made.id)
+        return await answer(request, _resource(made))
+
+    def _read(self, resource: Any, who: Subscriber, base: str) -> requests.Asked:
+        """What is wanted, if it can be. Raises Refused `gateway.bad_request`, `gateway.hook_refused`."""
+        wanted = requests.read(resource)
+        requests.patients(wanted, who.patient, base)
+        if wanted.channel == requests.HOOK:
+            self._hooks.require(wanted.endpoint)
+        return wanted
+
+    async def remove(self, request: web.Request) -> web.StreamResponse:
+        """Subscribe no more."""
+        _, _, known = await self._own(request)
+        await asyncio.to_thread(self._store.remove, known.id)
+        self._sending.changed(known.id)
+        return web.Response(status=204)
+
+    # --- looking ---
+
+    async def read(self, request: web.Request) -> web.StreamResponse:
+        """One's own subscription."""
+        _, _, known = await self._own(request)
+        return await answer(request, _resource(known))
+
+    async def search(self, request: web.Request) -> web.StreamResponse:
+        """One's own subscriptions."""
+        return await self._listed(request, _resource)
+
+    async def statuses(self, request: web.Request) -> web.StreamResponse:
+        """How one's own subscriptions are."""
+        base = base_of(request)
+        return await self._listed(
+            request, lambda one: notifications.status_of(one, notifications.QUERY_STATUS, base)
+        )
+
+    async def status(self, request: web.Request) -> web.StreamResponse:
+        """How a subscription is."""
+        _, _, known = await self._own(request)
+        found = notifications.status_of(known, notifications.QUERY_STATUS, base_of(request))
+        return await answer(request, _searchset(request, [found]))
+
+    async def events(self, request: web.Request) -> web.StreamResponse:
+        """What a subscription was told, as far as the asker may still know of it; and what waits to be told."""
+        asker, _, known = await self._own(request)
+        wanted = await given(request, {"eventsSinceNumber", "eventsUntilNumber", "content"})
+        since, until = wanted.number("eventsSinceNumber") or 0, wanted.number("eventsUntilNumber")
+        content = wanted.one("content") or known.asked.content
+        if content not in (requests.EMPTY, requests.ID_ONLY, requests.FULL):
+            raise Refused(
+                "gateway.bad_request", f"content is {requests.EMPTY}, {requests.ID_ONLY} or {requests.FULL}"
+            )
+        for _ in range(LOOKS_PER_ANSWER):
+            waiting = await asyncio.to_thread(self._store.waiting, known.id)
+            if waiting is None:
+                break
+            await self._looking.look(known, asker, waiting)
+        known = self._store.find(known.id) or known
+        last = known.told if until is None else until
+        kept = await asyncio.to_thread(self._store.events, known.id, since, last, EVENTS_PER_ANSWER)
+        found = await self._looking.standing(known, asker, kept)
+        body = await self._looking.notification(known, asker, notifications.QUERY_EVENTS, found, content)
+        return await answer(request, msgspec.Raw(body))
+
+    async def bind(self, request: web.Request) -> web.StreamResponse:
+        """A word by which a WebSocket gets what is told to one's own subscriptions: to one, or to those named."""
+        _, who = await self._who(request)
+        wanted = await given(request, {"id", "ids"})
+        one = request.match_info.get("id")
+        ids = {one} if one else {*wanted.listed("id"), *wanted.listed("ids")}
+        own = [known.id for known in self._store.all() if known.who.owner == who.owner]
+        found = [known for known in own if known in ids or not ids]
+        if not found or not ids <= {*found}:
+            raise _unknown()
+        base = base_of(request)
+        parameters = [
+            {"name": "token", "valueString": self._lines.word(found)},
+            {"name": "expiration", "valueDateTime": requests.instant(int((time.time() + WORD_S) * 1_000))},
+            *({"name": "subscription", "valueString": known} for known in found),
+            {
+                "name": "websocket-url",
+                "valueUrl": f"ws{base.removeprefix('http').removesuffix(ROOT)}{WEBSOCKET_PATH}",
+            },
+        ]
+        return await answer(request, {"resourceType": "Parameters", "parameter": parameters})
+
+    async def _listed(
+        self, request: web.Request, shown: Callable[[Subscription], dict[str, Any]]
+    ) -> web.StreamResponse:
+        _, who = await self._who(request)
+        wanted = await given(request, {"id", "_id", "status", "url"})
+        ids, statuses = {*wanted.listed("id"), *wanted.listed("_id")}, wanted.listed("status")
+        url = wanted.one("url")
+        found = [
+            one
+            for one in self._store.all()
+            if one.who.owner == who.owner
+            and (not ids or one.id in ids)
+            and (not statuses or one.status in statuses)
+            and url in (None, one.asked.endpoint)
+        ]
+        return await answer(request, _searchset(request, [shown(one) for one in found]))
+
+    # --- who asks ---
+
+    async def _who(self, request: web.Request) -> tuple[Asker, Subscriber]:
+        asker = await who_asks(request, self._askers)
+        token = request.headers[hdrs.AUTHORIZATION].partition(" ")[2].strip()
+        client = self._subscribers.client_of(token)
+        return asker, Subscriber(asker.session.identity, client, asker.patient, asker.purpose)
+
+    async def _own(self, request: web.Request) -> tuple[Asker, Subscriber, Subscription]:
+        """Raises Refused `gateway.not_found` for what is there no more, or somebody else's."""
+        asker, who = await self._who(request)
+        known = self._store.find(request.match_info["id"])
+        if known is None or known.who.owner != who.owner:
+            raise _unknown()
+        return asker, who, known
+
+
+def _begun(wanted: requests.Asked) -> str:
+    """A hook is shaken hands with first; a WebSocket comes by itself."""
+    return REQUESTED if wanted.channel == requests.HOOK else ACTIVE
+
+
+def _unknown() -> Refused:
+    return Refused("gateway.not_found", "you have no such subscription")
+
+
+def _resource(one: Subscription) -> dict[str, Any]:
+    return requests.written(one.asked, one.id, one.status, one.error)
+
+
+def _searchset(request: web.Request, found: list[dict[str, Any]]) -> dict[str, Any]:
+    return {
+        "resourceType": "Bundle",
+        "type": "searchset",
+        "total": len(found),
+        "link": [{"relation": "self", "url": self_of(request)}],
+        "entry": [{"resource": one, "search": {"mode": "match"}} for one in found],
+    }

@@ -1,0 +1,111 @@
+"""Subscriptions put together for the endpoint.
+
+subscriptions = Subscriptions(folder, rpc, …)
+app.add_routes(subscriptions.routes)
+await subscriptions.run()          # until it is cancelled
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from consilium.client.rpc import RpcClient
+from consilium.gateway.consent.accounting import Accountings
+from consilium.gateway.consent.consents import Consents
+from consilium.gateway.consent.drafts import Drafts
+from consilium.gateway.core.subscribers import Subscribers
+from consilium.gateway.rest.authentication import Askers
+from consilium.gateway.subscriptions import notifications, topics
+from consilium.gateway.subscriptions.hearing import Hearing
+from consilium.gateway.subscriptions.kept import Subscription
+from consilium.gateway.subscriptions.ledger import Ledger
+from consilium.gateway.subscriptions.lines import Lines
+from consilium.gateway.subscriptions.looking import Looking
+from consilium.gateway.subscriptions.requests import HOOK
+from consilium.gateway.subscriptions.routes import Desk
+from consilium.gateway.subscriptions.sender import Sending
+from consilium.gateway.subscriptions.sources import (
+    Accesses,
+    OpenedCharts,
+    Proposals,
+    Records,
+    Results,
+    Source,
+)
+from consilium.gateway.subscriptions.store import Store
+from consilium.gateway.subscriptions.webhooks import Hooks
+
+
+class Subscriptions:
+    """See the module. `root` is that of the institution's wallet, `base` the endpoint's address, `networks` are those
+    inside that hooks may be in; `is_tried` says that the endpoint answers this computer alone."""
+
+    def __init__(
+        self,
+        folder: Path,
+        root: bytes,
+        rpc: RpcClient,
+        askers: Askers,
+        subscribers: Subscribers,
+        charts: OpenedCharts,
+        accountings: Accountings,
+        drafts: Drafts,
+        clock_ms: Callable[[], int],
+        *,
+        base: str,
+        networks: Sequence[str],
+        is_tried: bool,
+    ) -> None:
+        """Raises Refused `gateway.subscriptions_unusable`."""
+        ledger = Ledger(rpc)
+        sources: dict[str, Source] = {
+            topics.RECORD.url: Records(charts, ledger),
+            topics.RESULT.url: Results(charts, ledger),
+            topics.ACCESS.url: Accesses(accountings, ledger),
+            topics.CONSENT.url: Proposals(Consents(drafts)),
+        }
+        self._store = Store(folder, root)
+        self._hooks = Hooks(networks, is_tried=is_tried)
+        looking = Looking(self._store, sources, base, clock_ms)
+
+        async def greeting(identifier: str) -> bytes:
+            one = self._store.find(identifier)
+            return b"{}" if one is None else await looking.notification(one, None, notifications.HANDSHAKE)
+
+        self._lines = lines = Lines(greeting, lambda identifier: self._sending.changed(identifier))
+        self._sending = Sending(self._store, looking, subscribers, _Channels(self._hooks, lines), clock_ms)
+        self._hearing = Hearing(rpc, self._store, drafts, clock_ms, self._sending.news, base)
+        self.routes = Desk(
+            askers, subscribers, self._store, self._hearing, self._sending, looking, self._hooks, lines
+        ).routes()
+
+    async def run(self) -> None:
+        """Hear and send, until it is cancelled."""
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._hearing.run())
+                group.create_task(self._sending.run())
+        finally:
+            await self._lines.close()
+            await self._hooks.close()
+            self._store.close()
+
+
+class _Channels:
+    """Implements `sending.Channels`."""
+
+    def __init__(self, hooks: Hooks, lines: Lines) -> None:
+        self._hooks = hooks
+        self._lines = lines
+
+    def is_open(self, one: Subscription) -> bool:
+        """See `Channels`."""
+        return one.asked.channel == HOOK or self._lines.has(one.id)
+
+    async def post(self, one: Subscription, body: bytes) -> str:
+        """See `Channels`."""
+        if one.asked.channel == HOOK:
+            return await self._hooks.post(one.asked, body)
+        return await self._lines.post(one.id, body)

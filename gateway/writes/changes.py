@@ -1,0 +1,215 @@
+"""Creating and updating a resource: from what somebody asks for to a delivery on the road.
+
+An update is a new version by the same author. What another institution wrote, only that one corrects. The same request
+again, by the same person, is the same delivery: who heard no answer sends it again.
+
+Source: FHIR R4 http.html#create, #ccreate, #update, #concurrency, #patch.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+from urllib.parse import parse_qsl
+from weakref import WeakValueDictionary
+
+from consilium.client.session import new_id
+from consilium.gateway.charts.chart import Charts, Entry
+from consilium.gateway.core.requester import Asker
+from consilium.gateway.rest.outcomes import Told
+from consilium.gateway.rest.responses import decode
+from consilium.gateway.search.pages import search
+from consilium.gateway.search.query import parse
+from consilium.gateway.writes.errors import KINDS, STALE, told
+from consilium.gateway.writes.fresh import Fresh, Newest
+from consilium.ingest.queue.api import Change, Delivery, Road
+from consilium.ingest.readers.reader import Resource
+from consilium.ingest.readers.resource_checks import check
+from consilium.ingest.validation.conditions import Condition, condition_of
+from consilium.ledger.errors import Refused
+
+_OWN: Final = ("id", "meta")
+
+
+@dataclass(frozen=True, slots=True)
+class Brought:
+    """A resource as somebody sends it. `address` is the endpoint's own; `unless` is what `If-None-Exist` asks for."""
+
+    kind: str
+    raw: bytes
+    value: Mapping[str, Any]
+    address: str
+    unless: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Done:
+    """What became of it: an HTTP status, and the resource."""
+
+    status: int
+    newest: Newest
+
+    @property
+    def entry(self) -> Entry:
+        """The version that stands."""
+        return self.newest.entry
+
+
+class Changing:
+    """See the module. Raises Refused with the status that HTTP has for it."""
+
+    def __init__(self, road: Road, charts: Charts, fresh: Fresh) -> None:
+        self._road = road
+        self._charts = charts
+        self._fresh = fresh
+        self._locks: WeakValueDictionary[tuple[str, str], asyncio.Lock] = WeakValueDictionary()
+
+    async def create(self, asker: Asker, brought: Brought) -> Done:
+        """Record a new resource, or find the one that exists already."""
+        kind = brought.kind
+        require_type(brought.value, kind)
+        require_own(asker, brought)
+        condition = None
+        if brought.unless:
+            condition = asked_by({"method": "POST", "url": kind, "ifNoneExist": brought.unless})
+        if (found := await self.existing(asker, brought)) is not None:
+            return Done(200, found)
+        record = new_id()
+        change = Change(
+            f"{brought.address}/{kind}/{record.hex()}", brought.raw, record=record, condition=condition
+        )
+        key = key_of(asker, "POST", kind, brought.unless, brought.raw)
+        return Done(201, await self.bring(asker, key, change, brought))
+
+    async def update(self, asker: Asker, brought: Brought, identifier: str, version: str | None) -> Done:
+        """Record a new version, if the newest is the expected `version`."""
+        require_type(brought.value, brought.kind)
+        if brought.value.get("id") != identifier:
+            raise Refused("gateway.bad_request", f"the resource has not the id of its address, {identifier}")
+        require_own(asker, brought)
+        async with self.alone(brought.kind, identifier):
+            before = await self.current(asker, brought.kind, identifier, version)
+            return await self.replace(asker, brought, before)
+
+    def alone(self, kind: str, identifier: str) -> asyncio.Lock:
+        """Held by who reads a version and writes the next."""
+        return self._locks.setdefault((kind, identifier), asyncio.Lock())
+
+    async def current(self, asker: Asker, kind: str, identifier: str, version: str | None) -> Newest:
+        """The newest version, which must be the one that is expected. Raises Refused `gateway.not_found`,
+        `gateway.stale`, `corrections.not_yours`."""
+        before = await self._fresh.newest(asker, kind, identifier)
+        if before is None:
+            raise Refused("gateway.not_found", f"{kind}/{identifier} is in no chart that you have open")
+        if version is not None and version != before.entry.version:
+            raise Told("gateway.stale", f"version {before.entry.version} is the newest", STALE)
+        if before.entry.record and before.entry.author != self._fresh.institution:
+            raise Told("corrections.not_yours", "", KINDS["corrections.not_yours"])
+        return before
+
+    async def replace(self, asker: Asker, brought: Brought, before: Newest) -> Done:
+        """Record what takes the place of a version, unless it is the same."""
+        entry = before.entry
+        if entry.record and _content(brought.value) == _content(decode(entry.original)):
+            return Done(200, before)
+        condition = Condition(is_update=True, record=entry.record)
+        address = f"{brought.address}/{brought.kind}/{entry.id}"
+        change = Change(address, brought.raw, record=new_id(), condition=condition)
+        key = key_of(asker, "PUT", address, entry.record.hex(), brought.raw)
+        return Done(200, await self.bring(asker, key, change, brought, entry))
+
+    async def bring(
+        self, asker: Asker, key: bytes, change: Change, brought: Brought, before: Entry | None = None
+    ) -> Newest:
+        """Hand a change over to the road. Once it returns, it is on the disk."""
+        taken = await self.take(asker, key, change)
+        (record,) = taken
+        kept = None if record is None else await self._road.find(record)
+        if record is None or kept is None:
+            told_ = f"{brought.kind}: it names no patient, and records are kept in patients' charts"
+            raise told(Refused("bundle.no_patient", told_))
+        return self._fresh.note(asker, kept.patient, record, brought.kind, brought.raw, key, before)
+
+    async def take(self, asker: Asker, key: bytes, *changes: Change) -> tuple[bytes | None, ...]:
+        """Hand changes over together. Returns the ids of their records."""
+        source = f"FHIR {(asker.application or asker.session.identity).hex()}"
+        try:
+            return (await self._road.take(Delivery(key, source, changes, asker.session))).records
+        except Refused as refusal:
+            raise told(refusal) from None
+
+    async def identifier(self, kind: str, record: bytes) -> str:
+        """The id of a resource that was accepted: a patient has that of the account."""
+        kept = await self._road.find(record) if kind == "Patient" else None
+        return record.hex() if kept is None else kept.patient.hex()
+
+    async def existing(self, asker: Asker, brought: Brought) -> Newest | None:
+        """What `If-None-Exist` finds in the chart of the resource's patient."""
+        if not brought.unless:
+            return None
+        query = parse(brought.kind, parse_qsl(brought.unless.partition("?")[2] or brought.unless))
+        for patient in _about(brought):
+            chart = await self._charts.open(asker, patient)
+            page = await asyncio.to_thread(search, [chart], query)
+            if page.total > 1:
+                raise Told("gateway.stale", f"If-None-Exist finds {page.total} resources", STALE)
+            if page.matches:
+                return Newest(patient, page.matches[0])
+        return None
+
+
+def asked_by(request: Mapping[str, Any]) -> Condition | None:
+    """What a request asks for. Raises Refused `gateway.bad_request`."""
+    try:
+        return condition_of(request)
+    except ValueError as error:
+        raise Refused("gateway.bad_request", str(error)) from None
+
+
+def key_of(asker: Asker, *said: str | bytes) -> bytes:
+    """The same for the same request by the same person and application."""
+    digest = hashlib.sha256(asker.session.identity + (asker.application or bytes(16)))
+    for one in said:
+        part = one if isinstance(one, bytes) else one.encode("utf-8", "surrogatepass")
+        digest.update(len(part).to_bytes(8, "big") + part)
+    return digest.digest()
+
+
+def require_type(value: Mapping[str, Any], kind: str) -> None:
+    """Raises Refused `gateway.bad_request` for a resource that is sent to another type's address."""
+    if value.get("resourceType") != kind:
+        raise Refused("gateway.bad_request", f"the body is no {kind}, which this address takes")
+
+
+def require_own(asker: Asker, brought: Brought) -> None:
+    """An application that was opened for one patient writes about that one. Raises Refused `gateway.denied`."""
+    if asker.patient is None:
+        return
+    named = [f"Patient/{brought.value.get('id')}"] if brought.kind == "Patient" else _named(brought)
+    if any(name.rpartition("Patient/")[2] != asker.patient.hex() for name in named):
+        raise Refused("gateway.denied")
+
+
+def _named(brought: Brought) -> tuple[str, ...]:
+    """Whom a resource is about, as it names them."""
+    return check(Resource(brought.raw, "", value=brought.value)).about
+
+
+def _about(brought: Brought) -> list[bytes]:
+    """The accounts that a resource is about."""
+    found = []
+    for name in _named(brought):
+        kind, _, identifier = name.rpartition("/")
+        if kind.endswith("Patient") and len(identifier) == 32:
+            try:
+                found.append(bytes.fromhex(identifier))
+            except ValueError:
+                continue
+    return found
+
+
+def _content(value: Any) -> dict[str, Any]:
+    return {name: part for name, part in value.items() if name not in _OWN}

@@ -1,0 +1,88 @@
+"""What is wrong with what somebody sent: with a status for programs, the place for people, and nothing of its values.
+
+Places and reasons end in logs of the sender's system. So of a reason only what FHIR asks for is repeated, never what
+stood there.
+
+Source: FHIR R4 http.html#create, #transaction-response, operationoutcome.html.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from consilium.gateway.rest.outcomes import Kind, Place, Told
+from consilium.ingest.validation.problems import BundleRefused, Problem
+from consilium.ledger.errors import Refused
+
+MALFORMED: Final = Kind(400, "structure")
+INVALID: Final = Kind(422, "processing")
+TOO_LARGE: Final = Kind(413, "too-long")
+STALE: Final = Kind(412, "conflict")
+FULL: Final = Kind(507, "no-store")
+
+KINDS: Final[Mapping[str, Kind]] = {
+    **dict.fromkeys(
+        ("bundle.duplicate_key", "bundle.empty", "bundle.not_json", "bundle.not_utf8", "bundle.too_deep"),
+        MALFORMED,
+    ),
+    **dict.fromkeys(
+        (
+            *(
+                "bundle.another_patient",
+                "bundle.dangling_reference",
+                "bundle.invalid_resource",
+                "bundle.malformed",
+            ),
+            *("bundle.no_patient", "bundle.other_release", "bundle.person_differs", "bundle.person_unclear"),
+            *("bundle.several_patients", "erasure.erased", "receiving.unknown_patient"),
+            "records.other_custodian",
+        ),
+        INVALID,
+    ),
+    "bundle.condition_failed": STALE,
+    "bundle.oversized": TOO_LARGE,
+    "corrections.not_yours": Kind(403, "forbidden"),
+    "receiving.full": FULL,
+    "receiving.unusable": Kind(503, "transient"),
+}
+REMEDIES: Final[Mapping[str, str]] = {
+    "bundle.invalid_resource": "Correct the element that the message names.",
+    "bundle.malformed": "Correct the entry that the message names: each has a request (POST or PUT) and a resource.",
+    "bundle.no_patient": "Name the patient by the id, as in `Patient/5b0c…`, or send the Patient with it.",
+}
+"""What the catalogue says of these is for who imports files."""
+_REASONS: Final[Mapping[str, str]] = {
+    "receiving.unknown_patient": "is about a patient of whom nothing came, and whom the ledger does not know",
+}
+_TEMPLATE: Final = " is no "
+_BEGINNINGS: Final = ("is ", "has ", "may ", "must ", "does ")
+
+
+def told(refusal: Refused) -> Refused:
+    """A refusal of what was sent, with its status. What is no matter of that stays as it is."""
+    kind = KINDS.get(refusal.code)
+    if kind is None or isinstance(refusal, Told):
+        return refusal
+    problems = refusal.problems if isinstance(refusal, BundleRefused) else ()
+    if not problems:
+        return Told(refusal.code, refusal.detail, kind, remedy=REMEDIES.get(refusal.code, ""))
+    places = tuple(_place(one) for one in problems)
+    return Told(refusal.code, "", kind, places, REMEDIES.get(refusal.code, ""))
+
+
+def _place(problem: Problem) -> Place:
+    where = f"Bundle.{problem.place}.resource" if problem.place.startswith("entry[") else ""
+    inside = problem.path.partition(".")[2] if where else problem.path
+    return Place(
+        ".".join(filter(None, (where, inside))), _REASONS.get(problem.code) or _reason(problem.reason)
+    )
+
+
+def _reason(reason: str) -> str:
+    """What FHIR asks for in a place, without what stands there."""
+    if _TEMPLATE in reason and not reason.startswith(_BEGINNINGS):
+        return f"is no {reason.rpartition(_TEMPLATE)[2]}"
+    if reason.startswith(_BEGINNINGS) and not {"'", '"'} & set(reason):
+        return reason
+    return "is not what FHIR R4 allows here"

@@ -1,0 +1,145 @@
+"""What was accepted a moment ago, for who wrote it: charts have it once the ledger does.
+
+It is kept in memory, and found on the road after a restart. As soon as a chart has it, it comes from there.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections import OrderedDict
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from consilium.gateway.charts.assembly import Written, arrange
+from consilium.gateway.charts.chart import Charts, Entry, OpenChart
+from consilium.gateway.core.requester import Asker
+from consilium.ingest.queue.api import Road, Standing
+from consilium.ledger.errors import Refused
+
+FRESH_BYTES_MAX: Final = 64 * 1024 * 1024
+RECORD_CHARS: Final = 32
+
+
+@dataclass(frozen=True, slots=True)
+class Newest:
+    """The newest version of a resource, and whose it is. `delivery` is the key with which it came; None for what a
+    chart has."""
+
+    patient: bytes
+    entry: Entry
+    delivery: bytes | None = None
+
+
+class Fresh:
+    """See the module. `institution` is the own one."""
+
+    def __init__(
+        self, road: Road, charts: Charts, chain_id: bytes, institution: bytes, clock_ms: Callable[[], int]
+    ) -> None:
+        self._road = road
+        self._charts = charts
+        self._chain_id = chain_id
+        self.institution = institution
+        self._clock_ms = clock_ms
+        self._known: OrderedDict[tuple[bytes, str, str], Newest] = OrderedDict()
+        self._bytes = 0
+
+    def note(
+        self,
+        asker: Asker,
+        patient: bytes,
+        record: bytes,
+        kind: str,
+        raw: bytes,
+        delivery: bytes,
+        before: Entry | None = None,
+    ) -> Newest:
+        """Something was accepted; `before` is the version whose place it takes."""
+        first = record if before is None or not before.record else bytes.fromhex(before.id)
+        number = 1 if before is None or not before.record else int(before.version) + 1
+        written = Written(record, self.institution, self._clock_ms(), raw, kind, first=first, number=number)
+        arranged = arrange(self._chain_id, patient, self.institution, [written])
+        entry = next(one for one in arranged.entries if one.record == record)
+        found = Newest(patient, entry, delivery)
+        self._forget((asker.session.identity, kind, entry.id))
+        self._known[asker.session.identity, kind, entry.id] = found
+        self._bytes += len(raw)
+        while self._bytes > FRESH_BYTES_MAX:
+            self._forget(next(iter(self._known)))
+        return found
+
+    async def read(self, asker: Asker, kind: str, identifier: str) -> Entry | None:
+        """See `reading.Accepted`."""
+        found = await self.find(asker, kind, identifier)
+        return None if found is None else found.entry
+
+    async def find(self, asker: Asker, kind: str, identifier: str) -> Newest | None:
+        """What this person wrote, unless a chart has it; None for all else."""
+        key = (asker.session.identity, kind, identifier)
+        known = self._known.get(key)
+        if known is None:
+            known = await self._on_road(asker, kind, identifier)
+            if known is None or known.delivery is None:
+                return known
+        if asker.patient not in (None, known.patient):
+            return None
+        taken = await self._road.standing(known.delivery or b"")
+        if taken is not None and taken.standing is Standing.REFUSED:
+            self._forget(key)
+            return None
+        if taken is None or taken.standing is Standing.ANCHORED:
+            with contextlib.suppress(Refused):
+                chart = await self._charts.open(asker, known.patient)
+                if (entry := _of_record(chart, known.entry.record)) is not None:
+                    self._forget(key)
+                    return Newest(known.patient, entry)
+        return known
+
+    async def newest(self, asker: Asker, kind: str, identifier: str) -> Newest | None:
+        """The newest version that this person may read; None where there is none."""
+        if (fresh := await self.find(asker, kind, identifier)) is not None:
+            return fresh
+        charts = self._charts.opened(asker)
+        if kind == "Patient" and len(identifier) == RECORD_CHARS:
+            with contextlib.suppress(ValueError):
+                charts = [await self._charts.open(asker, bytes.fromhex(identifier))]
+        elif asker.patient is not None:
+            charts = [await self._charts.open(asker, asker.patient)]
+        for chart in charts:
+            if (entry := chart.find(kind, identifier)) is not None:
+                return Newest(chart.patient, entry)
+        return None
+
+    async def _on_road(self, asker: Asker, kind: str, identifier: str) -> Newest | None:
+        """What was accepted before a restart, or is on the ledger and in no chart that is open."""
+        if len(identifier) != RECORD_CHARS or kind == "Patient":
+            return None
+        if any(chart.find(kind, identifier) is not None for chart in self._charts.opened(asker)):
+            return None
+        try:
+            record = bytes.fromhex(identifier)
+        except ValueError:
+            return None
+        kept = await self._road.find(record)
+        if kept is None or asker.patient not in (None, kept.patient):
+            return None
+        if kept.resource is not None:
+            if kept.recorder != asker.session.identity:
+                return None
+            return self.note(asker, kept.patient, record, kind, kept.resource, kept.taken.key)
+        chart = await self._charts.open(asker, kept.patient)
+        entry = _of_record(chart, kept.record)
+        return None if entry is None or entry.type != kind else Newest(kept.patient, entry)
+
+    def _forget(self, key: tuple[bytes, str, str]) -> None:
+        gone = self._known.pop(key, None)
+        if gone is not None:
+            self._bytes -= len(gone.entry.original)
+
+
+def _of_record(chart: OpenChart, record: bytes) -> Entry | None:
+    """The newest version of the resource of which this record is one."""
+    older = (one for versions in chart.older.values() for one in versions)
+    found = next((one for one in (*chart.entries, *older) if one.record == record), None)
+    return None if found is None else chart.find(found.type, found.id) or found

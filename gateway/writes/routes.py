@@ -1,0 +1,160 @@
+"""Writing over HTTP. What is answered with 201 or 200 is on the disk, and on the ledger a moment later.
+
+    POST   [type]                 create; If-None-Exist
+    PUT    [type]/[id]            a new version; If-Match
+    PATCH  [type]/[id]            the same, by a JSON Patch or a merge patch
+    POST   [base]                 a transaction, or a batch
+    GET    [type]/[id]/$anchor    whether the ledger has it, and since which block
+
+Source: FHIR R4 http.html.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from aiohttp import hdrs, web
+
+from consilium.formats.fhir import definitions
+from consilium.gateway.charts.chart import Charts
+from consilium.gateway.core.capability import Served
+from consilium.gateway.core.requester import Asker
+from consilium.gateway.rest.addresses import ID, ROOT, base_of
+from consilium.gateway.rest.authentication import Askers, require_scope, who_asks
+from consilium.gateway.rest.bundles import raw as encoded
+from consilium.gateway.rest.outcomes import outcome_of
+from consilium.gateway.rest.responses import PRIVATE, answer, decode, http_date
+from consilium.gateway.writes import incoming
+from consilium.gateway.writes.bundles import Bundles
+from consilium.gateway.writes.changes import Brought, Changing, Done, require_own
+from consilium.gateway.writes.errors import told
+from consilium.gateway.writes.fresh import Fresh
+from consilium.gateway.writes.patch import patched
+from consilium.ingest.queue.api import Road, Standing
+from consilium.ledger.errors import Refused
+
+NOT_HERE: Final = frozenset(
+    {"AuditEvent", "Bundle", "Consent", "Group", "List", "OperationOutcome", "Parameters", "Subscription"}
+)
+"""Types that are no records in a chart, or have a way of their own."""
+WRITTEN: Final = sorted(definitions.resource_types() - NOT_HERE)
+_TYPE: Final = f"{{type:(?!(?:{'|'.join(sorted(NOT_HERE))})(?:/|$))[A-Z][A-Za-z]{{1,63}}}}"
+
+SERVED: Final = Served(
+    interactions={**dict.fromkeys(WRITTEN, ("create", "update", "patch")), "": ("transaction", "batch")},
+    operations={name: {"anchor": "urn:consilium:operation:anchor"} for name in WRITTEN},
+    details={name: {"conditionalCreate": True} for name in WRITTEN},
+)
+
+
+def routes(askers: Askers, charts: Charts, road: Road, fresh: Fresh) -> list[web.RouteDef]:
+    """See the module. They go behind those that take one type's resources in another way."""
+    writer = _Writer(askers, road, fresh, Changing(road, charts, fresh))
+    return [
+        web.post(ROOT, writer.bundle),
+        web.post(f"{ROOT}/{_TYPE}", writer.create),
+        web.put(f"{ROOT}/{_TYPE}/{ID}", writer.update),
+        web.patch(f"{ROOT}/{_TYPE}/{ID}", writer.patch),
+        web.get(f"{ROOT}/{_TYPE}/{ID}/$anchor", writer.anchor),
+    ]
+
+
+class _Writer:
+    def __init__(self, askers: Askers, road: Road, fresh: Fresh, changing: Changing) -> None:
+        self._askers = askers
+        self._road = road
+        self._fresh = fresh
+        self._changing = changing
+        self._bundles = Bundles(changing)
+
+    async def create(self, request: web.Request) -> web.StreamResponse:
+        asker, kind = await self._who(request, "c")
+        brought = await self._brought(request, kind)
+        return await _answered(request, await self._changing.create(asker, brought))
+
+    async def update(self, request: web.Request) -> web.StreamResponse:
+        asker, kind = await self._who(request, "u")
+        brought, version = await self._brought(request, kind), incoming.expected_version(request)
+        return await _answered(
+            request, await self._changing.update(asker, brought, request.match_info["id"], version)
+        )
+
+    async def patch(self, request: web.Request) -> web.StreamResponse:
+        asker, kind = await self._who(request, "u")
+        identifier, version = request.match_info["id"], incoming.expected_version(request)
+        steps = await _strict(await incoming.body(request, incoming.PATCH, *incoming.MERGES))
+        async with self._changing.alone(kind, identifier):
+            before = await self._changing.current(asker, kind, identifier, version)
+            raw = patched(
+                decode(before.entry.original), steps, merges=request.content_type in incoming.MERGES
+            )
+            brought = Brought(kind, raw, await _strict(raw), base_of(request))
+            require_own(asker, brought)
+            return await _answered(request, await self._changing.replace(asker, brought, before))
+
+    async def bundle(self, request: web.Request) -> web.StreamResponse:
+        asker = await who_asks(request, self._askers)
+        raw, value = await _resource(request)
+        return await answer(request, await self._bundles.take(asker, raw, value, base_of(request)))
+
+    async def anchor(self, request: web.Request) -> web.StreamResponse:
+        """Whether the ledger has the newest version, and since which block."""
+        asker, kind = await self._who(request, "r")
+        identifier = request.match_info["id"]
+        newest = await self._fresh.newest(asker, kind, identifier)
+        if newest is None:
+            raise Refused("gateway.not_found", f"{kind}/{identifier} is in no chart that you have open")
+        kept = await self._road.find(newest.entry.record)
+        standing = Standing.ANCHORED if kept is None else kept.taken.standing
+        said: list[dict[str, Any]] = [
+            {"name": "standing", "valueCode": standing.value},
+            {"name": "record", "valueString": newest.entry.record.hex()},
+        ]
+        if kept is not None and kept.taken.height is not None:
+            said.append({"name": "height", "valuePositiveInt": kept.taken.height})
+        return await answer(request, {"resourceType": "Parameters", "parameter": said})
+
+    async def _who(self, request: web.Request, interaction: str) -> tuple[Asker, str]:
+        kind = request.match_info["type"]
+        asker = await who_asks(request, self._askers)
+        if kind not in definitions.resource_types():
+            raise Refused("gateway.not_found", f"FHIR R4 has no type {kind}")
+        require_scope(asker, interaction, kind)
+        return asker, kind
+
+    async def _brought(self, request: web.Request, kind: str) -> Brought:
+        raw, value = await _resource(request)
+        return Brought(kind, raw, value, base_of(request), request.headers.get("If-None-Exist", ""))
+
+
+async def _resource(request: web.Request) -> tuple[bytes, dict[str, Any]]:
+    try:
+        return await incoming.resource(request)
+    except Refused as refusal:
+        raise told(refusal) from None
+
+
+async def _strict(raw: bytes) -> Any:
+    try:
+        return await incoming.parsed(raw)
+    except Refused as refusal:
+        raise told(refusal) from None
+
+
+async def _answered(request: web.Request, done: Done) -> web.StreamResponse:
+    """The answer to a write, as `Prefer` wants it."""
+    entry, base = done.entry, base_of(request)
+    headers: dict[str, str] = {
+        hdrs.ETAG: f'W/"{entry.version}"',
+        hdrs.LOCATION: f"{base}/{entry.type}/{entry.id}/_history/{entry.version}",
+        hdrs.LAST_MODIFIED: http_date(entry.recorded_ms),
+    }
+    wish = incoming.wishes_back(request)
+    if wish == "minimal":
+        return web.Response(status=done.status, headers={**headers, **PRIVATE})
+    if wish == "representation":
+        return await answer(request, encoded(entry), status=done.status, headers=headers)
+    told_ = outcome_of(
+        "information", "informational", "It is kept. The ledger has it in a moment: $anchor tells since when."
+    )
+    return await answer(request, told_, status=done.status, headers=headers)

@@ -1,0 +1,1 @@
+"""Assignment of records to sensitivity categories."""

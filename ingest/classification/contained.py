@@ -1,0 +1,106 @@
+"""Allergies, drugs and diagnoses that stand inside a document only, as records of their own.
+
+A letter that is withheld takes along what it contains, and whoever treats the patient then misses the allergy. So what
+is contained in a withheld document is sealed once more by itself, in its own class. Its bytes are cut out of the
+document; what it refers to there goes with it. Where a label or the law withholds the document, they mean all of it.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+import msgspec
+
+from consilium.contracts.kernel.classes import GENERAL
+from consilium.ingest.classification.classifier import Classified, classify, is_withheld_by_label
+from consilium.ingest.classification.links import Sourced, is_document
+from consilium.ingest.classification.table import Table
+from consilium.ingest.validation.bundle import Entry
+
+NEEDED_TO_TREAT: Final = frozenset(
+    {
+        *(
+            "AllergyIntolerance",
+            "Condition",
+            "Immunization",
+            "MedicationAdministration",
+            "MedicationDispense",
+        ),
+        *("MedicationRequest", "MedicationStatement"),
+    }
+)
+
+
+class _Container(msgspec.Struct):
+    contained: list[msgspec.Raw] = []
+
+
+_container_in: Final = msgspec.json.Decoder(_Container)
+"""Made here, once: msgspec must not meet a type in two threads at a time."""
+
+
+@dataclass(frozen=True, slots=True)
+class Freed:
+    """What was contained, as an entry, and its classes."""
+
+    entry: Entry
+    resource: Mapping[str, Any]
+    found: Classified
+
+
+def freed_from(entry: Entry, resource: Mapping[str, Any], found: Classified, table: Table) -> list[Freed]:
+    """The records that a document would take along, where it is not general; none of any other entry."""
+    if found.classes == (GENERAL,) or not resource.get("contained") or not is_document(resource, table):
+        return []
+    if is_withheld_by_label(resource, table) or any(reason.rule == "author" for reason in found.reasons):
+        return []
+    listed = [bytes(raw) for raw in _container_in.decode(entry.raw).contained]
+    raws = {f"#{json.loads(raw).get('id')}": raw for raw in listed}
+    return [
+        _freed(entry, name, _with_its_own(raw, name, raws), table)
+        for name, raw in raws.items()
+        if json.loads(raw).get("resourceType") in NEEDED_TO_TREAT
+    ]
+
+
+def _freed(entry: Entry, name: str, raw: bytes, table: Table) -> Freed:
+    resource = json.loads(raw)
+    alone = Entry(
+        index=entry.index,
+        full_url=f"{entry.full_url or ''}{name}",
+        resource_type=resource["resourceType"],
+        resource_id=None,
+        span=entry.span,
+        raw=raw,
+    )
+    (found,) = classify([Sourced(None, resource)], table)
+    return Freed(alone, resource, found)
+
+
+def _with_its_own(raw: bytes, name: str, raws: Mapping[str, bytes]) -> bytes:
+    """A resource that contains whatever it refers to in the document: a prescription its drug."""
+    needed: dict[str, bytes] = {}
+    waiting = [raw]
+    while waiting:
+        for reference in _local(json.loads(waiting.pop())):
+            if reference in raws and reference not in (name, *needed):
+                needed[reference] = raws[reference]
+                waiting.append(raws[reference])
+    if not needed:
+        return raw
+    return b'{"contained":[' + b",".join(needed.values()) + b"]," + raw.lstrip()[1:]
+
+
+def _local(value: Any) -> Iterable[str]:
+    if isinstance(value, list):
+        for item in value:
+            yield from _local(item)
+    elif isinstance(value, dict):
+        reference = value.get("reference")
+        if isinstance(reference, str) and reference.startswith("#"):
+            yield reference
+        for item in value.values():
+            yield from _local(item)

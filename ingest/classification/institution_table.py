@@ -1,0 +1,29 @@
+"""The institution's own additions to the table by which records are classified: a file that its configuration names."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from consilium.config.loader import Config
+from consilium.ingest.classification.table import TABLE_BYTES_MAX, Table, extended_table, network_table
+from consilium.ledger.errors import Refused
+from consilium.runtime.edited_files import read_edited
+
+KEY: Final = "intake.classification_file"
+
+
+def table_of(config: Config | None) -> Table:
+    """The network's table, with the institution's additions where its configuration names any.
+
+    Raises Refused `classification.bad_table`, with the file and the place in it.
+    """
+    name = "" if config is None else config.intake.classification_file
+    if config is None or not name:
+        return network_table()
+    path = config.folder / name
+    try:
+        return extended_table(read_edited(path, TABLE_BYTES_MAX))
+    except Refused as refusal:
+        told = refusal.detail.removeprefix(f"{path}: ")
+        way = f"Correct it, or take {KEY} out of the configuration"
+        raise Refused("classification.bad_table", f"{path}: {told}. {way}") from None

@@ -1,0 +1,278 @@
+"""The table by which records are classified: data, that an institution extends.
+
+The network's is in two documents: `classification_table.json` says what labels, references and kinds of documents mean,
+`classification_codes.json` which clinical codes are of which class. Systems and codes are compared by their plain names
+(`code_systems`), so that one entry serves every way to write them. An extension is a JSON document of the same shape
+with some of its members. It adds: codes, labels, links, documents that were looked at and are not sensitive. It takes
+nothing away, so that no institution is laxer than the network.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from functools import cache, lru_cache
+from importlib.resources import files
+from typing import Annotated, Any, Final, get_args, get_origin, get_type_hints
+
+import msgspec
+
+from consilium.contracts.kernel.classes import NAMES
+from consilium.formats.fhir.code_systems import ICD_10, KNOWN, plain_code, plain_codes, plain_system
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+
+TABLE_VERSION: Final = 1
+TABLE_BYTES_MAX: Final = 4 * 1024 * 1024
+
+_DOCUMENTS: Final = ("classification_table.json", "classification_codes.json")
+_REMEMBERED_CODES: Final = 65_536
+_RANGE: Final = re.compile(r"(?P<same>.*?)(?P<first>\d+)-(?P=same)(?P<last>\d+)(?P<rest>\?.*)?")
+_AS_ICD_10: Final = re.compile(r"[A-Z]\d\d\.(?!0\d)[0-9A-Z]{1,4}")
+"""`F32.1` and `F10.20`, and not `P76.01`, as Dutch practices divide ICPC."""
+
+CODE_OF: Final[Mapping[str, int]] = {name: code for code, name in NAMES.items()}
+
+Codes = dict[str, dict[str, list[str]]]
+"""Code system -> class name -> codes."""
+
+
+class Minor(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """From and until which age (whole years, half-open) records of these classes are the adolescent's own as well."""
+
+    from_years: Annotated[int, msgspec.Meta(ge=0, le=150)]
+    until_years: Annotated[int, msgspec.Meta(ge=0, le=150)]
+    classes: list[str]
+
+
+class TableFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The file's shape; its members are told in `docs/classification.md`."""
+
+    version: int
+    confidentiality_system: str = ""
+    sensitivity_system: str = ""
+    indifferent_systems: list[str] = []
+    parents: dict[str, str] = {}
+    whole_class: list[str] = []
+    sensitivities: dict[str, list[str]] = {}
+    codes: Codes = {}
+    code_prefixes: Codes = {}
+    links: list[str] = []
+    visit_links: list[str] = []
+    visit_followers: list[str] = []
+    no_links_to: list[str] = []
+    administrative: list[str] = []
+    free_text: list[str] = []
+    structured_by: dict[str, list[str]] = {}
+    cleared_documents: dict[str, list[str]] = {}
+    minor: Minor | None = None
+
+
+class Table:
+    """The table, ready to be asked. Class names of the file are class codes here."""
+
+    def __init__(self, *parts: TableFile) -> None:
+        """Merge the network's table and extensions. Raises Refused `classification.bad_table`."""
+        self.confidentiality_system = parts[0].confidentiality_system
+        self.sensitivity_system = parts[0].sensitivity_system
+        self.minor = parts[0].minor
+        self.indifferent: frozenset[str] = frozenset(
+            one for part in parts for one in part.indifferent_systems
+        )
+        self.links = frozenset(one for part in parts for one in part.links)
+        self.visit_links = frozenset(one for part in parts for one in part.visit_links)
+        """Elements that name the visit at which a resource was made. They carry a class to `visit_followers` alone."""
+        self.visit_followers = frozenset(one for part in parts for one in part.visit_followers)
+        self.no_links_to = frozenset(one for part in parts for one in part.no_links_to)
+        self.administrative = frozenset(one for part in parts for one in part.administrative)
+        self.free_text = frozenset(one for part in parts for one in part.free_text)
+        self.whole_class = frozenset(one for part in parts for one in part.whole_class)
+        """Labels that mean all of their classes, so that a consent to the label is one to the compartments."""
+        self.structured_by: dict[str, list[str]] = {}
+        self._parents: dict[str, str] = {}
+        self._sensitivities: dict[str, frozenset[int]] = {}
+        self._codes: dict[tuple[str, str], frozenset[int]] = {}
+        self._beginnings: dict[str, dict[int, list[str]]] = {}
+        self._cleared: set[tuple[str, str]] = set()
+        for part in parts:
+            self._add(part)
+        self._prefixes = {
+            system: [(code, re.compile("|".join(patterns))) for code, patterns in by_class.items()]
+            for system, by_class in self._beginnings.items()
+        }
+        self._listed = {*self._prefixes, *(named for named, _ in (*self._codes, *self._cleared))}
+        self.classes_of_code = lru_cache(_REMEMBERED_CODES)(self._classes_of_code)
+        """The classes of a clinical code, by its system and itself; none if it is not listed."""
+
+    def label_of(self, class_: int) -> str | None:
+        """A sensitivity label that means this class and no other; None for the general one."""
+        own = frozenset((class_,))
+        return next((one for one, classes in sorted(self._sensitivities.items()) if classes == own), None)
+
+    def classes_of_label(self, label: str) -> frozenset[int]:
+        """The classes of a sensitivity label: its own, or those of the nearest label above it; none if unknown."""
+        current: str | None = label
+        for _ in range(len(self._parents) + 1):
+            if current is None:
+                break
+            if current in self._sensitivities:
+                return self._sensitivities[current]
+            current = self._parents.get(current)
+        return frozenset()
+
+    def _classes_of_code(self, system: str, code: str) -> frozenset[int]:
+        named = plain_system(system)
+        classes: frozenset[int] = frozenset()
+        for plain in plain_codes(named, code):
+            classes |= self._codes.get((named, plain), frozenset())
+            bare = plain.replace(".", "")
+            classes |= {class_ for class_, begins in self._prefixes.get(named, ()) if begins.match(bare)}
+        return classes
+
+    def classes_of_diagnosis(self, system: str, code: str) -> frozenset[int]:
+        """Its classes as a diagnosis: in a system that nobody lists, what is written as ICD-10 is read so."""
+        classes = self.classes_of_code(system, code)
+        if classes or self.lists(system) or plain_system(system) in KNOWN or not _AS_ICD_10.fullmatch(code):
+            return classes
+        return self.classes_of_code(ICD_10, code)
+
+    def lists(self, system: str) -> bool:
+        """Whether any code of this system is in the table: somebody looked at the system."""
+        named = plain_system(system)
+        return named in self._listed
+
+    def is_cleared(self, system: str, code: str) -> bool:
+        """Whether documents of this type were looked at, and are not sensitive for being free text."""
+        named = plain_system(system)
+        return (named, plain_code(named, code)) in self._cleared
+
+    def _add(self, part: TableFile) -> None:
+        if part.version != TABLE_VERSION:
+            raise Refused("classification.bad_table", f"version {part.version}, not {TABLE_VERSION}")
+        self._parents = {**part.parents, **self._parents}
+        for label, names in part.sensitivities.items():
+            self._sensitivities[label] = self._sensitivities.get(label, frozenset()) | _codes(
+                f"sensitivities > {label}", names
+            )
+        for system, by_class in part.codes.items():
+            named = plain_system(system)
+            for name, codes in by_class.items():
+                classes = _codes(f"codes > {system}", [name])
+                for code in codes:
+                    key = (named, plain_code(named, code))
+                    self._codes[key] = self._codes.get(key, frozenset()) | classes
+        for system, by_class in part.code_prefixes.items():
+            named = plain_system(system)
+            for name, beginnings in by_class.items():
+                (class_,) = _codes(f"code_prefixes > {system}", [name])
+                patterns = self._beginnings.setdefault(named, {}).setdefault(class_, [])
+                patterns += [one for beginning in beginnings for one in _patterns(named, beginning)]
+        for kind, elements in part.structured_by.items():
+            self.structured_by.setdefault(kind, []).extend(elements)
+        for system, cleared in part.cleared_documents.items():
+            named = plain_system(system)
+            self._cleared |= {(named, plain_code(named, code)) for code in cleared}
+
+
+def _patterns(system: str, beginning: str) -> list[str]:
+    """The beginnings that an entry means, as regular expressions: `F20-F99` is eighty, and `?` any one character."""
+    ranged = _RANGE.fullmatch(beginning)
+    if ranged is None or len(ranged["first"]) != len(ranged["last"]):
+        return [_pattern(system, beginning)]
+    digits, rest = len(ranged["first"]), ranged["rest"] or ""
+    return [
+        _pattern(system, f"{ranged['same']}{number:0{digits}}{rest}")
+        for number in range(int(ranged["first"]), int(ranged["last"]) + 1)
+    ]
+
+
+def _pattern(system: str, beginning: str) -> str:
+    known, any_one, rest = beginning.partition("?")
+    plain = plain_code(system, known).replace(".", "")
+    return re.escape(plain) + "".join("." if one == "?" else re.escape(one) for one in any_one + rest)
+
+
+def _codes(where: str, names: list[str]) -> frozenset[int]:
+    unknown = [name for name in names if name not in CODE_OF]
+    if unknown:
+        told = f"{where}: {unknown[0]!r} is no class of the network; these are: {', '.join(CODE_OF)}"
+        raise Refused("classification.bad_table", told)
+    return frozenset(CODE_OF[name] for name in names)
+
+
+def read_table(raw: bytes) -> TableFile:
+    """One document. Raises Refused `classification.bad_table`, with the line or the member that is wrong."""
+    if len(raw) > TABLE_BYTES_MAX:
+        raise Refused("classification.bad_table", f"{len(raw)} bytes; the limit is {TABLE_BYTES_MAX}")
+    try:
+        document = json.loads(raw.decode("utf-8-sig"), object_pairs_hook=_once)
+    except json.JSONDecodeError as error:
+        where = f"line {error.lineno}, column {error.colno}"
+        raise Refused("classification.bad_table", f"{where}: {error.msg}") from None
+    except (UnicodeDecodeError, RecursionError) as error:
+        raise Refused("classification.bad_table", str(error)) from None
+    if not isinstance(document, dict):
+        raise Refused("classification.bad_table", "expected a JSON object")
+    try:
+        with codec.reading_types:
+            return msgspec.convert(document, type=TableFile)
+    except msgspec.ValidationError as error:
+        where = _wrong_member(document)
+        raise Refused("classification.bad_table", f"{where}: {error}" if where else str(error)) from None
+
+
+def _once(members: list[tuple[str, Any]]) -> dict[str, Any]:
+    """An object whose members have a name each: of two with one name, a decoder keeps the last and says nothing."""
+    found = dict(members)
+    if len(found) < len(members):
+        twice = next(name for name, count in Counter(name for name, _ in members).items() if count > 1)
+        raise Refused("classification.bad_table", f"{twice!r} stands twice in one object: join the two")
+    return found
+
+
+def _wrong_member(document: Mapping[str, Any]) -> str:
+    """The member whose value has the wrong shape, with the names below it: the decoder says them as `[...]`."""
+    types = get_type_hints(TableFile, include_extras=True)
+    for name, value in document.items():
+        if name in types and not _fits(value, types[name]):
+            return " > ".join((name, *_below(value, types[name])))
+    return ""
+
+
+def _below(value: Any, kind: Any) -> Iterator[str]:
+    """The names that lead to the value of the wrong shape in an object of objects."""
+    if get_origin(kind) is dict and isinstance(value, dict):
+        inner = get_args(kind)[1]
+        for name, item in value.items():
+            if not _fits(item, inner):
+                yield str(name)
+                yield from _below(item, inner)
+                return
+
+
+def _fits(value: Any, kind: Any) -> bool:
+    try:
+        with codec.reading_types:
+            msgspec.convert(value, type=kind)
+    except msgspec.ValidationError:
+        return False
+    return True
+
+
+@cache
+def network_table() -> Table:
+    """The network's own table."""
+    return Table(*_network_files())
+
+
+def extended_table(*extensions: bytes) -> Table:
+    """The network's table with an institution's extensions. Raises Refused `classification.bad_table`."""
+    return Table(*_network_files(), *(read_table(raw) for raw in extensions))
+
+
+@cache
+def _network_files() -> tuple[TableFile, ...]:
+    folder = files("consilium.ingest.classification")
+    return tuple(read_table(folder.joinpath(name).read_bytes()) for name in _DOCUMENTS)

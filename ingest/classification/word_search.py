@@ -1,0 +1,215 @@
+"""Which sensitive classes the words of a display or a text speak of, in seven languages (`sensitive_list`).
+
+What an ordinary phrase covers speaks of no class; the rest of the text still may. A comma ends an ordinary phrase, and
+a stop any phrase.
+
+What is denied speaks of no class either, where the denial is plain: "no history of depression", "denies suicidal
+thoughts or self-harm", "psychosis ruled out". "No psychiatric bed" still tells.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from functools import lru_cache
+from itertools import islice
+from types import MappingProxyType
+from typing import Final, NamedTuple
+
+from consilium.contracts.kernel.classes import PSYCHIATRY, SUBSTANCE_USE
+from consilium.ingest.classification.word_list import (
+    ALONE,
+    ANY_LANGUAGE,
+    NOTHING,
+    SMALL_WORDS,
+    Found,
+    Kind,
+    Lexicon,
+    Phrase,
+    lexicon,
+    without_accents,
+)
+
+NEAR_WORDS: Final = 6
+"""How many words apart the parts of `one & other` may stand."""
+REPEATS_MAX: Final = 500
+"""So often one word begins a phrase in one text: what it speaks of has shown long before."""
+DENIABLE: Final = frozenset({PSYCHIATRY, SUBSTANCE_USE})
+"""Who denies violence may be the one who did it, and a negative test for HIV or a gene is as private as a positive."""
+NAME_CHARS_MAX: Final = 120
+NAMES_KEPT_MAX: Final = 8_192
+"""What shorter texts speak of is kept, for so many of them."""
+_WORD_CHARS_MAX: Final = 48
+"""Longer ones are no words, but identifiers and data."""
+_SHOUTED_WORDS_MIN: Final = 2
+"""In a longer text that is all capitals, these do not tell an abbreviation."""
+_COMMA: Final = ","
+_STOP: Final = "."
+_OR: Final = frozenset({"or", "nor", "oder", "noch", "ou", "ni", "nem"})
+_FORM: Final = re.compile(r"[:=?]|\b(yes|ja|oui|sim|sí)\b", re.IGNORECASE)
+"""In a form, "no" may be the answer to what stands before it."""
+_JOINT: Final = "\x1f"
+_BROKEN_LINE: Final = re.compile(r"(?<=[^\W_])[-\u2010][ \t]*\r?\n[ \t]*(?=[^\W_])")
+_ABBREVIATION: Final = re.compile(r"(?<![^\W_])(?:[^\W\d_]\.){2,}(?:[^\W\d_](?![^\W_]))?")
+"""I.V.G. or H.I.V"""
+_WORD: Final = re.compile(rf"[^\W_]+(?:{_JOINT}[^\W_]+)*|[,\n]|[.;](?!\d)")
+
+
+def sensitive_words(text: str) -> Mapping[int, str]:
+    """Sensitivity class (its code in `contracts.kernel.classes`) -> the word or phrase of the list that was found."""
+    return _of_name(text) if len(text) <= NAME_CHARS_MAX else _of_text(text)
+
+
+@lru_cache(maxsize=NAMES_KEPT_MAX)
+def _of_name(text: str) -> Mapping[int, str]:
+    """The same names stand beside the codes of thousands of records."""
+    return MappingProxyType(_of_text(text))
+
+
+def _of_text(text: str) -> dict[int, str]:
+    listed = _listed_words(text)
+    found: dict[Kind, list[Standing]] = {kind: [] for kind in Kind}
+    for phrase, where in _phrases_found(listed, lexicon()):
+        found[phrase.kind].append((phrase, where))
+    silent = {place for _, where in found[Kind.ORDINARY] for place in where}
+    if found[Kind.SPEAKS] and (found[Kind.DENIES] or found[Kind.EXCLUDES]):
+        silent |= _denied(found, listed, is_form=bool(_FORM.search(text)))
+    classes: dict[int, str] = {}
+    for phrase, where in found[Kind.SPEAKS]:
+        if phrase.class_code not in classes and silent.isdisjoint(where):
+            classes[phrase.class_code] = " ".join(where.values())
+    return classes
+
+
+Standing = tuple[Phrase, dict[int, str]]
+"""A phrase that stands in a text: its words, by their places there."""
+
+
+class _Listed(NamedTuple):
+    """The words of a text that any phrase has, by their place in it; the places where a clause has ended; each "or"."""
+
+    words: dict[int, Found]
+    ends: set[int]
+    ors: set[int]
+
+
+def _denied(found: Mapping[Kind, list[Standing]], listed: _Listed, *, is_form: bool) -> set[int]:
+    """The places of phrases that a denial reaches.
+
+    It stands right before a phrase, or before others that overlap it or that "or" joins to it, and the phrase ends the
+    clause; or it ends the clause itself, right behind the phrase.
+    """
+    reached: dict[int, set[str]] = {}
+    for phrase, where in () if is_form else found[Kind.DENIES]:
+        if max(where) + 1 not in listed.ends:
+            reached.setdefault(max(where) + 1, set()).add(phrase.language)
+    excluded = {min(where) for _, where in found[Kind.EXCLUDES] if max(where) + 1 in listed.ends}
+    closing = listed.ends | listed.ors
+    denied: set[int] = set()
+    for phrase, where in sorted(found[Kind.SPEAKS], key=lambda one: min(one[1])):
+        first, after = min(where), max(where) + 1
+        places = range(first, after)
+        if (
+            phrase.class_code not in DENIABLE
+            or len(places) > len(phrase.places)
+            or not listed.ends.isdisjoint(places[1:])
+        ):
+            continue
+        languages = reached.get(first, set())
+        is_any = phrase.language == ANY_LANGUAGE and len(places) > 1
+        is_denied = phrase.language in languages or (is_any and bool(languages))
+        if after in excluded or (is_denied and after in closing):
+            denied.update(places)
+        if is_denied:
+            onward = (after + 1,) if after in listed.ors else places[1:]
+            for place in onward:
+                reached.setdefault(place, set()).update(languages)
+    return denied
+
+
+def _listed_words(text: str) -> _Listed:
+    listed_words = lexicon()
+    first_words = list(islice((word for word in _words(text) if word[0].isalnum()), _SHOUTED_WORDS_MIN + 1))
+    if len(first_words) == 1:
+        word = first_words[0]
+        alone = {
+            **listed_words.places_of(word.upper()),
+            **listed_words.places_of(word),
+            **listed_words.places_of(word + ALONE),
+        }
+        return _Listed({0: alone}, set(), set())
+    shouted = len(first_words) > _SHOUTED_WORDS_MIN and text.isupper()
+    listed = _Listed({}, set(), set())
+    place = 0
+    for word in _words(text):
+        if word in (_STOP, _COMMA):
+            listed.ends.add(place)
+            place += NEAR_WORDS if word == _STOP else 0
+            continue
+        if word.lower() in _OR:
+            listed.ors.add(place)
+        places = listed_words.places_of(word.lower() if shouted else word)
+        if places:
+            listed.words[place] = places
+        place += 1
+    listed.ends.add(place)
+    return listed
+
+
+def _words(text: str) -> Iterator[str]:
+    """Without accents and small words; one that a line break divides is given as its parts and as one."""
+    text = _ABBREVIATION.sub(lambda match: match[0].replace(".", "") + " ", without_accents(text))
+    for match in _WORD.finditer(_BROKEN_LINE.sub(_JOINT, text)):
+        word = match[0]
+        if _JOINT in word:
+            yield from word.split(_JOINT)
+            word = word.replace(_JOINT, "")
+        if not word[0].isalnum():
+            yield _STOP if word in ".;" else _COMMA
+        elif len(word) <= _WORD_CHARS_MAX and word.lower() not in SMALL_WORDS:
+            yield word
+
+
+def _phrases_found(listed: _Listed, phrases: Lexicon) -> Iterator[tuple[Phrase, dict[int, str]]]:
+    """Each phrase that stands in the text, and where."""
+    words, ends, _ = listed
+    repeats: Counter[int] = Counter()
+    for at, found in words.items():
+        repeats[id(found)] += 1
+        if repeats[id(found)] > REPEATS_MAX:
+            continue
+        around = [other for other in range(at - NEAR_WORDS, at + NEAR_WORDS + 1) if other in words]
+        for first in found:
+            for phrase in phrases.single(first):
+                yield phrase, {at: found[first]}
+            longer = phrases.longer(first)
+            for other in around if longer else ():
+                for second in longer.keys() & words[other].keys():
+                    for phrase in longer[second]:
+                        where = _standing(phrase, at, other, words)
+                        if where and not (
+                            _is_close_ordinary(phrase) and ends.intersection(range(at + 1, max(where) + 1))
+                        ):
+                            yield phrase, where
+
+
+def _is_close_ordinary(phrase: Phrase) -> bool:
+    """Whether a comma ends it: "depression, cardiac failure" is not "cardiac depression"."""
+    return phrase.kind is not Kind.SPEAKS and not phrase.near
+
+
+def _standing(phrase: Phrase, at: int, other: int, words: Mapping[int, Found]) -> dict[int, str]:
+    """Where the words of a phrase stand of which two are known; one compound word can have two that stand near."""
+    if not phrase.near and other != at + 1:
+        return {}
+    where = {at: words[at][phrase.places[0]]}
+    for offset, place in enumerate(phrase.places[1:], 1):
+        near = range(at - NEAR_WORDS, at + NEAR_WORDS + 1)
+        allowed = (other,) if offset == 1 else near if phrase.near else (at + offset,)
+        found = next((one for one in allowed if place in words.get(one, NOTHING)), None)
+        if found is None:
+            return {}
+        word = words[found][place]
+        where[found] = f"{where[found]} {word}" if found in where else word
+    return where

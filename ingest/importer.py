@@ -1,0 +1,140 @@
+"""FHIR into its patient's chart, in one call: checked, classified, sealed, recorded.
+
+    done = await import_bundle(hospital, ada, Path("ada.json").read_bytes(), custodians, save=keep)
+
+It is for programs that know whose the records are and hold the patient's wallet, and does what the command
+`consilium records import` does for a file of that patient: `ingest.enrolment` is the way of both. The command also
+finds out whose each file is, and takes none twice.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, fields
+
+from consilium.client.operations.records import records, writing
+from consilium.client.operations.records.records import Imported
+from consilium.client.rpc import RpcClient
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.contracts.records import records as charts
+from consilium.ingest import enrolment
+from consilium.ingest.classification.links import Sourced, named_classes
+from consilium.ingest.classification.part2 import Programs
+from consilium.ingest.classification.table import Table, extended_table, network_table
+from consilium.ingest.payloads import Prepared, prepare
+from consilium.ingest.readers.input_files import read_chart
+from consilium.ingest.validation.bundle import Bundle
+from consilium.ingest.validation.problems import Problems
+from consilium.ledger.errors import Refused
+
+
+@dataclass(frozen=True, slots=True)
+class Recorded(Imported):
+    """What an import did. `classes` are those of each record, as `contracts.kernel.classes` names them by code.
+
+    `unserved` are custodians who have no share yet: until they get theirs (`records.deliver_shares`), sensitive records
+    do not open. `left_out` lists what had faults, and was not recorded. `sensitive` has the classes of what later
+    records may refer to: an import takes it as `earlier`.
+    """
+
+    classes: tuple[tuple[int, ...], ...] = ()
+    unserved: tuple[bytes, ...] = ()
+    left_out: tuple[str, ...] = ()
+    sensitive: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
+
+
+async def import_bundle(
+    session: Session,
+    patient: Wallet,
+    bundle: bytes,
+    custodians: Sequence[RpcClient] = (),
+    *,
+    save: Callable[[Wallet], None] | None = None,
+    partial: bool = False,
+    classification: bytes | None = None,
+    earlier: Mapping[str, tuple[int, ...]] | None = None,
+) -> Recorded:
+    """Record FHIR about one patient, sensitive or not, as the session's institution: a Bundle, a resource or NDJSON.
+
+    A patient whom the network does not know yet is enrolled, and gets a compartment for each class of records. Their
+    secrets come into the wallet, so `save` must keep the one that it is given, durably: no later import needs it.
+    `custodians` are the nodes of those who keep sensitive records too. They get their shares of a new patient, and the
+    envelopes where their token is known; from others they fetch theirs within seconds.
+
+    With `partial`, what has faults is left out. `classification` is the institution's own addition to the classes, the
+    content of its `classification_file`; `earlier` is `sensitive` of earlier imports for the patient.
+
+    Raises Refused: `bundle.*`, `classification.bad_table` before anything is recorded, `records.unknown_compartment`
+    for a new patient without `save`, `records.other_custodian`, and the ledger's codes.
+    """
+    table = network_table() if classification is None else extended_table(classification)
+    left_out = Problems()
+    parsed = await asyncio.to_thread(read_chart, bundle, left_out if partial else None)
+    prepared, sensitive = await _prepared(session, parsed, table, earlier)
+    owner = Session(session.rpc, session.genesis, patient, clock_ms=lambda: session.clock_ms)
+    if save is None and await session.state(charts.PATIENTS, patient.identity) is None:
+        told = f"patient {patient.identity.hex()} has none yet, and their secrets need `save`"
+        raise Refused("records.unknown_compartment", told)
+    others = await _institutions(session, custodians)
+    await _opened(session, owner, save or _keep_nothing, others)
+    await writing.invite(owner, session.identity)
+    imported = await records.import_records(
+        session,
+        patient.identity,
+        prepared.payloads,
+        class_map=await records.class_map_from(session, patient),
+        vaults=[one for one in custodians if one.has_token and one is not session.rpc],
+    )
+    return Recorded(
+        **{one.name: getattr(imported, one.name) for one in fields(Imported)},
+        classes=tuple(one.classes for one in prepared.payloads),
+        unserved=await enrolment.unserved(session, imported, others),
+        left_out=tuple(map(str, left_out.listed)),
+        sensitive={**(earlier or {}), **sensitive},
+    )
+
+
+async def open_chart(
+    session: Session, patient: Session, save: Callable[[Wallet], None], custodians: Sequence[RpcClient] = ()
+) -> Wallet:
+    """Enrol a patient, as the session's institution, with a compartment for each class of records. The arguments are
+    those of `import_bundle`; returns the wallet as `save` got it."""
+    return await _opened(session, patient, save, await _institutions(session, custodians))
+
+
+async def _opened(
+    session: Session, patient: Session, save: Callable[[Wallet], None], others: Mapping[bytes, RpcClient]
+) -> Wallet:
+    serving = await enrolment.admit(session, patient.wallet, others)
+    return await records.open_compartments(patient, patient.wallet, session.identity, save, others=serving)
+
+
+def _keep_nothing(_: Wallet) -> None:
+    """A patient who has compartments gets no new secrets."""
+
+
+async def _institutions(session: Session, custodians: Sequence[RpcClient]) -> dict[bytes, RpcClient]:
+    """Whose nodes these are, the session's own left out."""
+    found: dict[bytes, RpcClient] = {}
+    for one in custodians:
+        institution = (await one.status())["institution"]
+        if institution not in (None, session.identity.hex()):
+            found[bytes.fromhex(institution)] = one
+    return found
+
+
+async def _prepared(
+    session: Session, parsed: Bundle, table: Table, earlier: Mapping[str, tuple[int, ...]] | None
+) -> tuple[Prepared, dict[str, tuple[int, ...]]]:
+    """Classifying is heavy: in a thread. Returns the classes of what later records may refer to, too."""
+    author = await Programs(session).author_of(parsed)
+
+    def classify() -> tuple[Prepared, dict[str, tuple[int, ...]]]:
+        sourced = [Sourced(entry.full_url, json.loads(entry.raw)) for entry in parsed.entries]
+        made = prepare(parsed, table, author, earlier, resources=[one.resource for one in sourced])
+        return made, named_classes(sourced, [one.classes for one in made.classified], table)
+
+    return await asyncio.to_thread(classify)

@@ -1,0 +1,60 @@
+"""Classifies a patient's files as this institution's import does: by its own table, by what the ledger says of their
+authors, and by what it imported for the patient before."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+from consilium.client.session import Session
+from consilium.ingest.classification.classifier import Author
+from consilium.ingest.classification.links import Sourced, links_of, named_classes
+from consilium.ingest.classification.part2 import Programs
+from consilium.ingest.classification.table import Table, network_table
+from consilium.ingest.matching.earlier_records import EarlierClasses
+from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.payloads import Prepared, prepare
+from consilium.ingest.validation.bundle import Bundle
+
+
+class Classing:
+    """For the files of one run. Raises Refused `records.journal_unusable`, and as `RpcClient.events`."""
+
+    def __init__(self, session: Session, journal: IntakeJournal, table: Table | None = None) -> None:
+        self.table = table or network_table()
+        self._programs = Programs(session)
+        self._earlier = EarlierClasses(journal, session.wallet)
+        self._met: dict[bytes, dict[str, tuple[int, ...]]] = {}
+        self._last: tuple[Bundle, list[Sourced]] | None = None
+
+    async def prepare(self, bundle: Bundle, patient: bytes) -> Prepared:
+        """The bundle's entries with their classes. `patient` is their account, or stands for one."""
+        author = await self._programs.author_of(bundle)
+        return await asyncio.to_thread(self._prepare, bundle, patient, author)
+
+    async def note(self, bundle: Bundle, patient: bytes, prepared: Prepared) -> None:
+        """The bundle is about to be recorded: later ones may refer to it, whatever ends this process then. Durable on
+        return."""
+        await asyncio.to_thread(self._earlier.note, patient, self.remember(bundle, patient, prepared))
+
+    def remember(self, bundle: Bundle, patient: bytes, prepared: Prepared) -> dict[str, tuple[int, ...]]:
+        """Later files of the run may refer to it. Returns its sensitive entries' classes, by each of their names."""
+        named = named_classes(
+            self._sourced(bundle), [found.classes for found in prepared.classified], self.table
+        )
+        self._met.setdefault(patient, {}).update(named)
+        return named
+
+    def _prepare(self, bundle: Bundle, patient: bytes, author: Author) -> Prepared:
+        references = {
+            one for sourced in self._sourced(bundle) for one in links_of(sourced.resource, self.table)
+        }
+        known = self._earlier.known(patient, references) | self._met.get(patient, {})
+        resources = [sourced.resource for sourced in self._sourced(bundle)]
+        return prepare(bundle, self.table, author, known, resources=resources, obeys=True)
+
+    def _sourced(self, bundle: Bundle) -> list[Sourced]:
+        """The values of the bundle's entries; those of the last one are kept, for they are asked for several times."""
+        if self._last is None or self._last[0] is not bundle:
+            self._last = bundle, [Sourced(entry.full_url, json.loads(entry.raw)) for entry in bundle.entries]
+        return self._last[1]

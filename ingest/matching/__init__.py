@@ -1,0 +1,1 @@
+"""Patient matching and deduplication, based on the institution's import journal."""

@@ -1,0 +1,301 @@
+"""What an institution imported already: of which person under which account, and which files.
+
+It stands beside the node's keys, for its institution only: the keys of persons can be guessed back to medical record
+numbers, so they never leave the institution. The chain cannot know any of it. An import is noted before its first
+anchor with the id of its bundle, and once more when it is done: after a crash or a lost answer the chain itself says
+whether that bundle became whole. The transaction that makes it whole is kept before it leaves and until it is done: it
+may still wait somewhere for its block, and only who sends it again learns what became of it.
+
+Of a person it knows the record numbers, as keys, and birth date, sex and names as marks under a salt of their own
+(`ingest/validation/demographics.py`), never as text. The released program (499cb9f) wrote the tables `account`,
+`import` and `closing` as they are here; an account that only it has seen has no traits yet. Where somebody confirmed
+a person, the reason is kept, in their words. `forget` destroys all of it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sqlite3
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from consilium.ingest.validation import demographics as traits
+from consilium.ingest.validation.demographics import Traits
+from consilium.ingest.validation.patient_identifiers import PatientKey, RecordNumber
+from consilium.ledger.errors import Refused
+
+JOURNAL_FILE: Final = "intake.sqlite"
+JOURNAL_MODE: Final = 0o600
+LOCK_TIMEOUT_S: Final = 10.0
+
+_TABLES: Final = """
+CREATE TABLE IF NOT EXISTS account (identity BLOB PRIMARY KEY, person TEXT NOT NULL);
+CREATE TABLE IF NOT EXISTS import (
+    bundle BLOB PRIMARY KEY, file BLOB NOT NULL, identity BLOB NOT NULL, done INTEGER NOT NULL
+);
+CREATE TABLE IF NOT EXISTS closing (bundle BLOB PRIMARY KEY, raw BLOB NOT NULL);
+CREATE INDEX IF NOT EXISTS import_file ON import (file);
+CREATE TABLE IF NOT EXISTS number (
+    person TEXT NOT NULL, identity BLOB NOT NULL, system TEXT NOT NULL, PRIMARY KEY (person, identity)
+);
+CREATE TABLE IF NOT EXISTS traits (identity BLOB PRIMARY KEY, marks BLOB NOT NULL);
+CREATE TABLE IF NOT EXISTS confirmation (
+    identity BLOB NOT NULL, file BLOB NOT NULL, differing TEXT NOT NULL, reason TEXT NOT NULL, at_ms INTEGER NOT NULL
+);
+CREATE TABLE IF NOT EXISTS class_mark (
+    identity BLOB NOT NULL, mark BLOB NOT NULL, PRIMARY KEY (identity, mark)
+);
+CREATE TABLE IF NOT EXISTS recorded (
+    record BLOB PRIMARY KEY, name BLOB NOT NULL, content BLOB NOT NULL, version BLOB NOT NULL,
+    updated_ms INTEGER NOT NULL, identifiers BLOB NOT NULL, identity BLOB NOT NULL, bundle BLOB NOT NULL
+);
+CREATE TABLE IF NOT EXISTS correction (
+    record BLOB PRIMARY KEY, outdated BLOB NOT NULL, identity BLOB NOT NULL, bundle BLOB NOT NULL
+);
+CREATE INDEX IF NOT EXISTS recorded_identity ON recorded (identity);
+CREATE INDEX IF NOT EXISTS account_person ON account (person);
+CREATE INDEX IF NOT EXISTS number_identity ON number (identity);
+"""
+
+
+class Noted(NamedTuple):
+    """An import of a file that was begun: the ids of bundle and patient (16 bytes each), and whether it was done.
+
+    `closing` is the signed transaction that makes the bundle whole; None where none left, or the import is done."""
+
+    bundle: bytes
+    patient: bytes
+    done: bool
+    closing: bytes | None = None
+
+
+class Recorded(NamedTuple):
+    """A record as it is known again: marks of its name, content and version, and of its identifiers, one behind the
+    other (`ingest/matching/deduplication.py`). `updated_ms` is 0 where its system did not say."""
+
+    record: bytes
+    name: bytes
+    content: bytes
+    version: bytes
+    updated_ms: int
+    marks: bytes
+
+    @property
+    def identifiers(self) -> list[bytes]:
+        """The marks of its identifiers."""
+        return [self.marks[start : start + 16] for start in range(0, len(self.marks), 16)]
+
+
+class KnownPerson(NamedTuple):
+    """What is known of whose an account is.
+
+    `person` names the account among the institution's wallets. `traits` are None where nobody has compared any yet."""
+
+    identity: bytes
+    person: PatientKey
+    numbers: tuple[RecordNumber, ...] = ()
+    traits: Traits | None = None
+
+
+class Confirmation(NamedTuple):
+    """Somebody said that a file is of an account's person although something differed, and why."""
+
+    file: bytes
+    differing: str
+    reason: str
+    at_ms: int
+
+
+class IntakeJournal:
+    """See the module. Methods block for the disk. They raise Refused `records.journal_unusable`."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+
+    def require_same_person(self, identity: bytes, person: PatientKey) -> None:
+        """Raises Refused `bundle.another_patient` where the account is another person's."""
+        with self._open() as journal:
+            found = journal.execute("SELECT person FROM account WHERE identity = ?", (identity,)).fetchone()
+        if found is not None and found[0] != person:
+            raise _another(identity)
+
+    def person(self, identity: bytes) -> PatientKey | None:
+        """Whose an account is; None where it is not known here."""
+        with self._open() as journal:
+            found = journal.execute("SELECT person FROM account WHERE identity = ?", (identity,)).fetchone()
+        return None if found is None else PatientKey(found[0])
+
+    def known(self, identity: bytes) -> KnownPerson | None:
+        """What is known of whose an account is; None where it is not known here."""
+        with self._open() as journal:
+            return _known(journal, identity)
+
+    def known_by(self, person: PatientKey) -> list[KnownPerson]:
+        """Whose accounts have this key, by their name or by one of their record numbers."""
+        asked = (
+            "SELECT identity FROM account WHERE person = ? UNION SELECT identity FROM number WHERE person = ?"
+        )
+        with self._open() as journal:
+            rows = journal.execute(asked, (person, person)).fetchall()
+            return [known for (identity,) in rows if (known := _known(journal, identity)) is not None]
+
+    def note_known(self, known: KnownPerson, confirmed: Confirmation | None = None) -> None:
+        """From now on this is known of the account's person. Raises as `require_same_person`. Durable on return."""
+        with self._open() as journal:
+            journal.execute("INSERT OR IGNORE INTO account VALUES (?, ?)", (known.identity, known.person))
+            found = journal.execute(
+                "SELECT person FROM account WHERE identity = ?", (known.identity,)
+            ).fetchone()
+            if found[0] != known.person:
+                raise _another(known.identity)
+            journal.executemany(
+                "INSERT OR IGNORE INTO number VALUES (?, ?, ?)",
+                [(number.key, known.identity, number.system) for number in known.numbers],
+            )
+            if known.traits is not None:
+                marks = traits.encode(known.traits)
+                journal.execute("INSERT OR REPLACE INTO traits VALUES (?, ?)", (known.identity, marks))
+            if confirmed is not None:
+                journal.execute(
+                    "INSERT INTO confirmation VALUES (?, ?, ?, ?, ?)", (known.identity, *confirmed)
+                )
+
+    def confirmations(self, identity: bytes) -> list[Confirmation]:
+        """What somebody confirmed of an account's person, the oldest first."""
+        asked = (
+            "SELECT file, differing, reason, at_ms FROM confirmation WHERE identity = ? ORDER BY at_ms, rowid"
+        )
+        with self._open() as journal:
+            return [Confirmation(*row) for row in journal.execute(asked, (identity,))]
+
+    def marks(self, identity: bytes) -> frozenset[bytes]:
+        """What is kept of the classes of an account's records (`ingest/matching/earlier_records.py`)."""
+        with self._open() as journal:
+            rows = journal.execute("SELECT mark FROM class_mark WHERE identity = ?", (identity,))
+            return frozenset(mark for (mark,) in rows)
+
+    def mark(self, identity: bytes, marks: Iterable[bytes]) -> None:
+        """Keep more of them. Durable on return."""
+        with self._open() as journal:
+            journal.executemany(
+                "INSERT OR IGNORE INTO class_mark VALUES (?, ?)", [(identity, one) for one in marks]
+            )
+
+    def recorded(self, identity: bytes) -> list[Recorded]:
+        """What was recorded for an account, oldest first: of imports that are done."""
+        asked = (
+            "SELECT record, name, content, version, updated_ms, identifiers FROM recorded JOIN import USING (bundle) "
+            "WHERE recorded.identity = ? AND done = 1 ORDER BY recorded.rowid"
+        )
+        with self._open() as journal:
+            return [Recorded(*row) for row in journal.execute(asked, (identity,))]
+
+    def note_recorded(
+        self, identity: bytes, bundle: bytes, noted: Iterable[Recorded], outdated: Mapping[bytes, bytes]
+    ) -> None:
+        """What a bundle is about to record, and what takes another's place with it. It counts once the import is done.
+        Durable on return."""
+        with self._open() as journal:
+            journal.executemany(
+                "INSERT OR REPLACE INTO recorded VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
+                [(*one, identity, bundle) for one in noted],
+            )
+            journal.executemany(
+                "INSERT OR REPLACE INTO correction VALUES (?, ?, ?, ?)",
+                [(new, old, identity, bundle) for new, old in outdated.items()],
+            )
+
+    def corrections(self, identity: bytes) -> dict[bytes, bytes]:
+        """Which record is to take the place of which other, of imports that are done: oldest first."""
+        asked = (
+            "SELECT record, outdated FROM correction JOIN import USING (bundle) WHERE correction.identity = ? "
+            "AND done = 1 ORDER BY correction.rowid"
+        )
+        with self._open() as journal:
+            return dict(journal.execute(asked, (identity,)).fetchall())
+
+    def corrected(self, record: bytes) -> None:
+        """A record took the other's place. Durable on return."""
+        with self._open() as journal:
+            journal.execute("DELETE FROM correction WHERE record = ?", (record,))
+
+    def forget(self, identity: bytes) -> int:
+        """Destroy all that says whose an account is, and which files were imported for it. Returns how many imports.
+
+        What is deleted is overwritten, and the file is written anew without it. Durable on return.
+        """
+        with self._open() as journal:
+            theirs = "SELECT bundle FROM import WHERE identity = ?"
+            journal.execute(f"DELETE FROM closing WHERE bundle IN ({theirs})", (identity,))
+            count = journal.execute("DELETE FROM import WHERE identity = ?", (identity,)).rowcount
+            for table in (
+                "account",
+                "number",
+                "traits",
+                "confirmation",
+                "class_mark",
+                "recorded",
+                "correction",
+            ):
+                journal.execute(f"DELETE FROM {table} WHERE identity = ?", (identity,))
+        with self._open() as journal:
+            journal.execute("VACUUM")
+        return count
+
+    def imports(self, file: bytes) -> list[Noted]:
+        """The imports of a file (its SHA-256) that were begun."""
+        with self._open() as journal:
+            rows = journal.execute(
+                "SELECT bundle, identity, done, raw FROM import LEFT JOIN closing USING (bundle) WHERE file = ?",
+                (file,),
+            )
+            return [Noted(bundle, identity, bool(done), raw) for bundle, identity, done, raw in rows]
+
+    def begin(self, file: bytes, patient: bytes, bundle: bytes) -> None:
+        """An import begins. Durable on return."""
+        with self._open() as journal:
+            journal.execute("INSERT INTO import VALUES (?, ?, ?, 0)", (bundle, file, patient))
+
+    def close(self, bundle: bytes, raw: bytes) -> None:
+        """The signed transaction that makes the bundle whole is about to leave. Durable on return."""
+        with self._open() as journal:
+            journal.execute("INSERT INTO closing VALUES (?, ?)", (bundle, raw))
+
+    def finish(self, bundle: bytes) -> None:
+        """An import is done. Durable on return."""
+        with self._open() as journal:
+            journal.execute("DELETE FROM closing WHERE bundle = ?", (bundle,))
+            journal.execute("UPDATE import SET done = 1 WHERE bundle = ?", (bundle,))
+
+    @contextmanager
+    def _open(self) -> Iterator[sqlite3.Connection]:
+        try:
+            self._path.touch(JOURNAL_MODE)
+            with contextlib.closing(sqlite3.connect(self._path, timeout=LOCK_TIMEOUT_S)) as journal:
+                journal.execute("PRAGMA synchronous = FULL")
+                journal.execute("PRAGMA secure_delete = ON")
+                journal.executescript(_TABLES)
+                with journal:
+                    yield journal
+        except (OSError, sqlite3.Error) as error:
+            raise Refused("records.journal_unusable", f"{self._path}: {error}") from None
+
+
+def _known(journal: sqlite3.Connection, identity: bytes) -> KnownPerson | None:
+    found = journal.execute("SELECT person FROM account WHERE identity = ?", (identity,)).fetchone()
+    if found is None:
+        return None
+    numbers = journal.execute("SELECT person, system FROM number WHERE identity = ?", (identity,))
+    marks = journal.execute("SELECT marks FROM traits WHERE identity = ?", (identity,)).fetchone()
+    return KnownPerson(
+        identity,
+        PatientKey(found[0]),
+        tuple(RecordNumber(PatientKey(key), system) for key, system in numbers),
+        None if marks is None else traits.decode(marks[0]),
+    )
+
+
+def _another(identity: bytes) -> Refused:
+    return Refused("bundle.another_patient", f"the account {identity.hex()} is another person's")

@@ -1,0 +1,184 @@
+"""Whose a delivery's records are: who came with it or from the same source before, or an account of the ledger."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+import re
+import threading
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import Final
+
+from consilium.client.session import Session
+from consilium.contracts.people import identity as identities
+from consilium.contracts.records import tombstones
+from consilium.ingest import enrolment
+from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
+from consilium.ingest.matching.patient_matching import Whose, Word
+from consilium.ingest.queue.accounts import Accounts
+from consilium.ingest.queue.contents import Person, Sealing
+from consilium.ingest.queue.inbox import Inbox
+from consilium.ingest.readers import reference_names
+from consilium.ingest.validation.bundle import Bundle, Entry, patient_key
+from consilium.ingest.validation.patient_identifiers import PatientKey
+from consilium.ledger.errors import Refused
+
+PEOPLE_MAX: Final = 1_000
+"""Who was met last, and is not opened anew."""
+_ACCOUNT: Final = re.compile(r"(?:.*/)?Patient/(?P<id>[0-9a-f]{32})")
+
+
+@dataclass(frozen=True, slots=True)
+class Theirs:
+    """A person whom a delivery is about: the account, and what came of who they are."""
+
+    identity: bytes
+    person: Person
+
+
+@dataclass(frozen=True, slots=True)
+class _Document:
+    """What `Whose` asks of a file."""
+
+    bundle: Bundle
+    sha256: bytes
+
+
+def document(person: Person, entries: Sequence[Entry] = (), digest: bytes | None = None) -> _Document:
+    """Records of a person, as the import has them. Without a digest it is that of the Patient."""
+    digest = digest or hashlib.sha256(person.raw).digest()
+    beside = Entry(-1, person.full_url, "Patient", None, (0, 0), person.raw)
+    key = patient_key(json.loads(person.raw), person.full_url, digest)
+    return _Document(Bundle(tuple(entries), -1, key, sum(len(one.raw) for one in entries), beside), digest)
+
+
+class People:
+    """See the module."""
+
+    def __init__(
+        self,
+        session: Session,
+        inbox: Inbox,
+        sealing: Sealing,
+        accounts: Accounts,
+        journal: IntakeJournal,
+        systems: Iterable[str],
+    ) -> None:
+        self._session = session
+        self._inbox = inbox
+        self._sealing = sealing
+        self._accounts = accounts
+        self._journal = journal
+        self._systems = tuple(systems)
+        self._person = lru_cache(PEOPLE_MAX)(sealing.person)
+        self._meeting = threading.Lock()
+        """Two who come at the same time under one record number are compared with each other too."""
+        self._sound: set[bytes] = set()
+        """Accounts that this institution can record for."""
+
+    def mark(self, source: str, name: str) -> bytes:
+        """By which a source's name for something is known again."""
+        return mark_of(self._sealing, source, name)
+
+    async def called(self, source: str, named: Iterable[str]) -> dict[str, Theirs]:
+        """Who is known by these names: to the source, or to the ledger. Raises Refused `records.other_custodian`,
+        `records.unknown_compartment`, `erasure.erased`."""
+        wanted = set(named)
+        people = await asyncio.to_thread(self.at_hand, source, wanted)
+        for name in wanted - people.keys():
+            account = _ACCOUNT.fullmatch(name)
+            if account is not None and await self._is_patient(bytes.fromhex(account["id"])):
+                people[name] = _nameless(bytes.fromhex(account["id"]))
+        return people
+
+    def at_hand(self, source: str, named: Iterable[str]) -> dict[str, Theirs]:
+        """As `called`, as far as nobody else need be asked. Blocks for the disk."""
+        marks = {name: self.mark(source, name) for name in named}
+        found = self._inbox.called(marks.values())
+        people = {}
+        for name, mark in marks.items():
+            if mark in found:
+                known, _ = found[mark]
+                if not known.sealed:
+                    raise Refused("erasure.erased", "the patient")
+                people[name] = Theirs(known.identity, self._person(known.sealed))
+            elif (account := _ACCOUNT.fullmatch(name)) is not None:
+                identity = bytes.fromhex(account["id"])
+                if self._inbox.is_erased(identity, ()):
+                    self._sound.discard(identity)
+                    raise Refused("erasure.erased", "the patient")
+                if identity in self._sound:
+                    people[name] = _nameless(identity)
+        return people
+
+    async def _is_patient(self, identity: bytes) -> bool:
+        known = await self._session.state(identities.IDENTITIES, identity)
+        if known is None:  # an account that was made here a moment ago is on its way
+            return await asyncio.to_thread(self._inbox.knows, identity)
+        if known.kind != identities.PATIENT:
+            return False
+        if await self._session.state(tombstones.ERASED_PATIENTS, identity) is not None:
+            raise Refused("erasure.erased", "the patient")
+        await enrolment.require_custody(self._session, identity)
+        self._sound.add(identity)
+        return True
+
+    async def met(self, person: Person, before: Theirs | None) -> Theirs:
+        """Whose this Patient is, who was known as `before`; who is new here gets an account. Raises Refused as
+        `Whose.owner` and `Accounts.admit`, and `erasure.erased`."""
+        if before is not None and before.person == person:
+            return before
+        return Theirs(await asyncio.to_thread(self._met, person, before), person)
+
+    def _met(self, person: Person, before: Theirs | None) -> bytes:
+        with self._meeting:
+            return self._owner(person, before)
+
+    def _owner(self, person: Person, before: Theirs | None) -> bytes:
+        wallets = self._accounts if before is None else _Named(before.identity)
+        word = Word(None if before is None else before.identity)
+        whose, told = Whose(wallets, self._journal, self._systems, word), document(person)
+        owner = whose.owner(told)
+        numbers = map(self._sealing.number, keys_of(owner.known))
+        if self._inbox.is_erased(owner.known.identity, numbers):
+            raise Refused("erasure.erased", "the patient")
+        identity = owner.known.identity or self._accounts.admit(owner.known.person)
+        whose.opened(told, identity)
+        return identity
+
+
+def mark_of(sealing: Sealing, source: str, name: str) -> bytes:
+    """As `People.mark`."""
+    return sealing.mark("name", address(source, name) or f"{source} {name}")
+
+
+def keys_of(known: KnownPerson) -> list[PatientKey]:
+    """Of a person's record numbers."""
+    return [known.person, *(number.key for number in known.numbers)]
+
+
+def _nameless(identity: bytes) -> Theirs:
+    """An account of which only the id is known here."""
+    said = json.dumps({"resourceType": "Patient", "id": identity.hex()}).encode()
+    return Theirs(identity, Person(said, None))
+
+
+class _Named:
+    """Implements `whose.Wallets` for an account that somebody named."""
+
+    def __init__(self, identity: bytes) -> None:
+        self._identity = identity
+
+    def known(self, key: object) -> bytes:
+        """The account."""
+        return self._identity
+
+
+def address(source: str, name: str) -> str | None:
+    """A reference as an address that means one thing everywhere; None where it has none."""
+    if "://" in name or reference_names.is_urn(name):
+        return name
+    return f"{source.rstrip('/')}/{name}" if source.startswith(("http://", "https://")) else None

@@ -1,0 +1,236 @@
+"""Some of one patient's changes, from the inbox to the ledger: as `consilium records import` records a file.
+
+What goes together is one bundle, and one transaction where it has room. Changes that depend on each other go one after
+the other: two versions of a resource, or its coming and its going. A run that was cut off is known by its digest.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import time
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from consilium.client.rpc import RpcClient
+from consilium.client.session import Session, new_id
+from consilium.client.wallet.classes import ClassMap
+from consilium.ingest.classification.table import Table
+from consilium.ingest.intake import Intake
+from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.matching.patient_matching import Word
+from consilium.ingest.queue.accounts import Accounts
+from consilium.ingest.queue.contents import Item, Person, Share
+from consilium.ingest.queue.inbox import Inbox, Run
+from consilium.ingest.queue.patients import document
+from consilium.ingest.queue.withdrawals import Withdrawing
+from consilium.ingest.validation.bundle import Bundle, Entry
+from consilium.ledger.errors import Refused
+
+RUN_ITEMS_MAX: Final = 1_000
+RUN_BYTES_MAX: Final = 32 * 1024 * 1024
+WELCOMED_S: Final = 300.0
+"""So long an account that was in order is not looked at again."""
+_BEFORE: Final = "records.imported_before"
+
+
+@dataclass(frozen=True, slots=True)
+class Received:
+    """Implements `bundles.Checked` for what came by itself."""
+
+    path: Path
+    bundle: Bundle
+    sha256: bytes
+
+
+@dataclass(slots=True)
+class Arrived:
+    """How far a batch has come: the last block, how many of its items are done with, and the ids under which the ledger
+    has what was promised under others."""
+
+    height: int = 0
+    items: int = 0
+    same: dict[bytes, bytes] = field(default_factory=dict)
+
+
+class Recording:
+    """See the module. `custodians` gives those who keep shares of sensitive records besides, by institution;
+    `recorder` a session of a practitioner who is logged in, or None."""
+
+    def __init__(
+        self,
+        session: Session,
+        accounts: Accounts,
+        journal: IntakeJournal,
+        inbox: Inbox,
+        withdrawing: Withdrawing,
+        *,
+        custodians: Callable[[], Awaitable[Mapping[bytes, RpcClient]]],
+        recorder: Callable[[bytes], Session | None],
+        systems: Sequence[str] = (),
+        table: Table | None = None,
+    ) -> None:
+        self._session = session
+        self._accounts = accounts
+        self._journal = journal
+        self._inbox = inbox
+        self._withdrawing = withdrawing
+        self._custodians = custodians
+        self._recorder = recorder
+        self._systems = tuple(systems)
+        self._table = table
+        self._welcomed: dict[bytes, ClassMap] = {}
+        self._since_s = time.monotonic()
+
+    async def catch_up(self) -> None:
+        """Wait until certified state has all that the node has committed. What this process records it finds anyhow,
+        but what another one recorded a moment ago would seem never to have come. Raises Refused `rpc.*`."""
+        rpc = self._session.rpc
+        tip = await rpc.block(int((await rpc.status())["height"]))
+        if tip.transactions:
+            await rpc.wait(tip.transactions[-1], certified=True)
+
+    async def record(
+        self, identity: bytes, batch: bytes, shares: Sequence[Share], arrived: Arrived, *, is_again: bool
+    ) -> None:
+        """Record a person's shares, in their order. Once it returns, they are on the ledger. Raises Refused as
+        `Intake.take` and `Withdrawing`; `arrived` says how far it came."""
+        for number, (share, promised) in enumerate(runs(shares)):
+            items = [item.meaning(lambda one: arrived.same.get(one, one)) for item in promised]
+            if items[0].raw is None:
+                await self._withdrawing.erase(identity, items)
+                items = await self._withdrawing.last_versions(identity, items)
+            if items:
+                digest = hashlib.sha256(batch + number.to_bytes(4, "big")).digest()
+                await self._one(identity, share, items, digest, arrived, is_again=is_again)
+            arrived.items += len(promised)
+
+    async def _one(
+        self,
+        identity: bytes,
+        share: Share,
+        items: Sequence[Item],
+        digest: bytes,
+        arrived: Arrived,
+        *,
+        is_again: bool,
+    ) -> None:
+        if is_again and await self._arrived_before(identity, share, items, digest, arrived):
+            return
+        # of a run that was cut off, the ledger may have some already, under the first ids
+        ids = {one.record: new_id() if is_again else one.record for one in items}
+        items = [msgspec.structs.replace(one, record=ids[one.record]) for one in items]
+
+        def meant(known: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
+            stand = {promised: known.get(sent, sent) for promised, sent in ids.items()}
+            return {promised: record for promised, record in stand.items() if record != promised}
+
+        async def keep(known: Mapping[bytes, bytes]) -> None:
+            if same := meant(known):
+                await asyncio.to_thread(self._inbox.note_run, identity, digest, Run(same, is_done=False))
+
+        try:
+            intake = await self._intake(share, identity)
+            taken = await intake.take(self._file(share, items, digest), keep_same=keep)
+        except Refused:
+            self._welcomed.pop(identity, None)  # their compartments may be others by now
+            raise
+        if not taken.imported.records:
+            # The journal has no word of it, and going again it would undo the runs that follow.
+            await asyncio.to_thread(
+                self._inbox.note_run, identity, digest, Run(meant(taken.same), is_done=True)
+            )
+        arrived.height = max(arrived.height, taken.imported.height)
+        arrived.same |= meant(taken.same)
+
+    async def _arrived_before(
+        self, identity: bytes, share: Share, items: Sequence[Item], digest: bytes, arrived: Arrived
+    ) -> bool:
+        """Whether a run that was cut off is on the ledger; what was left to do for it is done then. Raises Refused
+        where nobody can tell yet."""
+        intake = await self._intake(share, identity)
+        run = await asyncio.to_thread(self._inbox.noted_run, digest)
+        if not run.is_done and await _is_new(intake, self._file(share, items, digest)):
+            return False
+        await intake.correct(identity)
+        arrived.same |= run.same
+        arrived.height = int((await self._session.rpc.status())["height"])
+        return True
+
+    async def _intake(self, share: Share, identity: bytes) -> Intake:
+        others = await self._custodians()
+        if time.monotonic() - self._since_s > WELCOMED_S:
+            self._welcomed.clear()
+            self._since_s = time.monotonic()
+        return Intake(
+            self._session.rpc,
+            self._session.genesis,
+            self._session.wallet,
+            await asyncio.to_thread(self._accounts.of, identity),
+            self._journal,
+            others=others,
+            systems=self._systems,
+            word=Word(identity),
+            table=self._table,
+            recorder=self._recorder(share.recorder) if share.recorder else None,
+            welcomed=self._welcomed,
+        )
+
+    def _file(self, share: Share, items: Sequence[Item], digest: bytes) -> Received:
+        person = Person(share.patient, share.patient_url)
+        return Received(Path(share.source), document(person, _entries(items), digest).bundle, digest)
+
+
+async def _is_new(intake: Intake, file: Received) -> bool:
+    try:
+        await intake.require_new(file)
+    except Refused as refusal:
+        if refusal.code != _BEFORE:
+            raise
+        return False
+    return True
+
+
+def runs(shares: Sequence[Share]) -> Iterator[tuple[Share, list[Item]]]:
+    """What can go together, in the order in which it came."""
+    run: list[Item] = []
+    first: Share | None = None
+    named: set[str] = set()
+    size = 0
+    for share in shares:
+        for item in share.items:
+            called = {item.full_url, f"{item.kind}/{item.id}" if item.id else None, item.record.hex()} - {
+                None
+            }
+            if item.condition is not None and item.condition.record:
+                called.add(item.condition.record.hex())
+            length = len(item.raw or b"")
+            if first is not None and (
+                share.recorder != first.recorder
+                or (item.raw is None) is not (run[0].raw is None)
+                or not named.isdisjoint(called)
+                or len(run) == RUN_ITEMS_MAX
+                or size + length > RUN_BYTES_MAX
+            ):
+                yield first, run
+                run, first, named, size = [], None, set(), 0
+            first = share
+            run.append(item)
+            named |= called  # type: ignore[arg-type]
+            size += length
+    if first is not None:
+        yield first, run
+
+
+def _entries(items: Sequence[Item]) -> list[Entry]:
+    entries, start = [], 0
+    for index, one in enumerate(items):
+        raw = one.raw or b""
+        span = (start, start + len(raw))
+        entries.append(Entry(index, one.full_url, one.kind, one.id, span, raw, one.condition, one.record))
+        start = span[1]
+    return entries

@@ -1,0 +1,227 @@
+"""From a delivery to what is kept of it: every resource checked, and each patient's share apart.
+
+Nothing is left out, as it may be of a file: one fault refuses the delivery, and names its place.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence, Set
+from contextlib import closing
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from consilium.client.session import new_id
+from consilium.ingest.queue.api import Delivery
+from consilium.ingest.queue.contents import Item, Person, Sealing, Share
+from consilium.ingest.queue.inbox import Inbox, Known, Named, Row
+from consilium.ingest.queue.patients import People, Theirs, address
+from consilium.ingest.readers import reference_names as names
+from consilium.ingest.readers.charts import Assembly, Chart, Found
+from consilium.ingest.readers.reader import Resource
+from consilium.ingest.readers.resource_checks import Checked, check
+from consilium.ingest.readers.spool import Spool
+from consilium.ingest.validation.problems import Problem, refuse, shown
+from consilium.ledger.errors import Refused
+
+AT_HAND_MAX: Final = 100
+CHANGES_MAX: Final = 20_000
+"""Of one delivery."""
+
+
+@dataclass(slots=True)
+class _Shares:
+    """What is found of each patient, and the id of each change."""
+
+    records: list[bytes | None]
+    people: dict[bytes, Theirs] = field(default_factory=dict)
+    items: dict[bytes, list[tuple[int, Item]]] = field(default_factory=dict)
+    names: list[Named] = field(default_factory=list)
+
+    def add(self, whose: Theirs, place: int, item: Item) -> None:
+        """One more, of the change at this place."""
+        self.people[whose.identity] = whose
+        self.items.setdefault(whose.identity, []).append((place, item))
+
+
+class Sorting:
+    """See the module."""
+
+    def __init__(self, people: People, inbox: Inbox, sealing: Sealing) -> None:
+        self._people = people
+        self._inbox = inbox
+        self._sealing = sealing
+
+    def sort_at_hand(self, delivery: Delivery) -> Row | None:
+        """As `sort`, for the new records of somebody known, which is most of what comes: at once, in one thread. None
+        where it takes more. Blocks for the disk."""
+        if len(delivery.changes) > AT_HAND_MAX or any(one.resource is None for one in delivery.changes):
+            return None
+        checked = _checked(delivery)
+        about = {name for one in checked.values() for name in one.about}
+        known = self._people.at_hand(delivery.source, about)
+        if any(one.kind == "Patient" for one in checked.values()) or not about or known.keys() != about:
+            return None
+        assembly = _Assembled(checked, list({whose.identity: whose for whose in known.values()}.values()))
+        shares = _Shares([None] * len(delivery.changes))
+        with closing(assembly.spool):
+            for chart in assembly.settle().charts:
+                if chart.person is None or not chart.person.places:
+                    return None
+                whose = assembly.beside[chart.person.places[0]]
+                for place in chart.places:
+                    if place in assembly.changes:
+                        self._take(delivery, assembly, place, whose, shares)
+        return self._row(delivery, shares)
+
+    async def sort(self, delivery: Delivery) -> Row:
+        """What is to be kept. Raises Refused `bundle.*`, and as `People`."""
+        changes = delivery.changes
+        if not 1 <= len(changes) <= CHANGES_MAX:
+            raise Refused("bundle.oversized", f"{len(changes)} changes; a delivery has 1 to {CHANGES_MAX}")
+        checked = await asyncio.to_thread(_checked, delivery)
+        shares = _Shares([None] * len(changes))
+        if checked:
+            await self._sort(delivery, checked, shares)
+        await self._gone(delivery, shares)
+        return await asyncio.to_thread(self._row, delivery, shares)
+
+    async def _sort(self, delivery: Delivery, checked: Mapping[int, Checked], shares: _Shares) -> None:
+        source = delivery.source
+        own = {name for one in checked.values() if one.kind == "Patient" for name in _called(one)}
+        about = {name for one in checked.values() if one.kind != "Patient" for name in one.about}
+        known = await self._people.called(source, own | about)
+        _require_known(checked, own | known.keys())
+        beside = {whose.identity: whose for name, whose in known.items() if name not in own}
+        assembly = _Assembled(checked, list(beside.values()))
+        with closing(assembly.spool):
+            found = await asyncio.to_thread(assembly.settle)
+            for chart in found.charts:
+                whose = await self._whose(chart, assembly, known)
+                for place in chart.places:
+                    if place in assembly.changes:
+                        self._take(delivery, assembly, place, whose, shares)
+
+    async def _whose(self, chart: Chart, assembly: _Assembled, known: Mapping[str, Theirs]) -> Theirs:
+        person = chart.person
+        if person is None and not chart.called:
+            raise Refused("bundle.no_patient", "it does not say whose it is")
+        if person is None or not person.places:
+            raise Refused("receiving.unknown_patient", chart.called)
+        before = next((known[name] for name in sorted(person.names) if name in known), None)
+        came = [place for place in person.places if place in assembly.changes]
+        if not came:
+            return assembly.beside[person.places[0]]
+        kept = assembly.spool.get(came[-1])
+        return await self._people.met(Person(kept.raw, kept.full_url), before)
+
+    def _take(
+        self, delivery: Delivery, assembly: _Assembled, place: int, whose: Theirs, shares: _Shares
+    ) -> None:
+        kept, number = assembly.spool.get(place), assembly.changes[place]
+        change = delivery.changes[number]
+        # what several patients' records refer to is a record in each chart
+        is_first = shares.records[number] is None
+        record = (change.record if is_first else None) or new_id()
+        item = Item(record, kept.kind, kept.raw, kept.full_url, kept.id, change.condition)
+        shares.add(whose, number, item)
+        if is_first:
+            shares.records[number] = record
+            name = self._people.mark(delivery.source, change.reference) if change.reference else None
+            shares.names.append(Named(name, whose.identity, record))
+
+    async def _gone(self, delivery: Delivery, shares: _Shares) -> None:
+        """What is there no more is somebody's whose records came from this source before."""
+        gone = {place: one for place, one in enumerate(delivery.changes) if one.resource is None}
+        marks = {place: self._people.mark(delivery.source, one.reference) for place, one in gone.items()}
+        found = await asyncio.to_thread(self._inbox.called, marks.values()) if gone else {}
+        for place, mark in marks.items():
+            if mark not in found:
+                continue
+            known, record = found[mark]
+            if not known.sealed:
+                continue  # the ledger erased all that they had
+            change = gone[place]
+            *_, kind, identifier = change.reference.split("/")
+            url = address(delivery.source, change.reference)
+            item = Item(record, kind, None, url, identifier, is_error=change.is_error)
+            shares.add(Theirs(known.identity, self._sealing.person(known.sealed)), place, item)
+            shares.records[place] = record
+
+    def _row(self, delivery: Delivery, shares: _Shares) -> Row:
+        recorder = b"" if delivery.recorder is None else delivery.recorder.identity
+        kept = []
+        for identity, items in shares.items.items():
+            person = shares.people[identity].person
+            ordered = [item for _, item in sorted(items, key=lambda one: one[0])]
+            share = Share(delivery.source, person.raw, person.full_url, ordered, recorder)
+            kept.append((identity, self._sealing.seal(share)))
+        people = [Known(one.identity, self._sealing.seal(one.person)) for one in shares.people.values()]
+        return Row(delivery.key, shares.records, kept, people, shares.names)
+
+
+class _Assembled:
+    """The resources of a delivery, and beside them the Patients whom its source sent before."""
+
+    def __init__(self, checked: Mapping[int, Checked], beside: Sequence[Theirs]) -> None:
+        self.spool = Spool()
+        self.checked = checked
+        self.changes: dict[int, int] = {}
+        """By the place in the spool: which change it is."""
+        self.beside: dict[int, Theirs] = {}
+        self._known = beside
+
+    def settle(self) -> Found:
+        """Whose everything is. Raises Refused `bundle.*` for the first fault."""
+        assembly = Assembly(self.spool)
+        for whose in self._known:
+            self.beside[self.spool.end] = whose
+            assembly.add(Resource(whose.person.raw, "Patient", whose.person.full_url))
+        for number, one in self.checked.items():
+            self.changes[self.spool.end] = number
+            assembly.add(replace(one.resource, checked=one))
+        found = assembly.settle()
+        if found.left_out:
+            raise refuse(found.left_out.listed)
+        return found
+
+
+def _checked(delivery: Delivery) -> dict[int, Checked]:
+    """The resources, by the places of their changes. Raises Refused `bundle.*`, with all that is wrong."""
+    checked: dict[int, Checked] = {}
+    problems: list[Problem] = []
+    for number, change in enumerate(delivery.changes):
+        if change.resource is None:
+            continue
+        place = f"entry[{number}]" if len(delivery.changes) > 1 else ""
+        url = address(delivery.source, change.reference) if change.reference else None
+        one = check(Resource(change.resource, place, url, condition=change.condition))
+        problems += one.faults
+        checked[number] = one
+    if problems:
+        raise refuse(problems)
+    return checked
+
+
+def _require_known(checked: Mapping[int, Checked], known: Set[str]) -> None:
+    """Raises Refused `receiving.unknown_patient` for records about somebody of whom nothing came."""
+    tails = {names.tail(one) for one in known}
+    problems = [
+        Problem("receiving.unknown_patient", "", f"is about {shown(name)}", place=one.resource.place)
+        for one in checked.values()
+        for name in one.about
+        if not (name in known or names.is_urn(name) or name.startswith("?") or names.tail(name) in tails)
+    ]
+    if problems:
+        raise refuse(problems)
+
+
+def _called(one: Checked) -> set[str]:
+    """What others may call a resource."""
+    found = set() if one.id is None else {f"{one.kind}/{one.id}"}
+    if one.resource.full_url is not None:
+        found.add(names.plain(one.resource.full_url))
+    if one.kind == "Patient":
+        said = one.value.get("identifier") or ()
+        found.update(f"?{each.get('system') or ''}|{each['value']}" for each in said if "value" in each)
+    return found

@@ -1,0 +1,79 @@
+"""One pass over a clinical document before anything builds a tree of it: whether it is sound XML within limits, and
+what it says of how confidential it is.
+
+The strictest confidentiality of any part counts for all that is made of the document, and so does every label of
+sensitivity (DS4P): what a converter makes no longer tells from which section it came.
+
+Sources: HL7 CDA R2; HL7 Implementation Guide: Data Segmentation for Privacy, part 2.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+from typing import Final
+
+from consilium.formats.fhir.xml import parse, parser_for
+from consilium.ledger.errors import Refused
+
+NAMESPACE: Final = "urn:hl7-org:v3"
+ROOT: Final = "ClinicalDocument"
+ELEMENTS_MAX: Final = 1_000_000
+DEPTH_MAX: Final = 100
+"""A document of the deepest sections nests some forty."""
+
+_STRICTER: Final = {"R": 1, "V": 2}
+_PRIVACY: Final = re.compile(r"2\.16\.840\.1\.113883\.3\.3251\.1\..*")
+"""Templates of DS4P: what labels an entry or a section."""
+_SENSITIVITIES: Final = "2.16.840.1.113883.5.4"
+_CODE: Final = re.compile(r"[A-Z]{2,12}")
+
+
+@dataclass(slots=True)
+class Scanned:
+    """What a document says of itself."""
+
+    confidentiality: str = ""
+    """`R` or `V`, where any part says it."""
+    sensitivities: set[str] = field(default_factory=set)
+    """Codes of v3-ActCode, as `HIV`."""
+    patients: int = 0
+
+
+def scan(text: bytes) -> Scanned:
+    """Go through a document in UTF-8. Raises Refused `bundle.not_xml`, `bundle.too_deep`, `bundle.oversized`."""
+    scanner = _Scanner()
+    parse(parser_for(scanner.begin, scanner.end), text)
+    return scanner.found
+
+
+class _Scanner:
+    def __init__(self) -> None:
+        self.found = Scanned()
+        self._count = 0
+        self._open: list[bool] = []
+        """For each element around: whether it is a label of DS4P."""
+
+    def begin(self, name: str, attributes: dict[str, str]) -> None:
+        space, _, local = name.rpartition("|")
+        self._count += 1
+        if not self._open and (space, local) != (NAMESPACE, ROOT):
+            raise Refused("bundle.not_xml", f"{local:.40} is no clinical document of {NAMESPACE}")
+        if self._count > ELEMENTS_MAX:
+            raise Refused("bundle.oversized", f"the document has more than {ELEMENTS_MAX} elements")
+        if len(self._open) == DEPTH_MAX:
+            raise Refused("bundle.too_deep", f"the document nests more than {DEPTH_MAX} levels deep")
+        code = attributes.get("code", "")
+        if local == "confidentialityCode" and code in _STRICTER:
+            known = _STRICTER.get(self.found.confidentiality, 0)
+            self.found.confidentiality = code if _STRICTER[code] > known else self.found.confidentiality
+        elif local == "recordTarget":
+            self.found.patients += 1
+        elif local == "templateId" and self._open and _PRIVACY.fullmatch(attributes.get("root", "")):
+            self._open[-1] = True
+        elif local == "value" and attributes.get("codeSystem") == _SENSITIVITIES and any(self._open):
+            self.found.sensitivities.update(_CODE.findall(code)[:1])
+        self._open.append(False)
+
+    def end(self, name: str) -> None:
+        self._open.pop()

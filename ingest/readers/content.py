@@ -1,0 +1,206 @@
+"""A file's bytes as its forms see them: unpacked, with a beginning in characters, and never more than the limits.
+
+Hospitals send what their systems write: packed with gzip, in UTF-16 as Windows saves it, several files in one ZIP. What
+was unpacked, or written anew in UTF-8, stands in a file without a name, which the system takes away when the import
+ends, however it ends.
+"""
+
+from __future__ import annotations
+
+import codecs
+import gzip
+import io
+import os
+import re
+import stat
+import tempfile
+import zipfile
+import zlib
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import IO, Final
+
+from consilium.ledger.errors import Refused
+from consilium.runtime.encodings import encoding_of
+
+FILE_BYTES_MAX: Final = 4 * 1024**3
+"""Of a file, and of what unpacking it gives."""
+WHOLE_BYTES_MAX: Final = 64 * 1024**2
+"""Of what is read at once: a document that is no list of lines."""
+ARCHIVE_FILES_MAX: Final = 10_000
+SPOOL_BYTES: Final = 8 * 1024**2
+"""What is unpacked stays in memory up to here, and is on disk beyond."""
+BEGINNING_BYTES: Final = 4_096
+CHUNK_BYTES: Final = 256 * 1024
+
+_HIDDEN: Final = re.compile(r"(?:^|/)(?:\.|__MACOSX/)")
+_GZIP: Final = b"\x1f\x8b"
+_ZIP: Final = b"PK\x03\x04"
+
+
+class Content:
+    """What is in a file. `name` is as messages say it; `beginning` its first characters, for recognising its form."""
+
+    def __init__(self, name: str, file: IO[bytes], size: int) -> None:
+        self.name = name
+        self.size = size
+        self._file = file
+        head = self._head()
+        self._mark, self.encoding = encoding_of(head)
+        self.mark = head[: self._mark]
+        decoder = codecs.getincrementaldecoder(self.encoding)("replace")
+        self.beginning = decoder.decode(head[self._mark :]).lstrip(" \t\r\n")
+        self._utf8: IO[bytes] | None = None
+
+    def whole(self, bytes_max: int = WHOLE_BYTES_MAX) -> bytes:
+        """All bytes, as they came. Raises Refused `bundle.oversized`, `bundle.empty`, `bundle.unreadable`."""
+        if self.size > bytes_max:
+            raise Refused(
+                "bundle.oversized",
+                f"{self.size} bytes in one document; the limit is {bytes_max}. NDJSON may be longer",
+            )
+        raw = _reading(self._file, 0, self.size + 1)
+        if not raw:
+            raise Refused("bundle.empty", "the file has 0 bytes")
+        return raw
+
+    def text(self) -> IO[bytes]:
+        """All text as UTF-8, without a byte order mark, from its beginning. Raises Refused `bundle.not_utf8`."""
+        if self.encoding == "utf-8":
+            self._file.seek(self._mark)
+            return self._file
+        if self._utf8 is None:
+            self._utf8 = self._recoded()
+        self._utf8.seek(0)
+        return self._utf8
+
+    def whole_text(self, bytes_max: int = WHOLE_BYTES_MAX) -> bytes:
+        """All text as UTF-8, byte order mark and all where it was that. Raises as `whole` and `text`."""
+        if self.encoding == "utf-8":
+            return self.whole(bytes_max)
+        if self.size > 2 * bytes_max:
+            raise Refused("bundle.oversized", f"{self.size} bytes in one document; the limit is {bytes_max}")
+        raw = self.text().read(bytes_max + 1)
+        if len(raw) > bytes_max:
+            raise Refused("bundle.oversized", f"the document has more than {bytes_max} bytes")
+        return raw
+
+    def close(self) -> None:
+        """Give back what reading took."""
+        self._file.close()
+        if self._utf8 is not None:
+            self._utf8.close()
+
+    def _head(self) -> bytes:
+        return _reading(self._file, 0, BEGINNING_BYTES)
+
+    def _recoded(self) -> IO[bytes]:
+        decoder = codecs.getincrementaldecoder(self.encoding)()
+        written = _spool()
+        self._file.seek(self._mark)
+        try:
+            while chunk := self._file.read(CHUNK_BYTES):
+                written.write(decoder.decode(chunk).encode())
+            written.write(decoder.decode(b"", final=True).encode())
+        except UnicodeError:
+            written.close()
+            raise Refused("bundle.not_utf8", f"the file begins as {self.encoding}, and is not") from None
+        return written
+
+
+def contents_of(path: Path) -> Iterator[Content]:
+    """What is in a file: itself, or what it packs. Each is closed when the next is asked for.
+
+    Raises Refused `bundle.unreadable`, `bundle.empty`, `bundle.oversized`, with what to do.
+    """
+    with ExitStack() as stack:
+        file, size = _opened(path, stack)
+        start = _reading(file, 0, len(_ZIP))
+        if start == _ZIP:
+            yield from _unzipped(path, file)
+            return
+        if start.startswith(_GZIP):
+            file, size = _gunzipped(file, stack)
+        content = Content(str(path), file, size)
+        stack.callback(content.close)
+        yield content
+
+
+def _opened(path: Path, stack: ExitStack) -> tuple[IO[bytes], int]:
+    try:
+        status = os.stat(path)
+        if not stat.S_ISREG(status.st_mode):
+            raise Refused("bundle.unreadable", f"{path} is no regular file")
+        if status.st_size > FILE_BYTES_MAX:
+            raise Refused(
+                "bundle.oversized",
+                f"{status.st_size} bytes; the limit is {FILE_BYTES_MAX}: export it in several files",
+            )
+        if not status.st_size:
+            raise Refused("bundle.empty", "the file has 0 bytes")
+        return stack.enter_context(path.open("rb")), status.st_size
+    except OSError as error:
+        raise Refused("bundle.unreadable", f"{path}: {error.strerror}") from None
+    except ValueError:
+        raise Refused("bundle.unreadable", "the path holds a NUL character") from None
+
+
+def _reading(file: IO[bytes], position: int, count: int) -> bytes:
+    try:
+        file.seek(position)
+        return file.read(count)
+    except OSError as error:
+        raise Refused("bundle.unreadable", str(error.strerror)) from None
+
+
+def _gunzipped(packed: IO[bytes], stack: ExitStack) -> tuple[IO[bytes], int]:
+    packed.seek(0)
+    unpacked = stack.enter_context(_spool())
+    with gzip.GzipFile(fileobj=packed) as reader:
+        return unpacked, _copied(reader, unpacked, "gzip")
+
+
+def _unzipped(path: Path, packed: IO[bytes]) -> Iterator[Content]:
+    try:
+        archive = zipfile.ZipFile(packed)
+        members = [one for one in archive.infolist() if not (one.is_dir() or _HIDDEN.search(one.filename))]
+    except (zipfile.BadZipFile, OSError, ValueError, NotImplementedError) as error:
+        raise Refused("bundle.unreadable", f"the ZIP archive is damaged: {error}") from None
+    if len(members) > ARCHIVE_FILES_MAX or sum(one.file_size for one in members) > FILE_BYTES_MAX:
+        told = f"the archive has more than {ARCHIVE_FILES_MAX} files, or unpacks to more than {FILE_BYTES_MAX} bytes"
+        raise Refused("bundle.oversized", told)
+    for member in members:
+        with ExitStack() as stack:
+            unpacked = stack.enter_context(_spool())
+            try:
+                reader = stack.enter_context(archive.open(member))
+            except (zipfile.BadZipFile, NotImplementedError, RuntimeError, OSError) as error:
+                raise Refused("bundle.unreadable", f"{member.filename} in the archive: {error}") from None
+            size = _copied(reader, unpacked, "ZIP")
+            if size:
+                yield Content(f"{path}/{member.filename}", unpacked, size)
+
+
+def _copied(reader: IO[bytes] | gzip.GzipFile, unpacked: IO[bytes], kind: str) -> int:
+    size = 0
+    try:
+        while chunk := reader.read(CHUNK_BYTES):
+            size += len(chunk)
+            if size > FILE_BYTES_MAX:
+                raise Refused("bundle.oversized", f"it unpacks to more than {FILE_BYTES_MAX} bytes")
+            unpacked.write(chunk)
+    except (EOFError, zlib.error, zipfile.BadZipFile, gzip.BadGzipFile) as error:
+        raise Refused("bundle.unreadable", f"the {kind} archive is damaged: {error}") from None
+    except OSError as error:
+        raise Refused("bundle.unreadable", f"while unpacking: {error.strerror or error}") from None
+    return size
+
+
+def _spool() -> IO[bytes]:
+    return tempfile.SpooledTemporaryFile(max_size=SPOOL_BYTES)
+
+
+def in_memory(raw: bytes, name: str = "the document") -> Content:
+    """Bytes that came in another way than by a file, unpacked already."""
+    return Content(name, io.BytesIO(raw), len(raw))

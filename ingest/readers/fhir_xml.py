@@ -1,0 +1,56 @@
+"""FHIR as XML: each resource is written as the JSON that says the same, and the original is kept beside them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Final
+
+from consilium.formats.fhir.xml import MEDIA_TYPE, json_of
+from consilium.ingest.readers.content import Content
+from consilium.ingest.readers.fhir_json import read_document
+from consilium.ingest.readers.original import kept
+from consilium.ingest.readers.reader import Document, Resource
+from consilium.ingest.readers.xml_encoding import xml_text
+from consilium.ingest.validation.bundle import JSON_DEPTH_MAX, LIMITS
+
+_ROOT: Final = re.compile(
+    r"<(?:[\w.-]+:)?([A-Za-z]+)[^>]*xmlns(?::[\w.-]+)?\s*=\s*[\"']http://hl7\.org/fhir[\"']", re.DOTALL
+)
+
+
+class FhirXml:
+    """See the module."""
+
+    name: Final = "FHIR XML"
+
+    def is_form_of(self, content: Content) -> bool:
+        """Whether its first element is of FHIR."""
+        return content.beginning.startswith("<") and _ROOT.search(content.beginning) is not None
+
+    def read(self, content: Content) -> Iterator[Document]:
+        """The one document."""
+        made_of_it = json_of(xml_text(content), LIMITS.values_max, 2 * JSON_DEPTH_MAX)
+        document = read_document(made_of_it)
+        items = list(document.items)
+        found = [one for one in items if isinstance(one, Resource)]
+        patients = [one for one in found if one.value["resourceType"] == "Patient"]
+        if len(patients) < 2:
+            subject = _name(patients[0]) if patients else next(filter(None, map(_about, found)), None)
+            made = [name for one in found if one not in patients and (name := _name(one)) is not None]
+            items.append(kept(content.whole(), MEDIA_TYPE, "the original", subject, made))
+        yield Document(items, document.is_part)
+
+
+def _about(resource: Resource) -> str | None:
+    """Whom a resource is about, as it says it."""
+    said = resource.value.get("subject", resource.value.get("patient"))
+    reference = said.get("reference") if isinstance(said, dict) else None
+    return reference if isinstance(reference, str) else None
+
+
+def _name(resource: Resource) -> str | None:
+    if resource.full_url is not None:
+        return resource.full_url
+    value = resource.value
+    return f"{value['resourceType']}/{value['id']}" if "id" in value else None

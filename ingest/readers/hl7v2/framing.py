@@ -1,0 +1,149 @@
+"""Where each message of a file begins and ends.
+
+Files come as a system logged or exported them: one message or many, in the frames of MLLP, in batches with headers and
+trailers, with segments that end in CR, LF or both. The pieces that are found here are the whole file, byte for byte:
+what stands between two messages belongs to the one before.
+
+Sources: HL7 v2.5.1 chapter 2 (2.10.3, batch protocol); MLLP release 1.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import IO, Final
+
+from consilium.ingest.readers.content import CHUNK_BYTES
+from consilium.ingest.readers.original import ORIGINAL_BYTES_MAX
+from consilium.ledger.errors import Refused
+
+MESSAGE_BYTES_MAX: Final = ORIGINAL_BYTES_MAX
+
+_START: Final = re.compile(rb"(?:(?<=[\r\n\x1c])|\A[\s\xef\xbb\xbf]*)\x0b?MSH(?=[^\w\s])")
+_START_BYTES: Final = 8
+"""A beginning is recognised by so many bytes, the one before it included."""
+_LINE_END: Final = re.compile(rb"\r\n|\r|\n")
+_NAME: Final = re.compile(rb"[A-Z][A-Z0-9]{2}")
+_HEADER: Final = b"MSH"
+_FIELDS_MIN: Final = {
+    b"MSH": 11,
+    b"PID": 5,
+    b"PV1": 2,
+    b"OBR": 4,
+    b"OBX": 6,
+    b"AL1": 3,
+    b"DG1": 3,
+    b"TXA": 17,
+    b"RXA": 6,
+}
+"""Up to which field each segment goes where nothing is missing. What many systems leave out at its end does not count;
+the value of a result does, which cut short would be another one."""
+_SEGMENTS_MIN: Final = {b"ADT": b"PID", b"ORU": b"OBX", b"MDM": b"TXA", b"VXU": b"RXA"}
+_AROUND: Final = frozenset({b"FHS", b"BHS", b"BTS", b"FTS"})
+_FRAME_START, _FRAME_END = b"\x0b", b"\x1c"
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """One message: its bytes with all that stands around it, the line on which it begins, and its segments."""
+
+    raw: bytes = field(repr=False)
+    line: int
+    segments: tuple[bytes, ...] = field(repr=False)
+    around: tuple[bytes, ...] = field(default=(), repr=False)
+    """Headers and trailers of batches; `MSH` stands for the message itself."""
+    joined: int = 0
+    """So many lines are no segments, and were read as the rest of the segment before."""
+
+    @property
+    def is_cut(self) -> bool:
+        """Whether its frame begins and never ends."""
+        return _FRAME_START in self.raw and _FRAME_END not in self.raw
+
+    @property
+    def ends(self) -> bool:
+        """Whether its last segment ends as segments do."""
+        return self.raw.endswith((b"\r", b"\n", _FRAME_END))
+
+    @property
+    def breaks_off(self) -> bool:
+        """Whether it does not, and lacks what it must have. Editors take the last end of a line away, too: then all is
+        there."""
+        if self.ends or not self.segments:
+            return False
+        separator = self.segments[0][3:4]
+        last = self.segments[-1].split(separator)
+        kind = (self.segments[0].split(separator) + [b""] * 9)[8][:3]
+        names = {one[:3] for one in self.segments}
+        return len(last) <= _FIELDS_MIN.get(last[0], 1) or _SEGMENTS_MIN.get(kind, b"MSH") not in names
+
+
+def messages(text: IO[bytes]) -> Iterator[Message]:
+    """The messages from here to the end. Raises Refused `bundle.oversized` for one that is too large."""
+    line = 1
+    for raw in _pieces(text):
+        yield _message(raw, line)
+        line += len(_LINE_END.findall(raw))
+
+
+def _pieces(text: IO[bytes]) -> Iterator[bytes]:
+    """Slices of the text, each beginning where a message does; the first has all that is before it too."""
+    buffer = bytearray()
+    searched = 0
+    is_first = True
+    while True:
+        chunk = text.read(CHUNK_BYTES)
+        buffer += chunk
+        begins = 0
+        for found in _START.finditer(buffer, searched):
+            if is_first:
+                is_first = False
+            elif found.start() > begins:
+                yield _bounded(bytes(buffer[begins : found.start()]))
+                begins = found.start()
+        if not chunk:
+            yield _bounded(bytes(buffer[begins:]))
+            return
+        del buffer[:begins]
+        _bound(len(buffer))
+        # What has been looked at is not looked at again, but for what a beginning may need.
+        searched = max(len(buffer) - _START_BYTES, 1)
+
+
+def _bounded(raw: bytes) -> bytes:
+    _bound(len(raw))
+    return raw
+
+
+def _bound(size: int) -> None:
+    if size > MESSAGE_BYTES_MAX:
+        raise Refused("bundle.oversized", f"a message has more than {MESSAGE_BYTES_MAX} bytes")
+
+
+def _message(raw: bytes, line: int) -> Message:
+    around: list[bytes] = []
+    segments: list[bytes] = []
+    joined = 0
+    for one in _lines(raw):
+        name = one[:3]
+        if name in _AROUND:
+            around.append(one)
+        elif not segments:
+            segments.append(one[max(one.find(_HEADER), 0) :])
+            around.append(_HEADER)
+        elif not (_NAME.fullmatch(name) and one[3:4] in (b"", segments[0][3:4])):
+            # A text with line breaks of its own, which some systems do not escape.
+            segments[-1] += b"\n" + one
+            joined += 1
+        else:
+            segments.append(one)
+    return Message(raw, line, tuple(segments), tuple(around), joined)
+
+
+def _lines(raw: bytes) -> Iterator[bytes]:
+    """Segments end in CR, as HL7 says, or in whatever a system or an editor made of it."""
+    for one in _LINE_END.split(raw):
+        plain = one.strip(b"\x0b\x1c")
+        if plain.strip():
+            yield plain

@@ -1,0 +1,41 @@
+"""What ADT messages say of two patients: that they were merged, linked or parted, or that records changed hands.
+
+A message is one system's word, and wrong merges are common enough to have messages that undo them. So each becomes a
+claim, for a person to judge.
+
+Source: HL7 v2.5.1 chapter 3 (events A18 to A51).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final, Literal
+
+from consilium.ingest.readers.converted import Json
+from consilium.ingest.readers.hl7v2.messages import Read
+from consilium.ingest.readers.hl7v2.patients import numbers
+from consilium.ingest.readers.reader import Claim
+
+_ONE: Final = frozenset({"A18", "A24", "A30", "A34", "A36", "A39", "A40", "A46", "A47"})
+_TWO: Final = frozenset({"A37"})
+_MOVED: Final = frozenset({"A43", "A44", "A45"})
+EVENTS: Final = _ONE | _TWO | _MOVED
+
+
+def claims(message: Read, place: str) -> Iterator[Claim]:
+    """The claims of a message: one for each MRG, or for two PID."""
+    if message.kind != "ADT" or message.event not in EVENTS:
+        return
+    says: Literal["one", "two", "moved"] = (
+        "one" if message.event in _ONE else "two" if message.event in _TWO else "moved"
+    )
+    last: tuple[Json, ...] = ()
+    for segment in message.segments:
+        if segment.name not in ("PID", "MRG"):
+            continue
+        found = tuple(numbers(segment, message.sender))
+        is_claim = segment.name == "MRG" or message.event in ("A24", "A37")
+        if is_claim and last and found and found != last:
+            yield Claim(says, last, found, place)
+        if segment.name == "PID":
+            last = found

@@ -1,0 +1,180 @@
+"""What is learnt of a file of messages before anything is made of it: who is in it, and whether something is missing.
+
+The last ADT message about a patient says how their name is written and where they live. ADT messages also repeat the
+visit, its diagnoses and all allergies whatever has happened: the last that has them has the last word.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import uuid
+from dataclasses import dataclass, field
+from typing import IO, Final
+
+from consilium.ingest.readers.converted import Json, names
+from consilium.ingest.readers.hl7v2 import patients as people
+from consilium.ingest.readers.hl7v2.framing import Message, messages
+from consilium.ingest.readers.hl7v2.merge_assertions import EVENTS, claims
+from consilium.ingest.readers.hl7v2.messages import SNAPSHOTS, Read, read
+from consilium.ingest.readers.reader import Claim
+from consilium.ingest.validation.demographics import SALT_BYTES, Traits, differences, joined, read_traits
+from consilium.ingest.validation.problems import LISTED_MAX, Problem
+from consilium.ledger.errors import Refused
+
+MESSAGES_MAX: Final = 1_000_000
+"""Of a file: who and what stands in each stays in memory."""
+PATIENTS_MAX: Final = 100_000
+
+DIFFERENCES_MAX: Final = 1
+"""So much may differ between messages with one record number: people marry, and somebody mistypes."""
+_SALT: Final = bytes(SALT_BYTES)
+"""What is compared here stays in memory."""
+_SURVEYED: Final = frozenset({"MSH", "PID", "PV1", "MRG"})
+
+Key = tuple[str, str]
+
+
+@dataclass(slots=True)
+class Survey:
+    """What is learnt of a file before anything is made of it."""
+
+    base: uuid.UUID
+    patients: dict[Key, Json] = field(default_factory=dict)
+    admitted: set[Key] = field(default_factory=set)
+    """Patients of whom an ADT message says who they are: laboratories know less of them."""
+    last: dict[int, int] = field(default_factory=dict)
+    """By the hash of patient, visit and segment: the message that has the last word."""
+    faults: list[Problem] = field(default_factory=list)
+    """Of the file as a whole: something of it is missing."""
+    cut: int | None = None
+    """The message with which the file breaks off."""
+    said: set[int] = field(default_factory=set)
+    """Hashes of what messages say of a person, so that each is looked at once."""
+    traits: dict[Key, Traits] = field(default_factory=dict)
+    doubtful: set[Key] = field(default_factory=set)
+    """Numbers that two persons seem to have."""
+    claims: list[Claim] = field(default_factory=list)
+
+    def has_last_word(self, key: Key, message: Read, number: int, name: str) -> bool:
+        """Whether no later message repeats these segments of the patient, or of the visit."""
+        return self.last.get(_snapshot(key, message, name)) == number
+
+
+def surveyed(text: IO[bytes], encoding: str) -> Survey:
+    """Go through a file once. Raises Refused `bundle.oversized`."""
+    digest = hashlib.sha256()
+    survey = Survey(uuid.UUID(int=0))
+    trailers = Trailers()
+    for number, message in enumerate(messages(text)):
+        if number == MESSAGES_MAX:
+            raise Refused(
+                "bundle.oversized", f"more than {MESSAGES_MAX} messages: export them in several files"
+            )
+        digest.update(message.raw)
+        trailers.add(message)
+        if _is_known(survey, message):
+            continue
+        try:
+            found = read(message, encoding, _SURVEYED) if message.segments else None
+        except Refused:
+            continue  # said when it is read whole
+        if found is not None:
+            _learn(survey, found, number, {one[:3].decode("ascii", "replace") for one in message.segments})
+            if len(survey.claims) < LISTED_MAX:
+                survey.claims += claims(found, f"line {message.line}")
+    survey.base = names(digest.digest())
+    survey.faults += trailers.faults()
+    survey.cut = trailers.cut()
+    return survey
+
+
+def _is_known(survey: Survey, message: Message) -> bool:
+    """Whether a message says nothing that an earlier one has not said: the same of the same person, and it is no
+    ADT."""
+    persons = [one for one in message.segments if one[:3] == b"PID"]
+    if not persons or b"ADT" in message.segments[0]:
+        return False
+    fields = message.segments[0].split(message.segments[0][3:4])
+    said = hash((*persons, *fields[1:4], *fields[17:18]))
+    if said in survey.said:
+        return True
+    survey.said.add(said)
+    return False
+
+
+def _learn(survey: Survey, message: Read, number: int, present: set[str]) -> None:
+    pids = message.all("PID")
+    numbers = people.numbers(pids[0], message.sender) if len(pids) == 1 else []
+    key = people.key(numbers)
+    if key is None:
+        return
+    if key not in survey.patients and len(survey.patients) == PATIENTS_MAX:
+        raise Refused("bundle.oversized", f"more than {PATIENTS_MAX} patients: export them in several files")
+    # A merge says of its patients little more than their numbers.
+    is_admission = message.kind == "ADT" and message.event not in EVENTS
+    patient = people.patient(pids[0], numbers)
+    told = read_traits(patient, _SALT)
+    known = survey.traits.setdefault(key, told)
+    if len(differences(known, told)) > DIFFERENCES_MAX:
+        survey.doubtful.add(key)
+    survey.traits[key] = joined(known, told)
+    if is_admission or key not in survey.admitted:
+        survey.patients[key] = patient
+    if is_admission:
+        survey.admitted.add(key)
+        for name in SNAPSHOTS.keys() & present:
+            survey.last[_snapshot(key, message, name)] = number
+
+
+def _snapshot(key: Key, message: Read, name: str) -> int:
+    return hash((key, name, message.visit() if SNAPSHOTS[name] else ""))
+
+
+class Trailers:
+    """Whether all batches that begin also end, with as many messages as they say, and the last message with them."""
+
+    def __init__(self) -> None:
+        self._open: list[tuple[bytes, int]] = []
+        """Headers without a trailer so far, and how many messages stand before them."""
+        self._count = 0
+        self._last: Message | None = None
+        self._faults: list[Problem] = []
+
+    def add(self, message: Message) -> None:
+        """The next message, with what stands around it."""
+        self._last = message
+        for one in message.around:
+            name = one[:3]
+            if name == b"MSH":
+                self._count += 1
+            elif name in (b"FHS", b"BHS"):
+                self._open.append((name, self._count))
+            else:
+                self._end(one, name[:1] + b"HS", message.line)
+
+    def _end(self, trailer: bytes, begins: bytes, line: int) -> None:
+        while self._open:
+            name, before = self._open.pop()
+            if name != begins:
+                continue
+            said = trailer[4:].split(trailer[3:4] or b"|")[0].strip()
+            if name == b"BHS" and said.isdigit() and int(said) != self._count - before:
+                told = (
+                    f"the batch says that it has {int(said)} messages, and {self._count - before} are there"
+                )
+                self._faults.append(Problem("bundle.bad_message", "", told, place=f"line {line}"))
+            return
+
+    def faults(self) -> list[Problem]:
+        """What is missing."""
+        if self._open:
+            told = f"{self._open[-1][0].decode()} has no trailer: the file is cut off"
+            self._faults.append(Problem("bundle.bad_message", "", told, place="the end of the file"))
+        return self._faults
+
+    def cut(self) -> int | None:
+        """The last message, where it breaks off."""
+        is_cut = self._last is not None and (
+            self._last.breaks_off or (bool(self._open) and not self._last.ends)
+        )
+        return self._count - 1 if is_cut else None

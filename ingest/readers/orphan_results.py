@@ -1,0 +1,78 @@
+"""Results that came without their Patient, beside a file that has it: the answers to several searches in one folder.
+
+Two systems may both have a patient 12. So a name counts only where it cannot mean two: the whole address of the
+Patient, which follows from that of the record, or an id that nobody gives by counting. Else a person says whose the
+records are.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import Final, Protocol
+
+from consilium.ingest.readers import reference_names
+from consilium.ingest.readers.charts import Chart
+from consilium.ingest.readers.patients import Person
+from consilium.ingest.readers.spool import Spool
+
+RANDOM_CHARS_MIN: Final = 16
+"""Shorter ids may be counted, or made of somebody's initials."""
+_COUNTED: Final = re.compile(r"[^0-9]*[0-9]*")
+_OF_RECORD: Final = re.compile(r"(?P<base>https?://.+)/[A-Z][A-Za-z]+/[^/]+")
+
+
+class Charted(Protocol):
+    """Records of one patient, and the file that they came in."""
+
+    @property
+    def path(self) -> Path:
+        """The file."""
+        ...
+
+    @property
+    def chart(self) -> Chart:
+        """Whose they are."""
+        ...
+
+
+def name_patients(parts: Sequence[Charted], spool: Spool) -> None:
+    """Give charts without a patient the one of another file of their folder, where that is beyond doubt."""
+    nameless = {id(part.chart): part for part in parts if part.chart.person is None}
+    if not nameless:
+        return
+    known: dict[tuple[Path, str], list[Person]] = {}
+    for part in parts:
+        person = part.chart.person
+        for name in person.names if person is not None else ():
+            found = known.setdefault((_folder(part.path), name), [])
+            if all(one is not person for one in found):
+                found.append(person)  # type: ignore[arg-type]
+    for part in nameless.values():
+        found = [
+            person
+            for name in _sure(part.chart, spool)
+            for person in known.get((_folder(part.path), name), ())
+        ]
+        if len({id(person) for person in found}) == 1:
+            part.chart.person = found[0]
+
+
+def _folder(path: Path) -> Path:
+    """Where a file is; an export of several files is named by its folder."""
+    return path if path.is_dir() else path.parent
+
+
+def _sure(chart: Chart, spool: Spool) -> Iterable[str]:
+    """The names of the patient that can mean nobody else."""
+    called = chart.called
+    if "://" in called or reference_names.is_urn(called):
+        yield called
+        return
+    record = _OF_RECORD.fullmatch(spool.get(chart.places[0]).full_url or "")
+    if record is not None:
+        yield f"{record['base']}/{called}"
+    identifier = called.partition("/")[2]
+    if len(identifier) >= RANDOM_CHARS_MIN and not _COUNTED.fullmatch(identifier):
+        yield called

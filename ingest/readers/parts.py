@@ -1,0 +1,70 @@
+"""A patient's chart as bundles: one, or several where it is more than the ledger or the memory takes at once."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from consilium.contracts.records.records import BUNDLE_RECORDS_MAX
+from consilium.ingest.readers.charts import Chart
+from consilium.ingest.readers.spool import Kept, Spool
+from consilium.ingest.validation.bundle import Bundle, Entry, patient_key
+
+PART_BYTES_MAX: Final = 64 * 1024**2
+"""So much of a chart is in memory at once."""
+NOBODY: Final = b'{"resourceType":"Patient"}'
+
+
+def parts_of(chart: Chart, spool: Spool) -> Iterator[Sequence[int]]:
+    """The places of the records that go together."""
+    part: list[int] = []
+    size = 0
+    for place in chart.places:
+        length = spool.size(place)
+        if part and (len(part) == BUNDLE_RECORDS_MAX or size + length > PART_BYTES_MAX):
+            yield part
+            part, size = [], 0
+        part.append(place)
+        size += length
+    if part:
+        yield part
+
+
+def digest_of(part: Sequence[int], spool: Spool) -> bytes:
+    """The SHA-256 of the records' bytes: the same whenever the same records come together."""
+    digest = hashlib.sha256()
+    for place in part:
+        digest.update(hashlib.sha256(spool.get(place).raw).digest())
+    return digest.digest()
+
+
+def bundle_of(chart: Chart, part: Sequence[int], spool: Spool, digest: bytes) -> Bundle:
+    """The records of a part, and whose they are."""
+    entries = []
+    start = 0
+    for index, place in enumerate(part):
+        kept = spool.get(place)
+        entries.append(_entry(kept, index, start))
+        start += len(kept.raw)
+    person = chart.person
+    index = next((part.index(one) for one in (person.places if person else ()) if one in part), -1)
+    beside = None
+    if index < 0 and person is not None and person.places:
+        beside = _entry(spool.get(person.places[0]), -1, 0)
+    elif index < 0:
+        said = (
+            NOBODY
+            if person is None or person.left_out is None
+            else json.dumps(person.left_out, default=str).encode()
+        )
+        beside = Entry(-1, None if person is None else person.full_url, "Patient", None, (0, 0), said)
+    patient = beside or entries[index]
+    key = patient_key(json.loads(patient.raw), patient.full_url, digest)
+    return Bundle(tuple(entries), index, key, start, beside)
+
+
+def _entry(kept: Kept, index: int, start: int) -> Entry:
+    span = (start, start + len(kept.raw))
+    return Entry(index, kept.full_url, kept.kind, kept.id, span, kept.raw, kept.condition)

@@ -1,0 +1,14 @@
+"""The forms of health records that are read, in the order in which they are asked."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from consilium.ingest.readers.cda.reader import ClinicalDocuments
+from consilium.ingest.readers.fhir_json import FhirJson
+from consilium.ingest.readers.fhir_xml import FhirXml
+from consilium.ingest.readers.hl7v2.reader import Hl7v2
+from consilium.ingest.readers.ndjson import Ndjson
+from consilium.ingest.readers.reader import Form
+
+FORMS: Final[tuple[Form, ...]] = (Ndjson(), FhirJson(), FhirXml(), ClinicalDocuments(), Hl7v2())

@@ -1,0 +1,55 @@
+"""Files that are no FHIR: refused by the name of their form, with the way to get what can be taken."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from consilium.ingest.readers.content import WHOLE_BYTES_MAX, Content
+from consilium.ledger.errors import Refused
+
+_FHIR_INSTEAD: Final = "ask the system that wrote it for FHIR R4, as JSON, NDJSON or XML"
+_CALLED_JSON: Final = re.compile(r"json(?:\.gz)?$", re.IGNORECASE)
+_FOREIGN: Final[tuple[tuple[str, re.Pattern[str], str], ...]] = tuple(
+    (name, re.compile(begins, re.DOTALL), way)
+    for name, begins, way in (
+        ("a PDF", r"%PDF-", "put it into a DocumentReference, as an attachment, and import that"),
+        (
+            "an image",
+            r"\ufffdPNG|\ufffd\ufffd\ufffd\ufffd.{0,8}(?:JFIF|Exif)|GIF8|II\*\x00|MM\x00\*",
+            "put it into a Media resource",
+        ),
+        ("an X12 message", r"ISA\W", _FHIR_INSTEAD),
+        (
+            "a packed archive",
+            r"PK\x03\x04|7z\ufffd|Rar!|BZh|\ufffd7zXZ|\(\ufffd/\ufffd|[^\x00]{1,100}\x00.{150,260}ustar",
+            "unpack it, and import the folder",
+        ),
+        ("RTF", r"\{\\rtf", _FHIR_INSTEAD),
+        ("FHIR as Turtle", r"@prefix", "export it as JSON"),
+    )
+)
+
+
+_BESIDE: Final = frozenset({"a PDF", "an image"})
+"""What lies beside charts in many exports: letters about them, logos, scans. None of it says whose it is."""
+_PAGE: Final = re.compile(r"<!DOCTYPE html|<html", re.IGNORECASE)
+
+
+def foreign(content: Content) -> Refused:
+    """Why a file without a form that is read is refused: `bundle.other_format` where a chart may be in it all the same,
+    `bundle.not_json` where it is called so, else `bundle.not_fhir`."""
+    for name, begins, way in _FOREIGN:
+        if begins.match(content.beginning):
+            code = "bundle.not_fhir" if name in _BESIDE else "bundle.other_format"
+            return Refused(code, f"it is {name}: {way}")
+    if _PAGE.match(content.beginning):
+        told = "it is a web page: the server may have asked to sign in. Export it again"
+        return Refused("bundle.not_fhir", told)
+    if _CALLED_JSON.search(content.name) and content.size > WHOLE_BYTES_MAX:
+        return Refused(
+            "bundle.oversized", f"{content.size} bytes of no known form; the limit is {WHOLE_BYTES_MAX}"
+        )
+    if _CALLED_JSON.search(content.name):
+        return Refused("bundle.not_json", "line 1 column 1: it begins as no JSON does")
+    return Refused("bundle.not_fhir", "it begins neither as JSON nor as XML of FHIR")

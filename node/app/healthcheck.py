@@ -1,0 +1,43 @@
+"""`python -m consilium.node.app.healthcheck`: whether the node of this container answers, for who would restart it
+otherwise.
+
+Status 0: it does, be it behind, or without a quorum. It asks `/livez` at CONSILIUM_HEALTH_PORT, over HTTPS where the
+RPC has a certificate, which is not checked: this machine speaks to itself.
+"""
+
+from __future__ import annotations
+
+import http.client
+import os
+import ssl
+import sys
+from typing import Final
+
+PORT_VARIABLE: Final = "CONSILIUM_HEALTH_PORT"
+HOSTS: Final = ("127.0.0.1", "::1")
+TIMEOUT_S: Final = 1.0
+
+
+def is_alive(port: int) -> bool:
+    """Whether a node answers at this port of this machine, by whatever address and scheme."""
+    unchecked = ssl.create_default_context()
+    unchecked.check_hostname = False
+    unchecked.verify_mode = ssl.CERT_NONE
+    for host in HOSTS:
+        for connection in (
+            http.client.HTTPConnection(host, port, timeout=TIMEOUT_S),
+            http.client.HTTPSConnection(host, port, timeout=TIMEOUT_S, context=unchecked),
+        ):
+            try:
+                connection.request("GET", "/livez")
+                if connection.getresponse().status == http.HTTPStatus.OK:
+                    return True
+            except (OSError, http.client.HTTPException):
+                continue
+            finally:
+                connection.close()
+    return False
+
+
+if __name__ == "__main__":
+    sys.exit(0 if is_alive(int(os.environ.get(PORT_VARIABLE, "7200"))) else 1)

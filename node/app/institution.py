@@ -1,0 +1,200 @@
+"""What a node does for its institution and its patients, beside agreement: it keeps envelopes and shares, finds
+patients, opens summaries in emergencies, logs who reads the institution's own records, says what its staff is called,
+and passes on sealed letters.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any
+
+from consilium import applications
+from consilium.config.loader import Config
+from consilium.config.staff_names import StaffNames
+from consilium.contracts.access import readings
+from consilium.contracts.kernel.letters import LetterKind
+from consilium.contracts.records.tombstones import patient_erased
+from consilium.gateway.app import erasure as endpoint
+from consilium.gateway.core.settings import FOLDER as ENDPOINT_FOLDER
+from consilium.ingest.queue import erasure as receiving
+from consilium.node.app.startup import Parts
+from consilium.node.consensus.freshness import Freshness
+from consilium.node.consensus.membership import reaches_quorum
+from consilium.node.custody.custody import Custody, CustodyLimits
+from consilium.node.custody.emergency.oversight import Oversight
+from consilium.node.custody.emergency.summaries import SummaryDesk
+from consilium.node.custody.ledger_reader import LedgerReader
+from consilium.node.custody.local_reads.committer import ReadingsCommitter
+from consilium.node.custody.local_reads.log import OwnReadingLog
+from consilium.node.custody.local_reads.service import OwnRecordsDesk
+from consilium.node.mempool.submitter import Submitter
+from consilium.node.metrics.registry import Metrics
+from consilium.node.peers.port import Peers
+from consilium.node.services.patient_index.key_file import PATIENTS_FOLDER
+from consilium.node.services.patient_index.service import PatientDesk
+from consilium.node.services.private_data.forwarding import LetterPost
+from consilium.node.services.private_data.service import LetterDesk
+from consilium.node.services.private_data.sweep import LetterSweep
+from consilium.node.services.staff_directory.service import StaffDesk
+from consilium.storage.chain import ChainStore
+
+
+class Institution:
+    """See the module. A node without a wallet has no summaries, and no records of its own."""
+
+    def __init__(
+        self,
+        config: Config,
+        parts: Parts,
+        *,
+        peers: Peers,
+        submitter: Submitter | None,
+        freshness: Freshness,
+        metrics: Metrics,
+        next_block: Callable[[], asyncio.Event],
+        about: Callable[[bytes], str],
+    ) -> None:
+        executor, store = parts.executor, parts.executor.store
+        key = parts.key.public
+        self._config, self._wallet, self._chain = config, parts.wallet, store
+        self._summaries: SummaryDesk | None = None
+        if parts.wallet is not None:
+            self._summaries = SummaryDesk(
+                folder=config.data_dir / "emergency",
+                wallet=parts.wallet,
+                chain_id=store.chain_id,
+                tip=lambda: store.tip,
+                state=lambda: store.state,
+                clock=parts.clock,
+                idle_ms=lambda: freshness.idle_ms,
+            )
+        self.patients = PatientDesk(
+            folder=config.data_dir / PATIENTS_FOLDER,
+            wallet=parts.wallet,
+            chain_id=store.chain_id,
+            state=lambda: store.state,
+            clock=parts.clock,
+            questions_per_day=config.patients.questions_per_day,
+        )
+        self.custody = Custody(
+            key=key,
+            wallet=parts.wallet,
+            executor=executor,
+            stores=parts.custody,
+            peers=peers,
+            submitter=submitter,
+            clear_beside=self._clear,
+            limits=CustodyLimits(
+                config.storage.unanchored_grace_s * 1_000, config.custodian.release_staleness_max_ms
+            ),
+            freshness=freshness,
+            metrics=metrics,
+            clock_ms=parts.clock,
+        )
+        self._letters = parts.custody.letters
+        desk = LetterDesk(
+            chain_id=store.chain_id,
+            ledger=LedgerReader(store),
+            kinds=lambda: letter_kinds(store),
+            vault=self.custody.vault,
+            index=self._letters,
+            clock=parts.clock,
+            confirm=freshness.confirm,
+            next_block=next_block,
+        )
+        self.letters = LetterPost(
+            desk, peers, about, lambda: {one.key for one in executor.context.validators.validators}
+        )
+        self._letter_sweep = LetterSweep(
+            chain=store,
+            time_ms=lambda: store.tip.time_ms,
+            kinds=lambda: letter_kinds(store),
+            vault=self.custody.vault,
+            index=self._letters,
+            current=lambda: self.custody.current,
+        )
+        metrics.letters(lambda: self._letters.totals)
+        self.oversight = Oversight(
+            key=key,
+            tip=lambda: store.tip,
+            state=lambda: store.state,
+            validators=lambda: executor.context.validators,
+            reaches_quorum=lambda: reaches_quorum(executor, key, peers.connected()),
+            desk=self._summaries,
+            submitter=submitter,
+            counted=metrics.emergencies.looked,
+        )
+        self.own_records: OwnRecordsDesk | None = None
+        self._committer: ReadingsCommitter | None = None
+        if parts.wallet is not None and submitter is not None:
+            institution = parts.wallet.identity
+            self.own_records = OwnRecordsDesk(
+                log=OwnReadingLog(parts.shares_disk, institution, readings.log_of(store.state, institution)),
+                wallet=parts.wallet,
+                chain_id=store.chain_id,
+                state=lambda: store.state,
+                vault=self.custody.vault,
+                clock=parts.clock,
+            )
+            self._committer = ReadingsCommitter(
+                desk=self.own_records,
+                tip_ms=lambda: store.tip.time_ms,
+                state=lambda: store.state,
+                submitter=submitter,
+                clock_ms=parts.clock,
+                counted=metrics.own_readings,
+            )
+
+        self.staff: StaffDesk | None = None
+        if parts.wallet is not None:
+            self.staff = StaffDesk(
+                names=StaffNames(config.folder),
+                wallet=parts.wallet,
+                chain=store,
+                chain_id=store.chain_id,
+                readings=None if self.own_records is None else self.own_records.log,
+                clock=parts.clock,
+            )
+
+    def own_readings(self) -> dict[str, Any]:
+        """For `NodeApi.status`: how far the ledger has committed to the log of them."""
+        return {} if self._committer is None else self._committer.status()
+
+    def letters_kept(self) -> dict[str, int]:
+        """For `NodeApi.status`: how many sealed letters the vault has, and their bytes."""
+        return self._letters.totals._asdict()
+
+    def parts(self) -> dict[str, Callable[[], Awaitable[None]]]:
+        """What runs for as long as the node does, by name. Each may fail without the others."""
+        running = {
+            **self.custody.parts(),
+            "oversight": self.oversight.run,
+            "passing of letters": self.letters.run,
+            "sweeping of letters": self._letter_sweep.run,
+        }
+        if self._committer is not None:
+            running["readings committer"] = self._committer.run
+        return running
+
+    def _clear(self) -> None:
+        """Remove what is kept of erased patients beside envelopes and shares."""
+        if self._summaries is not None:
+            self._summaries.forget()
+        self.patients.sweep()
+        if self._wallet is not None:
+            state = self._chain.state
+
+            def is_erased(patient: bytes) -> bool:
+                return patient_erased(state, patient)
+
+            receiving.clear_erased(self._config.folder, is_erased)
+            endpoint.clear_erased(self._config.data_dir / ENDPOINT_FOLDER, self._wallet, is_erased)
+
+
+def letter_kinds(store: ChainStore) -> Sequence[LetterKind]:
+    """The letters that contracts name, as the network runs them; of one that is off, as this program knows it: what is
+    in state stays there."""
+    in_force = applications.rulebook().at(store.state, store.tip.time_ms).contracts
+    known = {one.name: one for one in (*applications.contracts(), *in_force)}
+    return [kind for one in known.values() for kind in one.letters]

@@ -1,0 +1,73 @@
+"""A node in the foreground: from its configuration to the signal, or the end of standard input, that ends it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import signal
+import sys
+from collections.abc import Callable
+from typing import Final
+
+import structlog
+
+from consilium.config.loader import Config
+from consilium.config.port_owners import require_free_ports
+from consilium.config.reload import Reloads
+from consilium.node.app.wiring import run_node
+from consilium.p2p.mesh import Mesh
+from consilium.runtime.logging.setup import configure_logging, log_uncaught, reopen_log
+from consilium.runtime.signals import Deadline, heard, until_eof
+from consilium.runtime.threads import PartedThreads, share_interpreter
+
+HALTED_STATUS: Final = 4
+
+_log = structlog.get_logger("consilium.node")
+
+
+def run_in_foreground(config: Config, *, stop_on_eof: bool = False, mesh: type[Mesh] = Mesh) -> None:
+    """Run a node until SIGTERM, Ctrl-C or, on demand, the end of standard input. It logs to standard error, and begins
+    its log anew and reads its configuration again at SIGHUP.
+
+    Once it was asked to end, or has ended by itself, the process is over within `signals.END_WITHIN_S`.
+
+    Raises Refused where it cannot start, InvariantBroken where it must not go on.
+    """
+    configure_logging(config.log.level, config.log.format)
+    log_uncaught()
+    deadline = Deadline()
+
+    async def serve() -> None:
+        stop, loop, reloads = asyncio.Event(), asyncio.get_running_loop(), Reloads(config)
+        loop.set_default_executor(PartedThreads())
+
+        def on_loop(what: Callable[[], object]) -> None:
+            with contextlib.suppress(RuntimeError):  # it is closed: the node has ended
+                loop.call_soon_threadsafe(what)
+
+        def end() -> None:
+            deadline.begin()
+            _log.info("node.stopping")
+            on_loop(stop.set)
+
+        def renew() -> None:
+            reopen_log()
+            on_loop(reloads.wanted.set)
+
+        def at_eof() -> None:
+            deadline.begin()
+            stop.set()
+
+        with heard({signal.SIGINT: end, signal.SIGTERM: end, signal.SIGHUP: renew}):
+            if stop_on_eof:
+                loop.add_reader(sys.stdin.fileno(), until_eof, loop, at_eof)
+            await run_node(config, stop, mesh=mesh, reloads=reloads)
+
+    try:
+        require_free_ports(config)
+        share_interpreter()
+        asyncio.run(serve())
+    except BaseException:
+        deadline.begin(HALTED_STATUS)
+        raise
+    deadline.begin()

@@ -1,0 +1,146 @@
+"""What a node opens from disk before it runs: genesis, keys, stores, and the objects that live directly on them."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
+from typing import Final
+
+from consilium import applications
+from consilium.config.institution_wallet import InstitutionWallet
+from consilium.config.loader import Config
+from consilium.config.simulated_clock import node_clock
+from consilium.consensus.limits import ReplicaConfig
+from consilium.consensus.promise import Promise
+from consilium.consensus.replica import Replica
+from consilium.consensus.restart import NEVER
+from consilium.ingest.classification.institution_table import table_of
+from consilium.ledger.batch import VerifiedBatch
+from consilium.ledger.crypto import SigningKey
+from consilium.ledger.genesis import Genesis
+from consilium.ledger.weight import BATCH_WEIGHT_MAX
+from consilium.node.consensus.executor import Executor
+from consilium.node.custody.custody import CustodyStores
+from consilium.node.membership.keys import node_key
+from consilium.node.mempool.pool import Mempool, MempoolLimits, is_spent
+from consilium.node.stores.disk import OpenStores, Stores, open_envelopes, read_genesis
+from consilium.node.stores.promises import promise_owner, recall
+from consilium.runtime.clock import ForwardClock, NodeClock, wall_ms
+from consilium.runtime.files import load_node_key, load_token
+from consilium.runtime.hardening import INSTITUTION_VARIABLE
+from consilium.storage.bucket_ring import BucketRing
+from consilium.storage.chain import ChainStore
+from consilium.storage.isolated import IsolatedStore
+from consilium.storage.releases import ReleaseJournal
+from consilium.storage.shares import ShareVault
+from consilium.storage.vault.private_data import LetterIndex
+
+PASSPHRASE_VARIABLE: Final = INSTITUTION_VARIABLE
+
+
+@dataclass(frozen=True, slots=True)
+class Parts:
+    """What is opened from disk, in a thread, before the loop's objects are built."""
+
+    genesis: Genesis
+    clock: NodeClock
+    test_clock: ForwardClock | None
+    """A test network's; None everywhere else."""
+    key: SigningKey
+    token: str
+    wallet: InstitutionWallet | None
+    stores: Stores
+    executor: Executor
+    promise: Promise | None
+    promised: list[VerifiedBatch]
+    """The batches of the promise's proposals."""
+    vault_disk: IsolatedStore
+    shares_disk: IsolatedStore
+    custody: CustodyStores
+
+
+def open_parts(config: Config, open_them: OpenStores, stack: ExitStack) -> Parts:
+    """Open a node's files; `stack` closes them. Raises Refused `config.*`, `store.*`, `promise.*`, `wallet.*`,
+    `clock.*`, `classification.bad_table`."""
+    table_of(config)  # a mistake in it is told now, and not when the next patient's file comes
+    genesis = read_genesis(config)
+    node_key.finish(config)
+    key = load_node_key(config.key_path)
+    wallet = InstitutionWallet.of(config) if config.custodian.wallet_file else None
+    stores = open_them(config, promise_owner(genesis.chain_id, key.public), stack)
+    # After the stores: they tell a wrong genesis file as what it is.
+    test_clock = node_clock(config, genesis.chain_id)
+    vault_disk, shares_disk = IsolatedStore(stores.vault), IsolatedStore(stores.shares, has_copies=False)
+    clock = NodeClock(test_clock or wall_ms)
+    promise, promised = recall(stores.promises, genesis.chain_id)
+    ring = stack.enter_context(closing(BucketRing(config.data_dir)))
+    chain = ChainStore(
+        stores.chain, genesis.chain_id, node_cache_bytes=config.storage.trie_cache_bytes, ring=ring
+    )
+    return Parts(
+        genesis=genesis,
+        clock=clock,
+        test_clock=test_clock,
+        key=key,
+        token=load_token(config.token_path),
+        wallet=wallet,
+        stores=stores,
+        executor=Executor(chain, applications.rulebook()),
+        promise=promise,
+        promised=promised,
+        vault_disk=vault_disk,
+        shares_disk=shares_disk,
+        custody=CustodyStores(
+            vault=open_envelopes(config, vault_disk, stack, clock),
+            shares=ShareVault(shares_disk),
+            releases=ReleaseJournal(shares_disk),
+            index=vault_disk,
+            letters=LetterIndex(vault_disk),
+        ),
+    )
+
+
+def make_mempool(config: Config, parts: Parts) -> Mempool:
+    """A pool with the batches of promised proposals at hand: whoever missed them will ask this node."""
+    section = config.mempool
+    limits = MempoolLimits(section.transactions_max, section.bytes_max)
+    # Unique per start: equal contents sealed again must make another batch.
+    first = time.time_ns() // 1_000
+    pool = Mempool(parts.key, parts.genesis.chain_id, limits, first, parts.executor.weigh)
+    refill(pool, parts.executor, parts.promise, parts.promised)
+    return pool
+
+
+def make_replica(config: Config, parts: Parts) -> Replica:
+    """The machine, where the chain ends and the promise was made."""
+    section = config.consensus
+    return Replica(
+        parts.key if config.node.role == "validator" else None,
+        parts.executor.context,
+        parts.promise,
+        ReplicaConfig(
+            view_timeout_ms=section.view_timeout_ms,
+            view_timeout_max_ms=section.view_timeout_max_ms,
+            clock_bound_ms=section.clock_skew_max_ms,
+            proposal_age_max_ms=section.clock_skew_max_ms + section.view_timeout_max_ms,
+        ),
+        # Until the other validators have shown what they heard (agreement/restart.py).
+        abstain_below=NEVER,
+    )
+
+
+def refill(
+    pool: Mempool, executor: Executor, promise: Promise | None, promised: Sequence[VerifiedBatch]
+) -> None:
+    """Put the batches of the promised proposals at hand in a new pool: whoever missed them will ask this node."""
+    context = executor.context
+    if promise is None or promise.height < context.height:
+        return
+    pool.pin(promised, promise.height)
+    for batch in promised:
+        spent = is_spent(batch, context.parent.time_ms, executor.seen)
+        light = pool.weight(batch) <= BATCH_WEIGHT_MAX
+        if light and not spent and pool.may_add(batch.author, len(batch.raw)):
+            pool.add_batch(batch, context.height)

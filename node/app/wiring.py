@@ -1,0 +1,714 @@
+"""Builds every object of a node, once, and runs them together: the only place that knows everybody. What the node does
+for its institution is put together in `institution`.
+
+A node is a handful of tasks. When one dies that agreement is made of, the node dies, with the reason: a validator that
+goes on after it contradicted itself is worse than one that is gone. All others are kept running by the supervisor.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import sys
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import ExitStack
+from functools import partial
+from typing import Any, Final, Protocol
+
+import msgspec
+import structlog
+
+from consilium import applications
+from consilium.config import gateway_address
+from consilium.config.layout import CONFIG_FILE
+from consilium.config.loader import Config, load_config, with_ports, write_ports
+from consilium.config.reload import Reloads
+from consilium.consensus.io import Now
+from consilium.consensus.restart import NEVER
+from consilium.contracts.network.ballot import newest_key
+from consilium.contracts.registry import Registry
+from consilium.ledger import codec
+from consilium.ledger.errors import Contradicted, InvariantBroken, PeerFault, Refused, sole_error
+from consilium.node.app.institution import Institution
+from consilium.node.app.router import Router
+from consilium.node.app.startup import Parts, make_mempool, make_replica, open_parts
+from consilium.node.app.supervision import Supervisor, is_contradiction
+from consilium.node.consensus.broadcast import Broadcasts
+from consilium.node.consensus.driver import Driver
+from consilium.node.consensus.evidence_reporter import EvidenceQueue, EvidenceReporter
+from consilium.node.consensus.executor import Commit
+from consilium.node.consensus.freshness import ASKABLE, KINDS as FRESHNESS_KINDS, Freshness
+from consilium.node.consensus.inbox import Inbox
+from consilium.node.consensus.joining import Joining
+from consilium.node.consensus.member_names import voted_ever, voted_now
+from consilium.node.consensus.membership import MEMBERS_MAX, absent, may_change_members, members, reached
+from consilium.node.consensus.parting import Parting
+from consilium.node.consensus.quorum_watch import QuorumWatch
+from consilium.node.consensus.restart import KINDS as RESTART_KINDS, Restart
+from consilium.node.consensus.rule_watch import RuleWatch
+from consilium.node.consensus.standing import Standing
+from consilium.node.consensus.twin_watch import TwinWatch
+from consilium.node.custody.custody import KINDS as ENVELOPE_KINDS
+from consilium.node.membership.invitations.handler import Reception
+from consilium.node.membership.invitations.on_the_way import OnTheWay
+from consilium.node.membership.invitations.progress import Ledger
+from consilium.node.membership.keys import node_key
+from consilium.node.membership.keys.expiry import EndingWatch
+from consilium.node.mempool.signatures import Checker
+from consilium.node.mempool.submitter import Submitter
+from consilium.node.metrics.registry import Metrics
+from consilium.node.peers.messages import LIMITS, Kind, Tip
+from consilium.node.peers.port import BulkLane
+from consilium.node.portal.pages import Pages, shown_at
+from consilium.node.rpc.accountant import Accountant
+from consilium.node.rpc.commit_waiters import CommitWaiters
+from consilium.node.rpc.documents import DocumentRoutes
+from consilium.node.rpc.institutions import SealedAnswers
+from consilium.node.rpc.methods import METHODS
+from consilium.node.rpc.released_files import ReleasedFiles
+from consilium.node.rpc.server import RpcServer
+from consilium.node.rpc.service import Service
+from consilium.node.rpc.status import NodeIdentity, NodeStatus
+from consilium.node.rpc.streams import BackupStream, VaultStreams
+from consilium.node.rpc.submissions import Submissions
+from consilium.node.services.private_data.forwarding import KINDS as LETTER_KINDS, PASSES_ON as LETTERS
+from consilium.node.services.proxy.forwarding import KINDS as CALL_KINDS, PASSES_ON as CALLS, InstitutionCalls
+from consilium.node.services.relay.service import CarryingDesk
+from consilium.node.services.signaling.relays import RelayServers
+from consilium.node.services.signaling.service import RoomDesk
+from consilium.node.stores.backup import backup
+from consilium.node.stores.disk import OpenStores, note_contradiction, open_stores
+from consilium.node.stores.housekeeping import Housekeeper
+from consilium.node.stores.promises import PromiseKeeper
+from consilium.node.stores.searching import search
+from consilium.node.sync.read_throttle import ReadThrottle
+from consilium.node.sync.snapshots import KINDS as SNAPSHOT_KINDS, Snapshots
+from consilium.node.sync.synchroniser import Synchroniser
+from consilium.p2p.mesh import Address, Mesh, MeshPolicy
+from consilium.runtime.logging.setup import know, log_state
+from consilium.runtime.threads import AGREEMENT, own_threads
+
+TICK_S: Final = 1.0
+NAMES_EVERY_S: Final = 3_600.0
+"""Votes are heard of at once; those in a snapshot are found by reading the whole state."""
+LAG_SAMPLE_S: Final = 0.25
+RECONNECT_MAX_S: Final = 1.0
+"""Peers that come back are dialled again soon: commits resume as fast as the quorum does. A dial that meets silence
+sends its last packet 3 s after the first (RFC 6298) and ends after 5; the next one follows within 3 s in all."""
+MEANT_FOR_PEERS: Final = (PeerFault, Refused, InvariantBroken)
+"""What the handler of a message raises for the mesh, or for the node."""
+
+_log = structlog.get_logger("consilium.node")
+
+
+async def run_node(
+    config: Config,
+    stop: asyncio.Event,
+    stores: OpenStores = open_stores,
+    mesh: type[Mesh] = Mesh,
+    reloads: Reloads | None = None,
+) -> None:
+    """Run a node until `stop` is set, on the stores that `stores` opens, speaking through `mesh`. Once it has fetched a
+    snapshot it starts again on that, in the same process and at the same ports; so it does once it has another key.
+    `reloads` says when to read the configuration again.
+
+    Raises Refused where it cannot start, InvariantBroken where it must not go on.
+    """
+    while True:
+        with ExitStack() as stack:
+            parts = await asyncio.to_thread(open_parts, config, stores, stack)
+            node = _Node(config, parts, mesh, reloads)
+            config = await node.run(stop)
+        if (height := node.another_key_from) is not None:
+            await asyncio.to_thread(node_key.begin, config, height)
+        if stop.is_set():
+            return
+
+
+class _Part(Protocol):
+    """What runs for as long as the node does."""
+
+    async def run(self) -> None: ...
+
+
+async def _for_agreement(run: Callable[[], Awaitable[None]]) -> None:
+    """Run what agreement is made of, in threads that nobody else takes."""
+    with own_threads(AGREEMENT):
+        await run()
+
+
+class _Node:
+    """All objects of one node, built in the order in which they need each other, and the tasks that they run as.
+
+    What comes from below, a message or a block, those above hear of by way of `_receive` and `_committed`. Nothing
+    comes before `run`, and then all of them are there.
+    """
+
+    def __init__(self, config: Config, parts: Parts, mesh: type[Mesh], reloads: Reloads | None) -> None:
+        self._config = config
+        self._reloads = reloads
+        self._supervisor = Supervisor()
+        self._parts = parts
+        self._names = {bytes(one.key): one.name for one in config.p2p.peers}
+        self._know_names()
+        self._clock = parts.clock
+        self._loop = asyncio.get_running_loop()
+        self._broken: asyncio.Future[None] = self._loop.create_future()
+        self._metrics = Metrics()
+        self._checker = Checker(config.node.checking_processes)
+        self._read_throttle = ReadThrottle()
+        first = members(parts.executor, config.p2p.peers)
+        self._parting = Parting(first)
+        self._mesh = mesh(
+            key=parts.key,
+            chain_id=parts.genesis.chain_id,
+            members=first,
+            listen=Address(config.p2p.host, config.p2p.port),
+            limits=LIMITS,
+            handler=self._receive,
+            policy=MeshPolicy(backoff_max_s=RECONNECT_MAX_S, peers_max=MEMBERS_MAX),
+            about=f"{applications.about()} {ASKABLE} {LETTERS} {CALLS}",
+        )
+        self._peers = BulkLane(self._mesh)
+        self._build_agreement()
+        self._build_submissions()
+        self._build_joining()
+        self._build_stores()
+        self._build_rpc()
+
+    def _build_agreement(self) -> None:
+        """From peers' messages to committed blocks."""
+        config, parts, executor = self._config, self._parts, self._parts.executor
+        self._mempool = make_mempool(config, parts)
+        self._replica = make_replica(config, parts)
+        self._freshness = Freshness(
+            key=parts.key,
+            validates=config.node.role == "validator",
+            executor=executor,
+            replica=self._replica,
+            outlet=self._mesh,
+            about=self._mesh.about_peer,
+            remembers=lambda: self._restart.remembers,
+            clock_ms=self._clock.host_ms,
+            test_ahead_ms=self._test_ahead_ms,
+            staleness_max_ms=config.custodian.release_staleness_max_ms,
+        )
+        self._clock.follow(self._freshness.time.now_ms)
+        self._promises = PromiseKeeper(parts.stores.promises, partial(self._metrics.synced, "promise"))
+        self._broadcasts = Broadcasts(self._mesh, executor)
+        self._quorum_watch = QuorumWatch(
+            lambda: reached(executor, parts.key.public, self._mesh.connected()),
+            lambda: absent(executor, parts.key.public, self._mesh.connected(), self._names),
+            lambda: executor.context.validators,
+            validates=config.node.role == "validator",
+        )
+        self._twin_watch = TwinWatch()
+        self._inbox = Inbox()
+        self._evidence = EvidenceQueue(parts.key.public)
+        self._synchroniser = Synchroniser(
+            peers=self._peers,
+            context=lambda: executor.context,
+            deliver=self._inbox.deliver,
+            held=self._mempool.batch,
+            observer=parts.key.public if config.node.role == "observer" else None,
+        )
+        self._driver = Driver(
+            replica=self._replica,
+            executor=executor,
+            mempool=self._mempool,
+            keeper=self._promises,
+            outlet=self._broadcasts,
+            clock=self._now,
+            inbox=self._inbox,
+            synchroniser=self._synchroniser,
+            evidence=self._evidence,
+            on_commit=self._committed,
+            seal_delay_s=config.mempool.batch_delay_ms / 1000,
+        )
+        self._router = Router(
+            inbox=self._inbox,
+            driver=self._driver,
+            executor=executor,
+            mempool=self._mempool,
+            synchroniser=self._synchroniser,
+            peers=self._peers,
+            read_throttle=self._read_throttle,
+            checker=self._checker,
+        )
+
+    def _build_submissions(self) -> None:
+        """Clients' transactions, and this node's own: what a validator has to say of itself and of others."""
+        parts, executor = self._parts, self._parts.executor
+        key, store = parts.key.public, executor.store
+        validates = self._config.node.role == "validator"
+        self._waiters = CommitWaiters()
+        self._submissions = Submissions(
+            executor=executor,
+            mempool=self._mempool,
+            driver=self._driver,
+            checker=self._checker,
+            waiters=self._waiters,
+            metrics=self._metrics,
+        )
+        self._submitter: Submitter | None = None
+        if parts.wallet is not None:
+            self._submitter = Submitter(
+                parts.wallet, store.chain_id, self._submissions, lambda: store.tip.time_ms, self._clock
+            )
+        self._key_watch = node_key.KeyWatch(self._config, key, executor)
+        self._restart = Restart(
+            key=key,
+            validates=validates,
+            promise=parts.promise,
+            executor=executor,
+            replica=self._replica,
+            outlet=self._mesh,
+            inbox=self._inbox,
+            synchroniser=self._synchroniser,
+            keeper=self._promises,
+            submitter=self._submitter,
+        )
+        self._rule_watch = RuleWatch(
+            key=key,
+            book=applications.rulebook(),
+            state=lambda: store.state,
+            tip_ms=lambda: store.tip.time_ms,
+            validators=lambda: executor.context.validators,
+            submitter=self._submitter if validates else None,
+            stop_voting=lambda: self._inbox.vote_from(NEVER),
+        )
+        self._reporter: EvidenceReporter | None = None
+        self._joining: Joining | None = None
+        if self._submitter is not None:
+            self._reporter = EvidenceReporter(key, self._evidence, self._submitter, executor)
+            if validates:
+                self._joining = Joining(
+                    parts.key, self._submitter, executor, self._synchroniser, self._restart
+                )
+
+    def _build_joining(self) -> None:
+        """The way into the network: for those whom this node invited, and for itself."""
+        parts, executor = self._parts, self._parts.executor
+        self._reception = Reception(
+            config=self._config,
+            chain_id=parts.genesis.chain_id,
+            ledger=lambda: Ledger(
+                executor.store.state,
+                executor.store.tip.time_ms,
+                executor.context.validators,
+                {**self._names, parts.key.public: self._config.node.name},
+            ),
+            submitter=self._submitter,
+            expect=self._mesh.expect,
+            reload=self._read_peers,
+        )
+        self._on_the_way = OnTheWay(self._config, parts.wallet)
+        self._standing = Standing(parts.key.public, executor, validates=self._config.node.role == "validator")
+        self._standing.look()
+
+    def _whether_apart(self) -> dict[str, Any]:
+        """Why this node does not vote, if so: on its way in, it knows best from whoever invited it."""
+        standing = self._standing
+        if self._twin_watch.told:
+            return {"removed": False, "doubled": True, "reason": self._twin_watch.told}
+        told = self._on_the_way.status() or standing.told if standing.told else self._on_the_way.open()
+        reason = standing.told if standing.is_removed else told
+        return {"removed": standing.is_removed, "doubled": False, "reason": reason}
+
+    def _build_stores(self) -> None:
+        """What is kept: for patients, for newcomers, and on the disk."""
+        config, parts, executor = self._config, self._parts, self._parts.executor
+        store = executor.store
+        self._institution = Institution(
+            config,
+            parts,
+            peers=self._peers,
+            submitter=self._submitter,
+            freshness=self._freshness,
+            metrics=self._metrics,
+            next_block=lambda: self._waiters.next_block,
+            about=self._mesh.about_peer,
+        )
+        self._custody = self._institution.custody
+        self._snapshots = Snapshots(
+            config=config,
+            genesis=parts.genesis,
+            executor=executor,
+            synchroniser=self._synchroniser,
+            peers=self._peers,
+            broken=self._break,
+            read_throttle=self._read_throttle,
+        )
+        self._housekeeper = Housekeeper(
+            store,
+            parts.stores.chain,
+            config.data_dir,
+            config.storage.keep_blocks,
+            lambda: parts.vault_disk.failure or parts.shares_disk.failure,
+            config.storage.write_buffer_bytes,
+        )
+
+    def _build_rpc(self) -> None:
+        """What programs, people and monitors are answered."""
+        config, parts, store = self._config, self._parts, self._parts.executor.store
+        self._ending = EndingWatch(
+            lambda: self._config,
+            store,
+            lambda: parts.executor.context.validators,
+            None if parts.wallet is None else parts.wallet.identity,
+        )
+        status = NodeStatus(
+            node=NodeIdentity(config.node.name, config.node.role, parts.key.public, parts.genesis),
+            executor=parts.executor,
+            replica=self._replica,
+            mempool=self._mempool,
+            mesh=self._mesh,
+            synchroniser=self._synchroniser,
+            custody=self._custody,
+            sections={
+                "storage": lambda: self._housekeeper.usage,
+                "sync": self._snapshots.status,
+                "emergencies": self._institution.oversight.status,
+                "own_readings": self._institution.own_readings,
+                "key": self._key_watch.status,
+                "ending": self._ending.status,
+                "wallet": lambda: {} if parts.wallet is None else parts.wallet.status(),
+                "letters": self._institution.letters_kept,
+                "evidence": lambda: self._evidence.seen,
+                "voting": self._restart.status,
+                "rules": self._rule_watch.status,
+                "rpc": lambda: self._rpc.status(),
+                "log": lambda: {"dropped": log_state().dropped, "problem": log_state().problem},
+                "failing": self._supervisor.status,
+                "clock": self._freshness.status,
+                "invitations": self._reception.status,
+                "joining": self._on_the_way.status,
+                "standing": self._whether_apart,
+                "portal": shown_at(config),
+            },
+            clock_ms=self._clock,
+            names=self._names,
+            clock_ahead_ms=self._test_ahead_ms,
+        )
+        self._calls = InstitutionCalls(
+            parts.key.public,
+            None if parts.wallet is None else parts.wallet.identity,
+            self._answer_sealed,
+            self._peers,
+            self._mesh.about_peer,
+            lambda: parts.executor.context.validators.validators,
+        )
+        carrying = CarryingDesk(
+            config.carrying,
+            wallet=parts.wallet,
+            executor=parts.executor,
+            rules=self._rules,
+            ledger=self._submissions,
+            clock_ms=self._clock,
+        )
+        rooms = RoomDesk(
+            own=None if parts.wallet is None else parts.wallet.identity,
+            is_first=lambda: self._calls.is_first,
+            chain_id=store.chain_id,
+            state=lambda: store.state,
+            kinds=lambda: [kind for one in self._rules().contracts for kind in one.rooms],
+            clock=self._clock,
+            relays=RelayServers(config.rooms, config.folder),
+            rooms_max=config.rooms.rooms_max,
+        )
+        service = Service(
+            genesis=parts.genesis,
+            store=store,
+            submissions=self._submissions,
+            waiters=self._waiters,
+            custody=self._custody,
+            accountant=Accountant(store.chain_id, store, self._clock),
+            desk=self._institution.oversight,
+            patients=self._institution.patients,
+            letters=self._institution.letters,
+            calls=self._calls,
+            carrying=carrying,
+            rooms=rooms,
+            status=status,
+            own_records=self._institution.own_records,
+            staff=self._institution.staff,
+        )
+        self._sealed_answers = (
+            None
+            if parts.wallet is None
+            else SealedAnswers(
+                parts.wallet.encryption, service, METHODS, metrics=self._metrics, on_broken=self._break
+            )
+        )
+        backups = BackupStream(
+            lambda: backup(parts.stores, parts.genesis, parts.key, self._clock()), self._break
+        )
+        self._rpc = RpcServer(
+            service,
+            config.rpc,
+            parts.token,
+            metrics=self._metrics,
+            on_broken=self._break,
+            streams=(
+                *backups.routes,
+                *VaultStreams(self._custody.vault, self._break, self._vault_room).routes,
+                *ReleasedFiles(service.release_file, self._custody.vault, self._break).routes,
+                *DocumentRoutes(store, self._break).routes,
+                *Pages(parts.genesis, endpoint=partial(gateway_address.read, config.data_dir)).routes,
+            ),
+        )
+        self._metrics.at(store.tip.height)
+        self._metrics.watch(self._mesh.metrics, lambda: self._driver.view_changes)
+        self._metrics.syncing(self._snapshots.status)
+        self._metrics.disks(lambda: self._housekeeper.usage)
+        self._metrics.ending(lambda: self._ending.soon, self._ending.left_s)
+        self._metrics.checking(self._checker)
+        self._metrics.rules(self._rule_watch)
+        self._metrics.beside(lambda: len(status.failing()), lambda: log_state().dropped)
+        self._metrics.clock(self._freshness.status)
+
+    @property
+    def another_key_from(self) -> int | None:
+        """From which height on the ledger has the coming key in the place of this node's."""
+        return self._key_watch.due_height
+
+    async def _answer_sealed(self, sealed: bytes) -> bytes | None:
+        """A sealed call to the institution that runs this node."""
+        return None if self._sealed_answers is None else await self._sealed_answers.answer(sealed)
+
+    def _rules(self) -> Registry:
+        """Those that the network runs now."""
+        store = self._parts.executor.store
+        return applications.rulebook().at(store.state, store.tip.time_ms)
+
+    def _vault_room(self) -> int:
+        """What the vault has room for. An object store is not asked: it has its own limits."""
+        free = shutil.disk_usage(self._config.data_dir).free
+        return sys.maxsize if self._custody.vault.remote else free
+
+    async def run(self, stop: asyncio.Event) -> Config:
+        """Start everything; run until `stop`, or until a new start is due. Returns the configuration with its ports."""
+        await self._mesh.start()
+        try:
+            rpc_port = await self._rpc.start()
+            await asyncio.to_thread(write_ports, self._config, {"p2p": self._mesh.port, "rpc": rpc_port})
+            _log.info(
+                "node.started",
+                node=self._parts.key.public.hex(),
+                height=self._parts.executor.store.tip.height,
+                p2p=self._mesh.port,
+                rpc=rpc_port,
+            )
+            if self._parts.test_clock is not None:
+                _log.warning("node.test_clock", ahead_ms=self._parts.test_clock.ahead_ms)
+            await self._run_tasks(stop)
+            return with_ports(self._config, self._mesh.port, rpc_port)
+        finally:
+            self._snapshots.close()
+            self._waiters.close("rpc.shutting_down")
+            await self._rpc.stop()
+            await self._mesh.stop()
+
+    async def _run_tasks(self, stop: asyncio.Event) -> None:
+        agreement: dict[str, Callable[[], Awaitable[None]]] = {
+            "driver": self._driver.run,
+            "synchroniser": self._synchroniser.run,
+            "mesh": self._mesh.run,
+            "restart": self._restart.run,
+            "freshness": self._freshness.run,
+            "tick": self._tick,
+            "broken": self._until_broken,
+        }
+        keep = self._supervisor.keep
+        restarts = [
+            asyncio.create_task(keep("snapshots", self._snapshots.run, halts=True, ends=True)),
+            asyncio.create_task(keep("node's key", self._key_watch.run, ends=True)),
+        ]
+        tasks = [
+            *restarts,
+            *(asyncio.create_task(_for_agreement(run), name=name) for name, run in agreement.items()),
+            # It reads the chain's store for damage, and that is agreement's own.
+            asyncio.create_task(keep("housekeeper", self._housekeeper.run, halts=True)),
+            *(asyncio.create_task(keep(part, run)) for part, run in self._beside().items()),
+            asyncio.create_task(stop.wait(), name="stop"),
+        ]
+        try:
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            self._parts.custody.vault.interrupt()
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+        # In the order of the list: whoever waits for the driver learns only that it has ended, not why.
+        for task in tasks:
+            if not task.cancelled() and (failed := task.exception()) is not None:
+                error = sole_error(failed)
+                if isinstance(error, Contradicted):
+                    note_contradiction(self._config, str(error))
+                _log.critical("node.halted", reason=str(error), height=self._parts.executor.store.tip.height)
+                raise error
+        if not stop.is_set() and all(one.cancelled() for one in restarts):
+            raise InvariantBroken("a task of the node ended by itself")
+
+    def _beside(self) -> dict[str, Callable[[], Awaitable[None]]]:
+        """What runs beside agreement, and may fail."""
+        parts: dict[str, _Part | None] = {
+            "institution's wallet": self._parts.wallet,
+            "list of what ends": self._ending,
+            "checker": self._checker,
+            "rule watch": self._rule_watch,
+            "evidence reporter": self._reporter,
+            "joining": self._joining,
+            "reception of newcomers": self._reception,
+            "way into the network": self._on_the_way,
+        }
+        beside: dict[str, Callable[[], Awaitable[None]]] = {
+            name: part.run for name, part in parts.items() if part is not None
+        }
+        beside |= self._institution.parts()
+        beside["names of members"] = self._read_names
+        beside["passing of calls"] = self._calls.run
+        beside["measuring of the event loop"] = self._sample_lag
+        if self._reloads is not None:
+            beside["reading of the configuration"] = partial(self._reloads.run, self._reload)
+        return beside
+
+    async def _read_names(self) -> None:
+        """Those of members whom this node's files do not name."""
+        while True:
+            self._know_names(await self._voted_names())
+            await asyncio.sleep(NAMES_EVERY_S)
+
+    async def _voted_names(self) -> dict[bytes, str]:
+        executor = self._parts.executor
+        known = await asyncio.to_thread(members, executor, self._config.p2p.peers)
+        others = known.keys() - {self._parts.key.public}
+        if all(self._names.get(key) for key in others):
+            return {}  # as in most networks: the whole state is read for nobody's sake
+        return dict(await search(executor.store, lambda rows: voted_ever(rows).items()))
+
+    def _know_names(self, voted: Mapping[bytes, str] | None = None) -> None:
+        """What nodes are called, by the keys that they have by now too. The operator's word goes before a vote's."""
+        state = self._parts.executor.store.state
+        self._names.update({key: name for key, name in (voted or {}).items() if not self._names.get(key)})
+        self._names.update({newest_key(state, key): name for key, name in self._names.items()})
+        know({**self._names, self._parts.key.public: self._config.node.name})
+
+    async def _reload(self, fresh: Config) -> None:
+        """Another configuration, of which a running node takes what `reloading.NODE` names."""
+        self._config = msgspec.structs.replace(self._config, rpc=fresh.rpc)
+        self._take_peers(fresh)
+        await self._rpc.take(fresh.rpc)
+
+    def _take_peers(self, fresh: Config) -> None:
+        """Where other nodes are, and what they are called."""
+        p2p = msgspec.structs.replace(self._config.p2p, peers=fresh.p2p.peers)
+        self._config = msgspec.structs.replace(self._config, p2p=p2p)
+        self._names.update({bytes(one.key): one.name for one in fresh.p2p.peers})
+        self._know_names()
+        self._admit_members()
+
+    def _admit_members(self) -> None:
+        executor = self._parts.executor
+        known = members(executor, self._config.p2p.peers)
+        self._mesh.set_members(self._parting.admitted(known, executor.store.state, self._loop.time()))
+
+    async def _read_peers(self) -> Config:
+        """Take the addresses that were added to this node's files."""
+        fresh = await asyncio.to_thread(load_config, self._config.folder / CONFIG_FILE)
+        self._take_peers(fresh)
+        return fresh
+
+    # What comes from below, and the time
+
+    async def _receive(self, peer: bytes, kind: int, body: bytes) -> None:
+        """A message, from the mesh. Raises PeerFault or Refused where the peer is at fault."""
+        if kind in FRESHNESS_KINDS:
+            await self._freshness.handle(peer, kind, body)
+        elif kind in RESTART_KINDS:
+            if kind == Kind.STATUS and self._freshness.take_status(peer, body):
+                return
+            with own_threads(AGREEMENT):
+                await self._restart.handle(peer, kind, body)
+        elif kind in ENVELOPE_KINDS:
+            with self._supervisor.apart("serving of envelopes", MEANT_FOR_PEERS):
+                await self._custody.handle(peer, kind, body)
+        elif kind in LETTER_KINDS:
+            with self._supervisor.apart("letters from peers", MEANT_FOR_PEERS):
+                self._institution.letters.handle(peer, kind, body)
+        elif kind in CALL_KINDS:
+            with self._supervisor.apart("calls from peers", MEANT_FOR_PEERS):
+                self._calls.handle(peer, kind, body)
+        elif kind in SNAPSHOT_KINDS:
+            with self._supervisor.apart("serving of snapshots", MEANT_FOR_PEERS), own_threads("snapshots"):
+                await self._snapshots.handle(peer, kind, body)
+        else:
+            if kind == Kind.TIP:
+                self._custody.tip_claimed(peer, codec.decode(body, Tip, LIMITS[Kind.TIP]).height)
+            with own_threads(AGREEMENT):
+                await self._router.handle(peer, kind, body)
+
+    def _break(self, broken: InvariantBroken) -> None:
+        """What was asked for met a fault."""
+        if not is_contradiction(broken):
+            self._supervisor.failed("reading of the chain", broken)
+        elif not self._broken.done():
+            self._broken.set_exception(broken)
+
+    async def _until_broken(self) -> None:
+        await self._broken
+
+    def _test_ahead_ms(self) -> int:
+        """How far a test network's clock is ahead of this machine's."""
+        return 0 if self._parts.test_clock is None else self._parts.test_clock.ahead_ms
+
+    def _now(self) -> Now:
+        return Now(int(self._loop.time() * 1000), self._clock())
+
+    def _committed(self, commit: Commit) -> None:
+        """A block, from the driver."""
+        apart = partial(self._supervisor.apart, passes=(InvariantBroken,))
+        with apart("waiting for commits"):
+            self._submissions.committed(commit)
+        if may_change_members(commit):
+            self._admit_members()
+            self._know_names(voted_now(commit.outcome.events, self._parts.executor.store.state))
+            self._key_watch.members_changed()
+            self._standing.look()
+            if self._joining is not None:
+                self._joining.members_changed()
+        with apart("snapshots for others"):
+            self._snapshots.committed(commit)
+        self._broadcasts.committed()
+        with apart("metrics"):
+            self._count(commit)
+
+    def _count(self, commit: Commit) -> None:
+        self._freshness.committed()
+        metrics = self._metrics
+        executed = len(commit.outcome.transactions)
+        metrics.committed(commit.block.height, {"executed": executed, "skipped": len(commit.outcome.skipped)})
+        metrics.executed(commit.execute_s)
+        metrics.emergencies.committed(commit.outcome.events)
+        metrics.synced("chain", commit.store_s)
+        metrics.view(0)
+
+    async def _tick(self) -> None:
+        while True:
+            await asyncio.sleep(TICK_S)
+            self._driver.tick()
+            self._broadcasts.say_tip()
+            if self._parting.is_due(self._loop.time()):
+                self._admit_members()
+            with self._supervisor.apart("metrics"):
+                self._quorum_watch.look()
+                self._twin_watch.look(self._mesh.displaced, len(self._mesh.peers()))
+                self._metrics.peers(len(self._mesh.connected()))
+                self._metrics.mempool(self._mempool.transaction_count, self._mempool.bytes_held)
+                self._metrics.view(self._replica.view)
+
+    async def _sample_lag(self) -> None:
+        while True:
+            start_s = self._loop.time()
+            await asyncio.sleep(LAG_SAMPLE_S)
+            self._metrics.loop_lag(max(0.0, self._loop.time() - start_s - LAG_SAMPLE_S))

@@ -1,1 +1,0 @@
-"""The command line: thin typer commands, one file per group."""

@@ -1,0 +1,86 @@
+"""A candidate's way in: once the institutions have accepted its key and it follows the chain, it says that it is ready.
+
+docs/contracts.md, "governance.ready".
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+import structlog
+
+from consilium.contracts.network import ballot
+from consilium.contracts.registry import operation
+from consilium.ledger.crypto import SigningKey
+from consilium.ledger.transaction import Operation
+from consilium.node.consensus.executor import Executor
+from consilium.node.consensus.ports import Follower
+from consilium.node.consensus.restart import Restart
+from consilium.node.mempool.submitter import Submitter
+
+PAUSE_S: Final = 1.0
+
+_log = structlog.get_logger("consilium.joining")
+
+
+class Joining:
+    """See the module. `run` is a task of the node."""
+
+    def __init__(
+        self,
+        key: SigningKey,
+        submitter: Submitter,
+        executor: Executor,
+        synchroniser: Follower,
+        restart: Restart,
+    ) -> None:
+        self._key = key
+        self._submitter = submitter
+        self._executor = executor
+        self._synchroniser = synchroniser
+        self._restart = restart
+        self._wake = asyncio.Event()
+        self._wake.set()
+
+    def members_changed(self) -> None:
+        """A candidate may have been accepted."""
+        self._wake.set()
+
+    async def run(self) -> None:
+        """Say *ready* for as long as this node is a candidate, until cancelled."""
+        while True:
+            await self._wake.wait()
+            self._wake.clear()
+            while await asyncio.to_thread(self._is_candidate):
+                if self._follows():
+                    ready = await asyncio.to_thread(self._ready)
+                    _log.info("joining.ready", code=await self._submitter.submit(ready))
+                await asyncio.sleep(PAUSE_S)
+
+    def _follows(self) -> bool:
+        """Whether it knows what it said before, and has all blocks that an honest validator claims."""
+        best = self._synchroniser.best_known
+        caught_up = not self._synchroniser.catching_up and best <= self._executor.context.height
+        return self._restart.verdict is not None and caught_up
+
+    def _is_candidate(self) -> bool:
+        tip_ms = self._executor.store.tip.time_ms
+        return any(
+            one.key == self._key.public
+            and one.institution == self._submitter.institution
+            and tip_ms < one.expires_ms
+            for one in ballot.candidates(self._executor.store.state)
+        )
+
+    def _ready(self) -> Operation:
+        tip = self._executor.store.tip
+        digest = ballot.ready_digest(
+            chain_id=self._executor.context.chain_id,
+            key=self._key.public,
+            institution=self._submitter.institution,
+            height=tip.height,
+            block_hash=tip.block_hash,
+        )
+        body = ballot.Ready(self._key.public, tip.height, tip.block_hash, self._key.sign(digest))
+        return operation("governance.ready", body)

@@ -1,0 +1,82 @@
+"""Who may connect: validators of the next heights, candidates, and configured peers that no decision has retired.
+
+It follows from the configuration and the ledger alone, so that every node comes to the same view of who is in.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from consilium.config.sections import PEERS_MAX, Peer
+from consilium.contracts.network import ballot
+from consilium.contracts.network.ballot import newest_key
+from consilium.ledger.validators import VALIDATORS_MAX, ValidatorSet
+from consilium.node.consensus.executor import Commit, Executor
+from consilium.p2p.mesh import Address
+from consilium.runtime.logging.console import SENTENCES
+
+NAMED_MAX: Final = 6
+UNNAMED_CHARS: Final = 12
+GOVERNANCE: Final = "governance."
+MEMBERS_MAX: Final = PEERS_MAX + 2 * VALIDATORS_MAX + ballot.CANDIDATES_MAX
+"""Configured peers, two sets of validators, candidates: no decision makes more of them than the mesh has room for."""
+
+
+def members(executor: Executor, configured: Sequence[Peer]) -> dict[bytes, Address | None]:
+    """Keys, each with the address to dial where the configuration has one. Reads state: call it from a thread."""
+    context, state = executor.context, executor.store.state
+    known: dict[bytes, Address | None] = dict.fromkeys(context.validators.keys)
+    following = executor.validators_at(context.height + 1)
+    if following is not None:
+        known.update(dict.fromkeys(following.keys))
+    tip_ms = executor.store.tip.time_ms
+    known.update({one.key: None for one in ballot.candidates(state) if tip_ms < one.expires_ms})
+    for peer in configured:
+        key = bytes(peer.key)
+        if key not in known:
+            key = newest_key(state, key)
+        if key in known or ballot.RETIRED.get(state, key) is None:
+            known[key] = Address(peer.host, peer.port)
+    return known
+
+
+def reaches_quorum(executor: Executor, key: bytes, connected: frozenset[bytes]) -> bool:
+    """Whether a node with this key is connected to so many validators that, with itself, they can decide."""
+    return reached(executor, key, connected) >= executor.context.validators.quorum
+
+
+def needed(validators: ValidatorSet, *, validates: bool) -> int:
+    """How many validators a node has to reach, itself counted. An observer decides nothing: one passes on to it what a
+    quorum says, and most validators do not even know its key."""
+    return validators.quorum if validates else 1
+
+
+def reached(executor: Executor, key: bytes, connected: frozenset[bytes]) -> int:
+    """How many validators of the present height are connected, this node among them."""
+    return sum(1 for one in executor.context.validators.keys if one == key or one in connected)
+
+
+def absent(executor: Executor, key: bytes, connected: frozenset[bytes], names: Mapping[bytes, str]) -> str:
+    """Which validators are not connected, by the names of their institutions as far as these are known."""
+    away = [one for one in executor.context.validators.keys if one != key and one not in connected]
+    told = [names.get(one) or f"node {one.hex()[:UNNAMED_CHARS]}…" for one in away]
+    if len(told) > NAMED_MAX:
+        told[NAMED_MAX:] = [f"{len(told) - NAMED_MAX} others"]
+    return " and ".join(filter(None, (", ".join(told[:-1]), *told[-1:])))
+
+
+def waiting(whom: str, reachable: int, validators: ValidatorSet, *, validates: bool = True) -> str:
+    """What a node waits for that reaches too few validators, in words."""
+    known = len(validators.validators)
+    return SENTENCES["node.waiting"].format(
+        whom=whom, reachable=reachable, validators=known, needed=needed(validators, validates=validates)
+    )
+
+
+def may_change_members(commit: Commit) -> bool:
+    """Whether a committed block may have changed who the members are: by a decision, or by one that takes effect."""
+    header = commit.block.header
+    if header.validators_hash != header.next_validators_hash:
+        return True
+    return any(kind.startswith(GOVERNANCE) for kind in {event.kind for event in commit.outcome.events})

@@ -1,0 +1,159 @@
+"""The log of who read the institution's own records: a line is durable before a record opens.
+
+It stands beside the shares, and so in every backup: a row for each line, and one by which the lines about a patient are
+found. What does not hold together is never mended: nothing more is opened, and the first wrong line has a name. A log
+that was lost with its disk, or came back from an older backup, goes on where the chain has it.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator
+from typing import Final
+
+import msgspec
+
+from consilium.client.rpc.local_access_log import (
+    LINE_BYTES_MAX,
+    READING_VERSION,
+    LoggedReading,
+    OwnReading,
+    ProvedReading,
+)
+from consilium.contracts.access.readings import FIRST, LINES_PER_BATCH_MAX, ReadingBatch, ReadingLog
+from consilium.ledger import codec
+from consilium.ledger.crypto import SigningKey
+from consilium.ledger.errors import Refused
+from consilium.ledger.merkle import inclusion_proof, merkle_root
+from consilium.node.stores import signed_chain
+from consilium.storage import schema
+from consilium.storage.kv import KeyValue
+
+LOGGED_BYTES_MAX: Final = LINE_BYTES_MAX + 128
+
+
+class OwnReadingLog:
+    """See the module. `committed` is how far the chain has a commitment. Methods block for disk; any thread calls."""
+
+    def __init__(self, store: KeyValue, institution: bytes, committed: ReadingLog) -> None:
+        self._store = store
+        self._institution = institution
+        self._lock = threading.Lock()
+        self.damage: str = ""
+        """Why the log cannot be used; empty where it can."""
+        self.missing = 0
+        """Lines that the chain has a commitment to and that were not here at the last `check`."""
+        self.count = 0
+        """The place of the newest line."""
+        self._last = FIRST
+        try:
+            self._read(committed)
+        except Refused as refusal:
+            self.damage = refusal.detail
+
+    def write(self, entry: OwnReading, key: SigningKey, committed: ReadingLog) -> LoggedReading:
+        """Append a line, with its place and signature. Durable on return. Raises Refused `readings.bad_log`."""
+        with self._lock:
+            self._require_sound()
+            if self.count < committed.lines:
+                self.count, self._last = committed.lines, committed.last
+            numbered = msgspec.structs.replace(entry, number=self._count_of(entry.patient) + 1)
+            line = signed_chain.placed(numbered, self._institution, self.count + 1, self._last)
+            logged = LoggedReading(line, *signed_chain.signed(line, key))
+            rows = [
+                (schema.reading_key(line.sequence), codec.encode(logged)),
+                (schema.reading_of_key(line.patient, line.number), line.sequence.to_bytes(8, "big")),
+            ]
+            self._store.write(rows, sync=True)
+            self.count, self._last = line.sequence, line.hash
+            return logged
+
+    def line(self, sequence: int) -> LoggedReading:
+        """A line by its place, from 1. Raises Refused `readings.bad_log`."""
+        raw = self._store.get(schema.reading_key(sequence))
+        if raw is None:
+            raise Refused("readings.bad_log", f"entry {sequence} is missing")
+        try:
+            return codec.decode(raw, LoggedReading, LOGGED_BYTES_MAX)
+        except Refused as refusal:
+            newer = signed_chain.newer(raw, sequence, READING_VERSION)
+            raise Refused("readings.bad_log", newer or f"entry {sequence}: {refusal.code}") from None
+
+    def batch(self, committed: ReadingLog) -> list[LoggedReading]:
+        """The lines that the next commitment is about, oldest first. Raises Refused `readings.bad_log`."""
+        self._require_sound()
+        last = min(self.count, committed.lines + LINES_PER_BATCH_MAX)
+        return list(self._follows(committed.lines + 1, last, committed.last))
+
+    def about(self, patient: bytes, after: int, limit: int) -> list[LoggedReading]:
+        """The lines about a patient from number `after` + 1 on."""
+        start = schema.reading_of_key(patient, after + 1)
+        found = self._store.iterate(schema.OWN_READING_OF + patient, start=start, limit=limit)
+        return [self.line(int.from_bytes(raw, "big")) for _, raw in found]
+
+    def proved(self, logged: LoggedReading, number: int, batch: ReadingBatch) -> ProvedReading:
+        """A line with its way to the commitment `number`. Raises Refused `readings.bad_log` where it is in none."""
+        hashes = [self.line(one).entry.hash for one in range(batch.first, batch.first + batch.count)]
+        if merkle_root(hashes) != batch.root:
+            named = f"an entry from {batch.first} to {batch.first + batch.count - 1}"
+            raise Refused("readings.bad_log", f"{named} is not what the ledger has a commitment to")
+        return ProvedReading(logged, number, inclusion_proof(hashes, logged.entry.sequence - batch.first))
+
+    def check(self, is_batch_end: Callable[[int], bool]) -> None:
+        """Look at every line that is here, remember the first that is wrong, and count those that are missing.
+
+        A log that was lost goes on after the end of a batch: the chain vouches for what its first line follows.
+        """
+        previous, expected, missing = FIRST, 1, 0
+        try:
+            for key, _ in self._store.iterate(schema.OWN_READING):
+                sequence = int.from_bytes(key[1:], "big")
+                logged = self.line(sequence)
+                if expected != sequence:
+                    if not is_batch_end(sequence - 1):
+                        raise Refused("readings.bad_log", f"entry {expected} is missing")
+                    missing += sequence - expected
+                    previous = logged.entry.previous
+                self._require(logged, sequence, previous)
+                previous, expected = logged.entry.hash, sequence + 1
+        except Refused as refusal:
+            self.damage = self.damage or refusal.detail
+        self.missing = missing + max(0, self.count + 1 - expected)
+
+    def _read(self, committed: ReadingLog) -> None:
+        newest = next(iter(self._store.iterate(schema.OWN_READING, reverse=True, limit=1)), None)
+        held = 0 if newest is None else int.from_bytes(newest[0][1:], "big")
+        if held < committed.lines:
+            self.count, self._last = committed.lines, committed.last
+            return
+        known = self._store.get(schema.reading_key(committed.lines))
+        if known is not None and self.line(committed.lines).entry.hash != committed.last:
+            named = f"entry {committed.lines}"
+            raise Refused("readings.bad_log", f"{named} is not what the ledger has a commitment to")
+        self._last = committed.last
+        for logged in self._follows(committed.lines + 1, held, committed.last):
+            self._last = logged.entry.hash
+        self.count = held
+
+    def _follows(self, first: int, last: int, previous: bytes) -> Iterator[LoggedReading]:
+        for sequence in range(first, last + 1):
+            logged = self.line(sequence)
+            self._require(logged, sequence, previous)
+            previous = logged.entry.hash
+            yield logged
+
+    def _require(self, logged: LoggedReading, sequence: int, previous: bytes) -> None:
+        flaw = signed_chain.flaw(logged, self._institution, sequence, previous)
+        if not flaw and logged.entry.version != READING_VERSION:
+            flaw = signed_chain.newer(codec.encode(logged), sequence, READING_VERSION)
+            flaw = flaw or f"entry {sequence} is of another version"
+        if flaw:
+            raise Refused("readings.bad_log", flaw)
+
+    def _require_sound(self) -> None:
+        if self.damage:
+            raise Refused("readings.bad_log", self.damage)
+
+    def _count_of(self, patient: bytes) -> int:
+        newest = self._store.iterate(schema.OWN_READING_OF + patient, reverse=True, limit=1)
+        return next((int.from_bytes(key[-8:], "big") for key, _ in newest), 0)

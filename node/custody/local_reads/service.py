@@ -1,0 +1,184 @@
+"""Opens what the institution recorded, for its own practitioners: the log first, then the institution's key.
+
+The institution's key never leaves the node: what is handed out are the data keys of the records that the line names,
+sealed to the request. Nothing is asked of the network; whatever this node knows to be erased stays closed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, Protocol
+
+from nacl.utils import random
+
+from consilium.client.crypto import boxes
+from consilium.client.crypto.envelope import Context, EnvelopeHead, parse
+from consilium.client.crypto.records import data_key_as_author
+from consilium.client.rpc.local_access_log import (
+    READING_VERSION,
+    LoggedReading,
+    OwnReading,
+    OwnRequest,
+    ProvedReading,
+    look_digest,
+)
+from consilium.client.wallet import Wallet
+from consilium.contracts.access import readings
+from consilium.contracts.kernel.purposes import require_purpose
+from consilium.contracts.people import identity
+from consilium.contracts.records import records, tombstones
+from consilium.ledger import codec
+from consilium.ledger.crypto import verify
+from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
+from consilium.node.custody.local_reads.log import OwnReadingLog
+from consilium.runtime.clock import NodeClock
+
+CLOCK_MS_MAX: Final = 5 * 60 * 1000
+"""The reader's computer and the node must agree on the time by so much."""
+LINES_PER_ANSWER_MAX: Final = 64
+SALT_BYTES: Final = 32
+
+
+class Envelopes(Protocol):
+    """Where the institution's envelopes are kept."""
+
+    def get(self, digest: bytes) -> bytes | None: ...
+
+
+class OwnRecordsDesk:
+    """See the module. Methods block for disk: they run in a thread."""
+
+    def __init__(
+        self,
+        *,
+        log: OwnReadingLog,
+        wallet: Wallet,
+        chain_id: bytes,
+        state: Callable[[], StateReader],
+        vault: Envelopes,
+        clock: NodeClock,
+    ) -> None:
+        self.log = log
+        self.wallet = wallet
+        self._chain_id = chain_id
+        self._state = state
+        self._vault = vault
+        self._clock = clock
+
+    @property
+    def institution(self) -> bytes:
+        """Whose records these are (16 bytes)."""
+        return self.wallet.identity
+
+    def open(self, asked: OwnRequest) -> bytes:
+        """The data keys of the records, in their order, sealed to the request's key. Raises Refused `readings.*`,
+        `identity.*`, `consent.unknown_purpose`, `erasure.erased`, `vault.*`, `sealing.*`."""
+        state = self._state()
+        self._require_reader(asked, state)
+        contexts = [self._context(one, asked.patient, state) for one in asked.records]
+        heads = [self._head(digest) for _, digest in contexts]
+        entry = OwnReading(
+            version=READING_VERSION,
+            institution=self.institution,
+            sequence=0,
+            previous=readings.FIRST,
+            patient=asked.patient,
+            number=0,
+            reader=asked.reader,
+            reader_key=asked.reader_key,
+            purpose=asked.purpose,
+            records=list(asked.records),
+            read_ms=asked.read_ms,
+            ephemeral=asked.ephemeral,
+            signature=asked.signature,
+            salt=random(SALT_BYTES),
+        )
+        self.log.write(entry, self.wallet.signing, readings.log_of(state, self.institution))
+        opened = [
+            data_key_as_author(head, context, self.wallet.point_secret)
+            for head, (context, _) in zip(heads, contexts, strict=True)
+        ]
+        return boxes.seal_to(asked.ephemeral, codec.encode(opened))
+
+    def lines(
+        self, patient: bytes, key: bytes, asked_ms: int, signature: bytes, after: int
+    ) -> list[ProvedReading]:
+        """The lines about a patient, who signed `client.rpc.local_access_log.look_digest`, from number `after` + 1
+        on."""
+        state, now_ms = self._state(), self._clock()
+        self._require_clock(asked_ms)
+        problem = identity.key_standing(state, patient, key, now_ms)
+        if problem is not None:
+            raise Refused(problem, patient.hex())
+        digest = look_digest(
+            chain_id=self._chain_id, institution=self.institution, patient=patient, asked_ms=asked_ms
+        )
+        if not verify(key, digest, signature):
+            raise Refused("readings.bad_signature", patient.hex())
+        found = self.log.about(patient, after, LINES_PER_ANSWER_MAX)
+        return [self._proved(one, state) for one in found]
+
+    def is_batch_end(self, sequence: int) -> bool:
+        """Whether a commitment ends with this line: a log that was lost goes on only there."""
+        state = self._state()
+        if not 0 < sequence <= readings.log_of(state, self.institution).lines:
+            return False
+        batch = self._batch(self._batch_of(sequence, state), state)
+        return sequence == batch.first + batch.count - 1
+
+    def _proved(self, logged: LoggedReading, state: StateReader) -> ProvedReading:
+        sequence = logged.entry.sequence
+        if sequence > readings.log_of(state, self.institution).lines:
+            return ProvedReading(logged, None, None)
+        number = self._batch_of(sequence, state)
+        return self.log.proved(logged, number, self._batch(number, state))
+
+    def _batch_of(self, sequence: int, state: StateReader) -> int:
+        """The last batch that begins at this line or before it."""
+        low, high = 1, readings.log_of(state, self.institution).batches
+        while low < high:
+            middle = (low + high + 1) // 2
+            low, high = (middle, high) if self._batch(middle, state).first <= sequence else (low, middle - 1)
+        return low
+
+    def _batch(self, number: int, state: StateReader) -> readings.ReadingBatch:
+        batch = readings.BATCHES.get(state, self.institution, readings.batch_bytes(number))
+        if batch is None:
+            raise Refused("readings.bad_log", f"the ledger has no commitment {number}")
+        return batch
+
+    def _require_reader(self, asked: OwnRequest, state: StateReader) -> None:
+        require_purpose(asked.purpose)
+        self._require_clock(asked.read_ms)
+        problem = identity.key_standing(state, asked.reader, asked.reader_key, self._clock())
+        if problem is not None:
+            raise Refused(problem, asked.reader.hex())
+        known = identity.require(state, asked.reader)
+        if known.kind != identity.PRACTITIONER or known.sponsor != self.institution:
+            raise Refused("readings.not_employed", asked.reader.hex())
+        digest = asked.digest(self._chain_id, self.institution)
+        if not verify(asked.reader_key, digest, asked.signature):
+            raise Refused("readings.bad_signature", asked.reader.hex())
+
+    def _require_clock(self, said_ms: int) -> None:
+        now_ms = self._clock()
+        if self._clock.apart_ms(said_ms) > CLOCK_MS_MAX:
+            raise Refused("readings.bad_times", f"asked at {said_ms} ms; this node's clock says {now_ms}")
+
+    def _context(self, identifier: bytes, patient: bytes, state: StateReader) -> tuple[Context, bytes]:
+        """What the chain says of a record, and the digest of its envelope."""
+        record = records.RECORDS.get(state, identifier)
+        place = None if record is None else records.COMPARTMENTS.get(state, record.compartment)
+        if record is None or place is None or (place.patient, record.author) != (patient, self.institution):
+            raise Refused("readings.not_recorded_here", identifier.hex())
+        if record.envelope == tombstones.BLANK or tombstones.covered(state, patient, record):
+            raise Refused("erasure.erased", identifier.hex())
+        context = Context(self._chain_id, identifier, record.compartment, record.epoch, record.author)
+        return context, record.envelope
+
+    def _head(self, digest: bytes) -> EnvelopeHead:
+        envelope = self._vault.get(digest)
+        if envelope is None:
+            raise Refused("vault.unknown", digest.hex())
+        return parse(envelope).head

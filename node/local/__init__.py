@@ -1,1 +1,0 @@
-"""Networks of real processes on one computer."""

@@ -1,0 +1,1 @@
+"""Joining a network and staying in it: genesis, invitations and key rotation."""

@@ -1,0 +1,340 @@
+"""Founding a network: each institution makes its own keys; cards travel, secrets do not; genesis follows from cards.
+
+A *founding card* is what an institution makes public of itself: its node's key and address, and the public halves of
+its wallet. Both keys sign the card, so nobody founds a network with somebody else's keys. From the same cards, name,
+time and applications everybody builds the same genesis, and compares its chain id. Then each institution lets its
+folder join: the genesis and the other nodes' addresses go in, and the stores are made.
+
+Founders agree on *terms* too (`terms`): who issues credentials, who is an authority, and the network's settings.
+
+A node's folder holds `consilium.toml`, `node.key`, `institution.wallet`, `rpc.token`, `card.json`, after joining also
+`genesis.json`, `peers.toml` and the stores below `data`.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+import msgspec
+
+from consilium import applications
+from consilium.client import wallet as wallets
+from consilium.client.crypto import group
+from consilium.client.format_version import refuse_newer
+from consilium.client.rpc.values import (
+    Hex32,
+    Hex64,
+    decode_json,
+    encode_json,
+)
+from consilium.config.layout import CARD_FILE, CONFIG_FILE, WALLET_FILE
+from consilium.config.loader import Config, Peer, load_config, read_peers, write_config, write_peers
+from consilium.config.sections import host_and_port
+from consilium.contracts.kernel.settings import DEFAULTS
+from consilium.contracts.network import rules
+from consilium.contracts.people import identity
+from consilium.contracts.registry import SHARED, operation
+from consilium.ledger import codec
+from consilium.ledger.crypto import Digest, SigningKey, Tag, verify
+from consilium.ledger.errors import Refused
+from consilium.ledger.genesis import (
+    GENESIS_BYTES_MAX,
+    GENESIS_VERSION,
+    Genesis,
+    genesis_from_json,
+    genesis_to_json,
+)
+from consilium.ledger.transaction import Operation, identity_of
+from consilium.ledger.validators import VALIDATORS_MAX, Validator
+from consilium.node.membership.genesis.terms import NO_TERMS, Terms
+from consilium.runtime import files
+from consilium.runtime.edited_files import json_fault, read_edited
+
+CARD_FORMAT: Final = "consilium-card/1"
+CARD_BYTES_MAX: Final = 16 * 1024
+NAME_CHARS_MAX: Final = 64
+INSTITUTION_ROLE: Final = "institution"
+
+_CARD_TAG: Final = Tag("consilium/founding-card/1")
+
+
+class FoundingCard(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """What an institution makes public of itself. `node_proof` and `proof` are signatures over `digest`."""
+
+    format: str
+    name: Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_CHARS_MAX)]
+    address: Annotated[str, msgspec.Meta(max_length=300)]
+    node_key: Hex32
+    key: Hex32
+    encryption_key: Hex32
+    author_point: Hex32
+    node_proof: Hex64
+    proof: Hex64
+
+    @property
+    def institution(self) -> bytes:
+        """The institution's identity (16 bytes)."""
+        return identity_of(self.key)
+
+    @property
+    def digest(self) -> Digest:
+        """What both keys sign."""
+        return _card_digest(
+            self.name, self.address, self.node_key, self.key, self.encryption_key, self.author_point
+        )
+
+    @property
+    def peer(self) -> Peer:
+        """The node as others dial it."""
+        return Peer(key=self.node_key, address=self.address, name=self.name)
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """Where a node listens, and at which address the other nodes reach it."""
+
+    address: str
+    p2p: tuple[str, int]
+    rpc: tuple[str, int] = ("127.0.0.1", 0)
+    role: str = "validator"
+    settings: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    """Further keys for the configuration, by section."""
+
+
+def make_folder(
+    folder: Path,
+    name: str,
+    place: Place,
+    passphrase: str,
+    *,
+    passphrase_file: str = "",
+    cost: wallets.Cost = wallets.STANDARD,
+) -> FoundingCard:
+    """Make an institution's keys, wallet, token and configuration in a new or empty folder, and its card.
+
+    `passphrase_file` is where the running node will find the passphrase, relative to the folder; empty: it is given in
+    the environment. Raises Refused `founding.folder_taken`, `founding.bad_address`, `wallet.*`, `config.*`.
+    """
+    check_address(place.address)
+    if not 1 <= len(name) <= NAME_CHARS_MAX:
+        raise Refused("config.invalid_value", f"a name has 1 to {NAME_CHARS_MAX} characters")
+    make_empty(folder)
+    node_key = files.create_node_key(folder / "node.key")
+    wallet = wallets.Wallet.create(name, INSTITUTION_ROLE)
+    wallets.save(wallet, folder / WALLET_FILE, passphrase, cost)
+    files.create_token(folder / "rpc.token")
+    given: dict[str, dict[str, Any]] = {
+        "node": {"name": name, "role": place.role},
+        "p2p": {"host": place.p2p[0], "port": place.p2p[1]},
+        "rpc": {"host": place.rpc[0], "port": place.rpc[1]},
+        "custodian": {"wallet_file": WALLET_FILE, "passphrase_file": passphrase_file},
+    }
+    for section, values in place.settings.items():
+        given.setdefault(section, {}).update(values)
+    write_config(folder / CONFIG_FILE, given)
+    card = make_card(name, place.address, node_key, wallet)
+    files.write_atomically(folder / CARD_FILE, card_to_json(card))
+    return card
+
+
+def make_card(name: str, address: str, node_key: SigningKey, wallet: wallets.Wallet) -> FoundingCard:
+    """A node's card, signed by both keys."""
+    public = (
+        Hex32(node_key.public),
+        Hex32(wallet.signing.public),
+        Hex32(wallet.encryption_public),
+        Hex32(wallet.point),
+    )
+    digest = _card_digest(name, address, *public)
+    return FoundingCard(
+        CARD_FORMAT,
+        name,
+        address,
+        *public,
+        node_proof=Hex64(node_key.sign(digest)),
+        proof=Hex64(wallet.signing.sign(digest)),
+    )
+
+
+def card_to_json(card: FoundingCard) -> bytes:
+    """The file form of a card."""
+    return msgspec.json.format(encode_json(card), indent=2) + b"\n"
+
+
+def read_card(path: Path) -> FoundingCard:
+    """A card from its file, checked. Raises Refused `config.*` (the file), `founding.bad_card`,
+    `codec.newer_version`."""
+    raw = read_edited(path, CARD_BYTES_MAX)
+    refuse_newer(raw, f"{path}: the card", CARD_FORMAT)
+    try:
+        card = decode_json(raw, FoundingCard)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise Refused("founding.bad_card", f"{path}: {json_fault(raw, error)}") from None
+    reason = card_fault(card)
+    if reason is not None:
+        raise Refused("founding.bad_card", f"{path}: {reason}")
+    return card
+
+
+def found(network: str, cards: Sequence[FoundingCard], time_ms: int, terms: Terms = NO_TERMS) -> Genesis:
+    """The genesis of a network of these institutions, the same whatever the order of the cards.
+
+    Raises Refused `founding.bad_cards`: none, too many, or two with one key; `founding.bad_terms`: a role for an
+    institution that is no founder.
+    """
+    if not 1 <= len(cards) <= VALIDATORS_MAX:
+        raise Refused(
+            "founding.bad_cards", f"{len(cards)} cards; a network has 1 to {VALIDATORS_MAX} founders"
+        )
+    ordered = sorted(cards, key=lambda card: card.node_key)
+    for what in ("node_key", "key", "encryption_key", "address"):
+        seen: dict[object, str] = {}
+        for card in ordered:
+            value = getattr(card, what)
+            if value in seen:
+                raise Refused("founding.bad_cards", f"{seen[value]} and {card.name} have the same {what}")
+            seen[value] = card.name
+    founders = {card.institution for card in ordered}
+    for named in (*terms.issuers, *terms.authorities):
+        if named not in founders:
+            raise Refused("founding.bad_terms", f"{named.hex()} is no founder")
+    genesis = Genesis(
+        GENESIS_VERSION,
+        network,
+        time_ms,
+        [Validator(bytes(card.node_key), card.institution) for card in ordered],
+        [
+            *(operation("identity.found", _founding(card, terms)) for card in ordered),
+            *_settings(ordered, terms),
+            *first_rules(),
+        ],
+    )
+    # Held to the bounds of the wire: a name that is too long is found here and not by a node.
+    return codec.decode(codec.encode(genesis), Genesis, GENESIS_BYTES_MAX)
+
+
+def join(
+    folder: Path,
+    genesis: Genesis,
+    cards: Sequence[FoundingCard | Peer],
+    environment: Mapping[str, str] = os.environ,
+    *,
+    newcomer: bool = False,
+) -> Config:
+    """Complete a folder with the genesis and the other nodes' addresses. Its stores are made by `init_stores`.
+
+    Joining the same network again adds the cards that are new, and replaces the addresses that changed.
+
+    A `newcomer` is to become a validator of a network that others founded: it follows until governance has accepted
+    its key. Raises Refused `founding.not_a_founder` where the genesis does not name any other validator,
+    `founding.already_joined`, `config.*`.
+    """
+    config = load_config(folder / CONFIG_FILE, environment)
+    own = files.load_node_key(config.key_path).public
+    is_known = config.genesis_path.exists()
+    if is_known:
+        present = read_genesis(config.genesis_path)
+        if present.chain_id != genesis.chain_id:
+            raise Refused("founding.already_joined", f"{folder} belongs to {present.chain_id.hex()[:16]}…")
+    # A node that joined before may have another key by now than the one that it founded the network with.
+    if config.node.role == "validator" and not (newcomer or is_known) and own not in genesis.validator_set:
+        raise Refused("founding.not_a_founder", f"node key {own.hex()}")
+    files.write_atomically(config.genesis_path, genesis_to_json(genesis))
+    add_peers(config, [one.peer if isinstance(one, FoundingCard) else one for one in cards])
+    return load_config(folder / CONFIG_FILE, environment)
+
+
+def add_peers(config: Config, added: Sequence[Peer]) -> None:
+    """Write addresses into a node's peers file, in place of those that it has for the same keys. Raises Refused
+    `config.*`."""
+    own = files.load_node_key(config.key_path).public
+    with files.alone(config.peers_path.parent):
+        earlier = read_peers(config.peers_path) if config.peers_path.exists() else []
+        peers = {peer.key: peer for peer in earlier} | {peer.key: peer for peer in added}
+        write_peers(config.peers_path, [peer for key, peer in peers.items() if key != own])
+
+
+def has_joined(folder: Path, environment: Mapping[str, str] = os.environ) -> bool:
+    """Whether a folder belongs to a network already. Raises Refused `config.*`."""
+    return load_config(folder / CONFIG_FILE, environment).genesis_path.exists()
+
+
+def without_address(config: Config, genesis: Genesis) -> list[Validator]:
+    """The founders that a joined node does not know how to reach: no card of theirs was given."""
+    known = {files.load_node_key(config.key_path).public, *(bytes(peer.key) for peer in config.p2p.peers)}
+    return [one for one in genesis.validator_set.validators if one.key not in known]
+
+
+def read_genesis(path: Path) -> Genesis:
+    """A genesis file. Raises Refused `config.*` (the file), `genesis.malformed`."""
+    return genesis_from_json(read_edited(path, GENESIS_BYTES_MAX))
+
+
+def make_empty(folder: Path) -> None:
+    """Make the folder, or find it empty. Raises Refused `founding.folder_taken`."""
+    try:
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with os.scandir(folder) as items:
+            taken = any(items)
+    except OSError as error:
+        raise Refused("founding.folder_taken", f"{folder}: {error.strerror}") from None
+    if taken:
+        raise Refused("founding.folder_taken", f"{folder} is not empty")
+
+
+def first_rules() -> list[Operation]:
+    """What a new network runs from its beginning: the newest of all that this program has."""
+    known = [rules.Rules(one.name, one.version) for one in applications.contracts()]
+    return [operation("rules.found", rules.founded([*known, rules.Rules(rules.SHARED, max(SHARED))]))]
+
+
+def _settings(cards: Sequence[FoundingCard], terms: Terms) -> list[Operation]:
+    """A network of one founder has nobody to share a sensitive compartment with: it must say that one reads alone."""
+    if terms.settings is not None:
+        return [operation("settings.found", terms.settings)]
+    if len(cards) > 1:
+        return []
+    return [operation("settings.found", msgspec.structs.replace(DEFAULTS, sensitive_threshold_min=1))]
+
+
+def _founding(card: FoundingCard, terms: Terms) -> identity.FoundInstitution:
+    return identity.FoundInstitution(
+        bytes(card.key), bytes(card.encryption_key), bytes(card.author_point), terms.roles(card.institution)
+    )
+
+
+def _card_digest(
+    name: str, address: str, node_key: bytes, key: bytes, encryption_key: bytes, author_point: bytes
+) -> Digest:
+    parts = (name, address, bytes(node_key), bytes(key), bytes(encryption_key), bytes(author_point))
+    return _CARD_TAG.digest(codec.encode(parts))
+
+
+def card_fault(card: FoundingCard) -> str | None:
+    """What is wrong with a card, in words; None where it is sound."""
+    if card.format != CARD_FORMAT:
+        return f"its format is not {CARD_FORMAT!r}"
+    try:
+        host_and_port(card.address)
+    except ValueError as error:
+        return f"its address: {error}"
+    if not group.is_point(card.author_point):
+        return "its author_point is no point of the group"
+    digest = card.digest
+    if not verify(card.node_key, digest, card.node_proof) or not verify(card.key, digest, card.proof):
+        return "a signature does not verify: the card was changed"
+    return None
+
+
+def check_address(address: str) -> None:
+    """Raises Refused `founding.bad_address` where no other node can dial it."""
+    try:
+        _, port = host_and_port(address)
+    except ValueError as error:
+        raise Refused("founding.bad_address", f"{address!r}: {error}") from None
+    if port == 0:
+        raise Refused("founding.bad_address", f"{address!r}: other nodes cannot dial port 0")

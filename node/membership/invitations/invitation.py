@@ -1,0 +1,134 @@
+"""The invitation: all that a newcomer needs to join a network, in one file.
+
+It has the genesis, the addresses of nodes with their keys, and the seed of a key that was made for this file. With that
+key the newcomer may hand in one card at the inviting node, and nothing else: what follows is for the institutions to
+decide. Whoever has the file can do so in the newcomer's place, so it is no public document.
+"""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+from typing import Annotated, Any, Final, Literal
+
+import msgspec
+
+from consilium import applications
+from consilium.client.format_version import refuse_newer
+from consilium.client.rpc.values import Hex32, decode_json, encode_json
+from consilium.config.loader import Peer
+from consilium.config.sections import PEERS_MAX
+from consilium.contracts.people.identity import Role
+from consilium.ledger import codec
+from consilium.ledger.crypto import SigningKey, Tag
+from consilium.ledger.errors import Refused
+from consilium.ledger.genesis import GENESIS_BYTES_MAX, Genesis, genesis_from_json, genesis_to_json
+from consilium.node.membership.genesis.ceremony import NAME_CHARS_MAX
+from consilium.runtime.edited_files import read_edited
+
+FORMAT: Final = "consilium-invitation/1"
+INVITATION_BYTES_MAX: Final = 2 * GENESIS_BYTES_MAX + 256 * 1024
+RULES_MAX: Final = 256
+
+_KIND: Final = FORMAT.partition("/")[0]
+_TAG: Final = Tag("consilium/invitation/1")
+
+NodeRole = Literal["validator", "observer"]
+Name = Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_CHARS_MAX)]
+
+
+class _Formatted(msgspec.Struct):
+    format: str
+
+
+class Invitation(msgspec.Struct, frozen=True):
+    """See the module. `name` is what the newcomer is called, `node` what its node is to be, `roles` what the
+    institution is to be, `host` the key of the inviting node, `rules` what the network runs, by name. `check` is over
+    all of it."""
+
+    format: str
+    network: str
+    name: Name
+    node: NodeRole
+    roles: Annotated[list[Role], msgspec.Meta(max_length=8)]
+    ends_ms: int
+    seed: Hex32
+    host: Hex32
+    nodes: Annotated[list[Peer], msgspec.Meta(min_length=1, max_length=PEERS_MAX)]
+    rules: Annotated[dict[str, int], msgspec.Meta(max_length=RULES_MAX)]
+    genesis: dict[str, Any]
+    check: Hex32 = Hex32(bytes(32))
+
+    @property
+    def key(self) -> SigningKey:
+        """What opens the inviting node's port."""
+        return SigningKey(bytes(self.seed))
+
+    @property
+    def inviting(self) -> Peer:
+        """The node that takes the card."""
+        return next(one for one in self.nodes if one.key == self.host)
+
+    def document(self) -> Genesis:
+        """The network's genesis. Raises Refused `genesis.malformed`."""
+        return genesis_from_json(msgspec.json.encode(self.genesis))
+
+
+def sealed(invitation: Invitation) -> Invitation:
+    """The invitation with its check."""
+    return msgspec.structs.replace(invitation, check=Hex32(_check(invitation)))
+
+
+def to_json(invitation: Invitation) -> bytes:
+    """The file form."""
+    return msgspec.json.format(encode_json(invitation), indent=2) + b"\n"
+
+
+def genesis_value(genesis: Genesis) -> dict[str, Any]:
+    """A genesis as a member of an invitation."""
+    value: dict[str, Any] = msgspec.json.decode(genesis_to_json(genesis))
+    return value
+
+
+def read_invitation(path: Path, now_ms: int | None = None) -> Invitation:
+    """An invitation from its file, checked. Raises Refused `config.*` (the file), `invitation.damaged`,
+    `invitation.over`, `codec.newer_version`, `rules.missing`, `cli.bad_value` (another file of ours)."""
+    raw = read_edited(path, INVITATION_BYTES_MAX)
+    if (other := _other_format(raw)) is not None:
+        raise Refused("cli.bad_value", f"{path}: expected an invitation, and this is a {other}")
+    refuse_newer(raw, f"{path}: the invitation", FORMAT)
+    try:
+        found = decode_json(raw, Invitation)
+        whole = found.format == FORMAT and _check(found) == found.check
+        whole = whole and any(one.key == found.host for one in found.nodes)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError, ValueError, Refused):
+        whole = False
+    if not whole:
+        raise Refused("invitation.damaged", f"{path}: {len(raw)} bytes")
+    if found.ends_ms <= (time.time_ns() // 1_000_000 if now_ms is None else now_ms):
+        ended = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(found.ends_ms // 1_000))
+        raise Refused("invitation.over", f"it ended at {ended}")
+    book = applications.rulebook()
+    if lacking := [f"{name}, version {of}" for name, of in found.rules.items() if not book.has(name, of)]:
+        raise Refused("rules.missing", "; ".join(lacking))
+    return found
+
+
+def _other_format(raw: bytes) -> str | None:
+    """What else of ours a file is, such as `consilium-card/1`."""
+    try:
+        known = msgspec.json.decode(raw, type=_Formatted).format
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return None
+    return None if known.startswith(_KIND) or not known.startswith("consilium-") else known
+
+
+def _check(invitation: Invitation) -> bytes:
+    nodes = [(bytes(one.key), one.address, one.name) for one in invitation.nodes]
+    parts = (
+        (invitation.network, invitation.name, invitation.node, list(invitation.roles), invitation.ends_ms),
+        (bytes(invitation.seed), bytes(invitation.host), nodes),
+        sorted(invitation.rules.items()),
+        invitation.document().chain_id,
+    )
+    return _TAG.digest(codec.encode(parts))

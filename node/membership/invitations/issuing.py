@@ -1,0 +1,117 @@
+"""Giving out an invitation: what the inviting node's folder knows, and a key that is made for this one."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from consilium.client.rpc import RpcClient
+from consilium.client.rpc.values import Hex32
+from consilium.config.addresses import THIS_MACHINE, own_tls, rpc_url
+from consilium.config.layout import CARD_FILE
+from consilium.config.loader import Config, Peer
+from consilium.config.sections import host_and_port
+from consilium.contracts.people.identity import Role
+from consilium.ledger.crypto import SEED_BYTES, SigningKey
+from consilium.ledger.errors import Refused
+from consilium.node.membership.genesis import ceremony
+from consilium.node.membership.invitations.invitation import (
+    FORMAT,
+    Invitation,
+    NodeRole,
+    genesis_value,
+    sealed,
+)
+from consilium.node.membership.invitations.invitee_store import Visitor, VisitorsBook
+from consilium.runtime import files
+
+STATUS_S: Final = 5.0
+TAKEN_UP_TRIES: Final = 50
+TAKEN_UP_PAUSE_S: Final = 0.1
+"""A node looks for new invitations every second."""
+
+
+def issue(
+    config: Config,
+    name: str,
+    node: NodeRole,
+    roles: Sequence[Role],
+    ends_ms: int,
+    *,
+    rules: Mapping[str, int],
+    address: str | None = None,
+) -> Invitation:
+    """Make an invitation, and write it into the node's visitors' book first: no file is out that it does not know.
+    `rules` are those of `rules_of`.
+
+    Raises Refused `founding.bad_address`, `config.*`, `invitation.too_many`.
+    """
+    if not 1 <= len(name) <= ceremony.NAME_CHARS_MAX:
+        raise Refused("config.invalid_value", f"a name has 1 to {ceremony.NAME_CHARS_MAX} characters")
+    genesis = ceremony.read_genesis(config.genesis_path)
+    own = files.load_node_key(config.key_path).public
+    address = address or _address(config)
+    ceremony.check_address(address)
+    host = Peer(Hex32(own), address, config.node.name)
+    seed = secrets.token_bytes(SEED_BYTES)
+    made = sealed(
+        Invitation(
+            format=FORMAT,
+            network=genesis.network,
+            name=name,
+            node=node,
+            roles=list(roles),
+            ends_ms=ends_ms,
+            seed=Hex32(seed),
+            host=Hex32(own),
+            nodes=[host, *(one for one in config.p2p.peers if one.key != own)],
+            rules=dict(rules),
+            genesis=genesis_value(genesis),
+        )
+    )
+    VisitorsBook(config.folder).invite(
+        Visitor(Hex32(SigningKey(seed).public), name, node, list(roles), ends_ms)
+    )
+    return made
+
+
+def _address(config: Config) -> str:
+    """Where the node's card says that it is. On one machine, nodes move to other ports when theirs are taken."""
+    path = config.folder / CARD_FILE
+    if not path.exists():
+        raise Refused("founding.bad_address", f"there is no {path}: give --address")
+    address = ceremony.read_card(path).address
+    host, _ = host_and_port(address)
+    return f"{host}:{config.p2p.port}" if host == THIS_MACHINE and config.p2p.port else address
+
+
+async def rules_of(config: Config) -> dict[str, int]:
+    """What the network runs, by name, as the node says; nothing where it does not answer."""
+    status = await _status(config)
+    return {str(name): int(version) for name, version in status.get("rules", {}).get("in_force", {}).items()}
+
+
+async def proposals_of(config: Config) -> dict[str, str]:
+    """What the node has proposed for those whom it invited, by their names; nothing where it does not answer."""
+    invited = (await _status(config)).get("invitations", [])
+    return {str(one["name"]): str(one.get("proposal", "")) for one in invited}
+
+
+async def taken_up(config: Config, name: str) -> bool:
+    """Whether the running node knows an invitation that was just made: until then it lets nobody in with it."""
+    for _ in range(TAKEN_UP_TRIES):
+        if name in await proposals_of(config):
+            return True
+        await asyncio.sleep(TAKEN_UP_PAUSE_S)
+    return False
+
+
+async def _status(config: Config) -> dict[str, Any]:
+    try:
+        async with asyncio.timeout(STATUS_S):
+            async with RpcClient(rpc_url(config), tls=own_tls(config)) as rpc:
+                return await rpc.status()
+    except (Refused, TimeoutError):
+        return {}

@@ -1,0 +1,87 @@
+"""A newcomer's node hands its card in by itself where the command that made its folder could not, asks how far it is,
+and says so in its log and status, until the network has decided.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Any, Final
+
+import structlog
+
+from consilium.client.wallet import Wallet
+from consilium.config.layout import CARD_FILE
+from consilium.config.loader import Config
+from consilium.ledger.errors import Refused
+from consilium.node.membership.genesis import ceremony
+from consilium.node.membership.invitations.invitation import Invitation, read_invitation
+from consilium.node.membership.invitations.joining_node import KEPT_FILE, arrival_of, hand_in
+from consilium.node.membership.invitations.progress import words
+from consilium.runtime.files import Mark, mark
+
+ASK_EVERY_S: Final = 10.0
+LATER: Final = ("invitation.no_answer", "invitation.unknown")
+"""The inviting node may be back later; one that has just started knows its invitations a moment later."""
+
+_log = structlog.get_logger("consilium.inviting")
+
+
+class OnTheWay:
+    """See the module. `run` is a task of the node."""
+
+    def __init__(self, config: Config, wallet: Wallet | None, every_s: float = ASK_EVERY_S) -> None:
+        self._folder = config.folder
+        self._wallet = wallet
+        self._every_s = every_s
+        self._said = ""
+        self._is_open = False
+        self._through: Mark | None = None
+        """The invitation that is of no more use: another one may come."""
+
+    def status(self) -> str:
+        """How far it is, in words; empty where no invitation is being used."""
+        return self._said
+
+    def open(self) -> str:
+        """The same while the network has not decided; else empty."""
+        return self._said if self._is_open else ""
+
+    async def run(self) -> None:
+        """Ask again and again, until cancelled."""
+        while True:
+            if self._wallet is not None:
+                await self.ask(self._wallet)
+            await asyncio.sleep(self._every_s)
+
+    async def ask(self, wallet: Wallet) -> None:
+        """Hand the card in with the invitation that lies in the folder, if there is one."""
+        kept = self._folder / KEPT_FILE
+        try:
+            found = await asyncio.to_thread(mark, kept)
+        except FileNotFoundError:
+            self._is_open = False  # the command that was typed again heard the end
+            return
+        if found == self._through:
+            return
+        try:
+            invitation, card = await asyncio.to_thread(_read, self._folder)
+            told = await hand_in(invitation, arrival_of(card, wallet, invitation))
+        except Refused as refusal:
+            self._say(str(refusal), is_open=True)
+            if refusal.code not in LATER:
+                self._through = found
+            return
+        self._say(words(told), is_open=not told.is_over)
+        if told.is_over:
+            await asyncio.to_thread(kept.unlink, missing_ok=True)
+
+    def _say(self, said: str, *, is_open: bool) -> None:
+        self._is_open = is_open
+        if said != self._said:
+            self._said = said
+            _log.info("inviting.progress", told=said)
+
+
+def _read(folder: Path) -> tuple[Invitation, Any]:
+    return read_invitation(folder / KEPT_FILE, now_ms=0), ceremony.read_card(folder / CARD_FILE)

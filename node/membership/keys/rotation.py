@@ -1,0 +1,105 @@
+"""Replaces the key with which an institution signs, and that of its node, while the node runs.
+
+Whoever stops half-way begins again, and goes on where the wallet's file says: the new key is kept there before the
+ledger knows it, and the old one is revoked only after all who sign with the wallet have taken the new one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from nacl.utils import random
+
+from consilium.client.operations.identity import identity
+from consilium.client.session import Session
+from consilium.client.wallet import HeldWallet, Signing, Wallet
+from consilium.client.wallet.recovery_words import key_entry
+from consilium.config.institution_wallet import LOOK_EVERY_S
+from consilium.contracts.network.ballot import REPLACED
+from consilium.contracts.network.replacement import ReplaceKey, replacement_digest
+from consilium.ledger.crypto import SEED_BYTES, SigningKey
+from consilium.ledger.errors import Refused
+
+TAKEN_WITHIN_S: Final = 30.0
+ASK_EVERY_S: Final = 0.5
+OTHERS_S: Final = 2 * LOOK_EVERY_S
+"""The FHIR endpoint looks at the wallet too, and tells nobody that it has."""
+
+Save = Callable[[Wallet, Wallet], Wallet]
+"""Writes what the second has otherwise than the first, and returns what the file has then."""
+
+
+async def replace_signing_key(session: Session, wallet: HeldWallet, save: Save) -> tuple[bytes, bytes]:
+    """Give the session's identity another signing key in place of its wallet's. Returns the old and the new public key.
+
+    Raises Refused `identity.*`, `wallet.*`, and `wallet.not_taken` where the node goes on with the old one.
+    """
+
+    async def step(signing: Signing) -> None:
+        wallet.take(await asyncio.to_thread(save, wallet.as_it_is(), wallet.with_signing(signing)))
+
+    known = wallet.replacing
+    if known.coming is None and known.former is None:
+        known = Signing(known.seed, random(SEED_BYTES), None)
+        await step(known)
+    if known.coming is not None:
+        newcomer = wallet.with_signing(Signing(known.coming, None, None))
+        if await key_entry(session.rpc, newcomer.signing.public) is None:
+            await identity.add_key(session, newcomer)
+        known = Signing(known.coming, None, wallet.signing.public)
+        await step(known)
+    old = known.former or b""
+    if not await _until(lambda: _is_taken(session, wallet.signing)):
+        raise Refused("wallet.not_taken", f"after {TAKEN_WITHIN_S:g} s; the old key still speaks")
+    await asyncio.sleep(OTHERS_S)
+    entry = await key_entry(session.rpc, old)
+    if entry is not None and entry.revoked_ms is None:
+        await identity.revoke_key(session, old)
+    await step(Signing(known.seed, None, None))
+    return old, wallet.signing.public
+
+
+async def _is_taken(session: Session, key: SigningKey) -> bool:
+    """Whether the node signs with it, or keeps no wallet."""
+    said: dict[str, str] = (await session.rpc.status()).get("wallet") or {}
+    return said.get("key", key.public.hex()) == key.public.hex()
+
+
+async def replace_node_key(session: Session, old: SigningKey, new: SigningKey) -> None:
+    """Put a new key in the place of a validator's, and wait until its node has gone over to it.
+
+    Raises Refused `governance.*`, and `node.key_not_taken` where it does not go over.
+    """
+    if await session.state(REPLACED, new.public) is None:
+        digest = replacement_digest(
+            chain_id=session.chain_id, institution=session.identity, old=old.public, new=new.public
+        )
+        body = ReplaceKey(old.public, new.public, old.sign(digest), new.sign(digest))
+        try:
+            await session.act("governance.replace_key", body, certified=True)
+        except Refused as refusal:
+            if refusal.code != "transaction.unknown_operation":
+                raise
+            raise Refused("governance.keys_stay") from None
+
+    async def has_gone_over() -> bool:
+        try:
+            return bool((await session.rpc.status())["node_id"] == new.public.hex())
+        except Refused:  # it begins anew
+            return False
+
+    if not await _until(has_gone_over):
+        raise Refused("node.key_not_taken", f"after {TAKEN_WITHIN_S:g} s")
+
+
+async def _until(holds: Callable[[], Awaitable[bool]]) -> bool:
+    """Whether it held within TAKEN_WITHIN_S."""
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(TAKEN_WITHIN_S):
+            while not await holds():  # noqa: ASYNC110 - what it asks is another process
+                await asyncio.sleep(ASK_EVERY_S)
+            return True
+    return False

@@ -1,0 +1,46 @@
+"""What a node counts about emergencies, for monitors: alarms that somebody should hear."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from prometheus_client import CollectorRegistry, Counter, Gauge
+
+from consilium.contracts.access import emergency, summaries
+from consilium.ledger.execution import Event
+from consilium.node.custody.emergency.api import Alarms
+from consilium.node.metrics.descriptions import named
+
+COUNTED: Final = {
+    emergency.DECLARED.name: "declared",
+    emergency.REVIEWED.name: "reviewed",
+    emergency.OVERDUE.name: "review_overdue",
+    emergency.RATE_ALARM.name: "rate_alarm",
+    summaries.OPENED.name: "summary_opened",
+}
+
+
+class EmergencyMetrics:
+    """See the module; `node.metrics.registry` has one."""
+
+    def __init__(self, registry: CollectorRegistry) -> None:
+        self._events = Counter(*named("consilium_emergency_events"), ["kind"], registry=registry)
+        self._open = Gauge(*named("consilium_emergency_reviews_open"), registry=registry)
+        self._overdue = Gauge(*named("consilium_emergency_reviews_overdue"), registry=registry)
+        self._unreported = Gauge(*named("consilium_summary_openings_unreported"), registry=registry)
+        self._alarm = Gauge(*named("consilium_summary_log_alarm"), registry=registry)
+
+    def committed(self, events: Iterable[Event]) -> None:
+        """Events of a block."""
+        for event in events:
+            kind = COUNTED.get(event.kind)
+            if kind is not None:
+                self._events.labels(kind).inc()
+
+    def looked(self, alarms: Alarms) -> None:
+        """The alarms as they are now."""
+        self._open.set(sum(owed.open for owed in alarms.institutions))
+        self._overdue.set(sum(len(owed.overdue) for owed in alarms.institutions))
+        self._unreported.set(alarms.unreported)
+        self._alarm.set(int(alarms.is_overdue or alarms.is_damaged))

@@ -1,0 +1,416 @@
+"""What a node counts about itself, in Prometheus' terms. One registry per node: several nodes share a process in tests.
+
+Callers use the typed methods, so that names of series and of labels stand here alone. Labels have few values each
+(codes of the catalogue, kinds, lanes): never an id, which would be both a leak and an unbounded memory.
+
+Source: prometheus.io/docs/practices/naming.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, Final, Protocol
+
+import structlog
+from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, generate_latest
+from prometheus_client.exposition import CONTENT_TYPE_LATEST
+from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from consilium.node.custody.local_reads.committer import Owed
+from consilium.node.metrics.descriptions import named
+from consilium.node.metrics.emergency import EmergencyMetrics
+from consilium.p2p.frame import Lane
+from consilium.p2p.metrics import MeshMetrics
+from consilium.storage.vault.private_data import LetterTotals
+
+CONTENT_TYPE: Final = CONTENT_TYPE_LATEST
+
+_FAST_S: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0)
+_LAG_S: Final = tuple(
+    ms / 1e3 for ms in (1, 2.5, 5, 7.5, 10, 12.5, 15, 17.5, 20, 25, 30, 50, 100, 250, 1_000)
+)
+"""Close together up to what is too late (docs/performance.md): a quantile is no finer than its bucket."""
+_SLOW_S: Final = (0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0)
+_COUNTS: Final = (0, 1, 2, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000)
+
+_log = structlog.get_logger("consilium.metrics")
+
+
+class _Careful(Collector):
+    """What a part of the node says of itself, or nothing where that fails: the other figures are still to be had."""
+
+    def __init__(self, inner: Collector) -> None:
+        self._inner = inner
+
+    def collect(self) -> Iterator[Metric]:
+        """For the registry."""
+        try:
+            found = list(self._inner.collect())
+        except Exception as error:  # noqa: BLE001 - a figure that cannot be had takes none of the others along; it is logged
+            _log.warning("metrics.missing", error=f"{type(error).__name__}: {error}")
+            return
+        yield from found
+
+
+class _Running(Collector):
+    """What the mesh and the driver count by themselves, read when somebody asks."""
+
+    def __init__(self, mesh: MeshMetrics, view_changes: Callable[[], int]) -> None:
+        self._mesh = mesh
+        self._view_changes = view_changes
+
+    def collect(self) -> Iterator[CounterMetricFamily]:
+        """For the registry."""
+        mesh = self._mesh
+        for name, value in (
+            ("consilium_view_changes", self._view_changes()),
+            ("consilium_peer_faults", mesh.faults),
+            ("consilium_peer_bans", mesh.bans),
+            ("consilium_peer_links", mesh.connects),
+            ("consilium_peer_links_lost", mesh.disconnects),
+            ("consilium_peer_dials_failed", mesh.dial_failures),
+            ("consilium_peer_handshakes_failed", mesh.handshakes_refused + mesh.handshake_failures),
+            ("consilium_peer_handshakes_displaced", mesh.handshakes_displaced),
+        ):
+            yield CounterMetricFamily(*named(name), value=value)
+        sent = CounterMetricFamily(*named("consilium_peer_bytes"), labels=["lane", "direction"])
+        lost = CounterMetricFamily(*named("consilium_peer_messages_dropped"), labels=["lane"])
+        for lane in Lane:
+            name, counted = lane.name.lower(), mesh.lane(lane)
+            sent.add_metric([name, "in"], counted.bytes_in)
+            sent.add_metric([name, "out"], counted.bytes_out)
+            lost.add_metric([name], counted.dropped + counted.refused)
+        yield sent
+        yield lost
+
+
+class _Syncing(Collector):
+    """How far a snapshot is that is fetched, read from the status when somebody asks."""
+
+    def __init__(self, status: Callable[[], dict[str, Any]]) -> None:
+        self._status = status
+
+    def collect(self) -> Iterator[GaugeMetricFamily]:
+        """For the registry."""
+        status = self._status()
+        fetching = status["fetching"] or {}
+        for name, value in (
+            ("consilium_base_height", status["base_height"]),
+            ("consilium_snapshots", len(status["snapshots"])),
+            ("consilium_sync_keys", fetching.get("keys", 0)),
+            ("consilium_sync_blocks", fetching.get("blocks", 0)),
+            ("consilium_sync_refused", fetching.get("refused", 0)),
+        ):
+            yield GaugeMetricFamily(*named(name), value=value)
+
+
+class _Ending(Collector):
+    """How long certificates and the like have yet, read when somebody asks."""
+
+    def __init__(self, soon: Callable[[], int], left_s: Callable[[], Mapping[str, float]]) -> None:
+        self._soon = soon
+        self._left_s = left_s
+
+    def collect(self) -> Iterator[GaugeMetricFamily]:
+        """For the registry."""
+        yield GaugeMetricFamily(*named("consilium_ending_soon"), value=self._soon())
+        left = GaugeMetricFamily(*named("consilium_ends_in_seconds"), labels=["what"])
+        for what, value in self._left_s().items():
+            left.add_metric([what], value)
+        yield left
+
+
+class _Disks(Collector):
+    """How much room there is, read from the status when somebody asks."""
+
+    def __init__(self, usage: Callable[[], Mapping[str, Any]]) -> None:
+        self._usage = usage
+
+    def collect(self) -> Iterator[GaugeMetricFamily]:
+        """For the registry."""
+        usage = self._usage()
+        if "free" in usage:  # nothing was measured yet, or nothing could be
+            yield GaugeMetricFamily(*named("consilium_disk_free_bytes"), value=usage["free"])
+            yield GaugeMetricFamily(*named("consilium_disk_warning"), value=int(bool(usage["warning"])))
+
+
+class Watching(Protocol):
+    """Which accepted rules the program lacks."""
+
+    @property
+    def missing(self) -> Sequence[object]: ...
+
+
+class _Lacking(Collector):
+    """Read when somebody asks."""
+
+    def __init__(self, watch: Watching) -> None:
+        self._watch = watch
+
+    def collect(self) -> Iterator[GaugeMetricFamily]:
+        """For the registry."""
+        yield GaugeMetricFamily(*named("consilium_rules_missing"), value=len(self._watch.missing))
+
+
+class _Beside(Collector):
+    """What does not work beside agreement, read when somebody asks."""
+
+    def __init__(self, failing: Callable[[], int], lines_dropped: Callable[[], int]) -> None:
+        self._failing = failing
+        self._lines_dropped = lines_dropped
+
+    def collect(self) -> Iterator[GaugeMetricFamily | CounterMetricFamily]:
+        """For the registry."""
+        yield GaugeMetricFamily(*named("consilium_parts_failing"), value=self._failing())
+        yield CounterMetricFamily(*named("consilium_log_lines_dropped"), value=self._lines_dropped())
+
+
+class _Clock(Collector):
+    """How this host's clock stands beside the validators', read from the status when somebody asks."""
+
+    def __init__(self, status: Callable[[], dict[str, Any]]) -> None:
+        self._status = status
+
+    def collect(self) -> Iterator[GaugeMetricFamily]:
+        """For the registry."""
+        status = self._status()
+        yield GaugeMetricFamily(*named("consilium_clock_ahead_seconds"), value=status["ahead_ms"] / 1000)
+        confirmed_ms = status["confirmed_age_ms"]
+        if confirmed_ms is not None:
+            yield GaugeMetricFamily(*named("consilium_confirmed_age_seconds"), value=confirmed_ms / 1000)
+
+
+class Untold(Protocol):
+    """Of a custodian: on how many verdicts the ledger does not know all releases, and when the oldest left (ms)."""
+
+    @property
+    def untold(self) -> int: ...
+
+    @property
+    def untold_since_ms(self) -> int | None: ...
+
+
+class _Owing(Collector):
+    """What a custodian has released or erased and the ledger has not been told of, read when somebody asks."""
+
+    def __init__(self, releases: Untold, unattested: Callable[[], int], clock_ms: Callable[[], int]) -> None:
+        self._releases = releases
+        self._unattested = unattested
+        self._clock_ms = clock_ms
+
+    def collect(self) -> Iterator[GaugeMetricFamily]:
+        """For the registry."""
+        waiting, since_ms = self._releases.untold, self._releases.untold_since_ms
+        age_s = 0.0 if since_ms is None else max(0, self._clock_ms() - since_ms) / 1000
+        for name, value in (
+            ("consilium_releases_untold", waiting),
+            ("consilium_releases_untold_age_seconds", age_s),
+            ("consilium_erasures_unattested", self._unattested()),
+        ):
+            yield GaugeMetricFamily(*named(name), value=value)
+
+
+class _Letters(Collector):
+    """How many sealed letters the vault has, read when somebody asks."""
+
+    def __init__(self, totals: Callable[[], LetterTotals]) -> None:
+        self._totals = totals
+
+    def collect(self) -> Iterator[GaugeMetricFamily]:
+        """For the registry."""
+        totals = self._totals()
+        yield GaugeMetricFamily(*named("consilium_letters"), value=totals.letters)
+        yield GaugeMetricFamily(*named("consilium_letter_bytes"), value=totals.bytes)
+
+
+class Checking(Protocol):
+    """How many processes check signatures at the moment."""
+
+    @property
+    def process_count(self) -> int: ...
+
+
+class Metrics:
+    """All collectors of one node."""
+
+    def __init__(self) -> None:
+        self.registry = CollectorRegistry(auto_describe=False)
+        self._children: dict[tuple[Any, ...], Any] = {}
+        self._chain()
+        self._network()
+        self._service()
+        self.emergencies = EmergencyMetrics(self.registry)
+        self._uncommitted = Gauge(*named("consilium_own_readings_uncommitted"), registry=self.registry)
+        self._readings_alarm = Gauge(*named("consilium_own_readings_alarm"), registry=self.registry)
+
+    def own_readings(self, owed: Owed) -> None:
+        """Readings of the institution's own records that the chain has no commitment to."""
+        self._uncommitted.set(owed.count)
+        self._readings_alarm.set(int(owed.is_overdue or bool(owed.damage)))
+
+    def _chain(self) -> None:
+        registry = self.registry
+        self._height = Gauge(*named("consilium_height"), registry=registry)
+        self._view = Gauge(*named("consilium_view"), registry=registry)
+        self._blocks = Counter(*named("consilium_blocks"), registry=registry)
+        self._transactions = Counter(*named("consilium_transactions"), ["outcome"], registry=registry)
+        self._block_transactions = Histogram(
+            *named("consilium_block_transactions"), buckets=_COUNTS, registry=registry
+        )
+        self._execute = Histogram(
+            *named("consilium_block_execute_seconds"), buckets=_FAST_S, registry=registry
+        )
+        self._fsync = Histogram(
+            *named("consilium_fsync_seconds"), ["store"], buckets=_FAST_S, registry=registry
+        )
+        self._commit = Histogram(*named("consilium_commit_seconds"), buckets=_SLOW_S, registry=registry)
+
+    def _network(self) -> None:
+        registry = self.registry
+        self._peers = Gauge(*named("consilium_peers_connected"), registry=registry)
+
+    def _service(self) -> None:
+        registry = self.registry
+        self._checking = Gauge(*named("consilium_checking_processes"), registry=registry)
+        self._mempool = Gauge(*named("consilium_mempool_transactions"), registry=registry)
+        self._mempool_bytes = Gauge(*named("consilium_mempool_bytes"), registry=registry)
+        self._refused = Counter(*named("consilium_refused"), ["code"], registry=registry)
+        self._releases = Counter(*named("consilium_releases"), ["outcome"], registry=registry)
+        self._attestations = Counter(*named("consilium_release_attestations"), ["outcome"], registry=registry)
+        self._lag = Histogram(*named("consilium_event_loop_lag_seconds"), buckets=_LAG_S, registry=registry)
+        self._rpc = Histogram(
+            *named("consilium_rpc_seconds"), ["method", "outcome"], buckets=_SLOW_S, registry=registry
+        )
+        self._rpc_connections = Gauge(*named("consilium_rpc_connections"), registry=registry)
+        self._subscriptions = Gauge(*named("consilium_rpc_subscriptions"), registry=registry)
+        self._slow_subscribers = Counter(*named("consilium_rpc_slow_subscribers"), registry=registry)
+
+    def committed(self, height: int, outcomes: dict[str, int]) -> None:
+        """A block is durable; `outcomes` counts its transactions: executed, or skipped without a receipt."""
+        self._height.set(height)
+        self._blocks.inc()
+        self._block_transactions.observe(sum(outcomes.values()))
+        for outcome, count in outcomes.items():
+            self._child(self._transactions, outcome).inc(count)
+
+    def at(self, height: int) -> None:
+        """The height after a start or a catch-up by snapshot."""
+        self._height.set(height)
+
+    def view(self, view: int) -> None:
+        """The view now."""
+        self._view.set(view)
+
+    def watch(self, mesh: MeshMetrics, view_changes: Callable[[], int]) -> None:
+        """Show from now on what these count, since their beginning. Once."""
+        self._show(_Running(mesh, view_changes))
+
+    def syncing(self, status: Callable[[], dict[str, Any]]) -> None:
+        """Show from now on what this status says of snapshots. Once."""
+        self._show(_Syncing(status))
+
+    def disks(self, usage: Callable[[], Mapping[str, Any]]) -> None:
+        """Show from now on what this says of the disks' room. Once."""
+        self._show(_Disks(usage))
+
+    def ending(self, soon: Callable[[], int], left_s: Callable[[], Mapping[str, float]]) -> None:
+        """Show from now on how much ends soon by itself, and how long the first has yet. Once."""
+        self._show(_Ending(soon, left_s))
+
+    def owing(self, releases: Untold, unattested: Callable[[], int], clock_ms: Callable[[], int]) -> None:
+        """Show from now on which releases are untold, and how many erasures are unattested. Once."""
+        self._show(_Owing(releases, unattested, clock_ms))
+
+    def letters(self, totals: Callable[[], LetterTotals]) -> None:
+        """Show from now on how many sealed letters there are. Once."""
+        self._show(_Letters(totals))
+
+    def checking(self, checker: Checking) -> None:
+        """Show from now on how many processes this has."""
+        self._checking.set_function(lambda: checker.process_count)
+
+    def clock(self, status: Callable[[], dict[str, Any]]) -> None:
+        """Show from now on what this status says of the clock. Once."""
+        self._show(_Clock(status))
+
+    def rules(self, watch: Watching) -> None:
+        """Show from now on how many rules this misses. Once."""
+        self._show(_Lacking(watch))
+
+    def beside(self, failing: Callable[[], int], lines_dropped: Callable[[], int]) -> None:
+        """Show from now on how many parts fail, and how many lines the log lacks. Once."""
+        self._show(_Beside(failing, lines_dropped))
+
+    def _show(self, collector: Collector) -> None:
+        self.registry.register(_Careful(collector))
+
+    def executed(self, seconds: float) -> None:
+        """A block was executed."""
+        self._execute.observe(seconds)
+
+    def synced(self, store: str, seconds: float) -> None:
+        """A synced write; `store` is `chain` or `promise`."""
+        self._child(self._fsync, store).observe(seconds)
+
+    def commit_latency(self, seconds: float) -> None:
+        """A transaction that this node admitted is committed."""
+        self._commit.observe(seconds)
+
+    def mempool(self, transactions: int, bytes_held: int) -> None:
+        """What waits now."""
+        self._mempool.set(transactions)
+        self._mempool_bytes.set(bytes_held)
+
+    def refused(self, code: str, count: int = 1) -> None:
+        """Refusals with a code of the catalogue."""
+        self._child(self._refused, code).inc(count)
+
+    def peers(self, connected: int) -> None:
+        """Peers connected now."""
+        self._peers.set(connected)
+
+    def released(self, outcome: str) -> None:
+        """A custodian was asked to release: "ok", or the code of the refusal."""
+        self._releases.labels(outcome).inc()
+
+    def attested(self, outcome: str, count: int) -> None:
+        """The ledger was told of the releases on `count` verdicts: "ok", or the code of the refusal."""
+        self._attestations.labels(outcome).inc(count)
+
+    def loop_lag(self, seconds: float) -> None:
+        """The event loop came late by so much."""
+        self._lag.observe(seconds)
+
+    def rpc_call(self, method: str, outcome: str, seconds: float) -> None:
+        """An answered call; `method` is a name of the table, or `-`."""
+        self._child(self._rpc, method, outcome).observe(seconds)
+
+    def rpc_connections(self, count: int) -> None:
+        """RPC connections open now."""
+        self._rpc_connections.set(count)
+
+    def subscriptions(self, change: int) -> None:
+        """A subscription opened (+1) or ended (-1)."""
+        self._subscriptions.inc(change)
+
+    def slow_subscriber(self) -> None:
+        """A subscriber was dropped."""
+        self._slow_subscribers.inc()
+
+    def _child(self, parent: Any, *labels: str) -> Any:
+        """The series with these labels. The client checks every name on each look-up, which takes longer than to count;
+        labels have few values each (see the module), so what was looked up is kept."""
+        key = parent, *labels
+        found = self._children.get(key)
+        if found is None:
+            found = self._children[key] = parent.labels(*labels)
+        return found
+
+    def value(self, name: str, **labels: str) -> float:
+        """One sample's value now, 0 where there is none yet: for status, tests and people."""
+        return self.registry.get_sample_value(name, labels) or 0.0
+
+    def exposition(self) -> bytes:
+        """All series in Prometheus' text format."""
+        return generate_latest(self.registry)

@@ -1,0 +1,1 @@
+"""Messages and requests between nodes, apart from consensus votes."""

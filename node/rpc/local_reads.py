@@ -1,0 +1,78 @@
+"""The RPC's methods about an institution's own records; as `methods`, whose table they are a part of."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final
+
+import msgspec
+
+from consilium.client.rpc import readings as values
+from consilium.client.rpc.local_access_log import RECORDS_MAX, OwnRequest
+from consilium.client.rpc.values import Hex16, Hex32, Hex64
+from consilium.contracts.kernel.purposes import PURPOSE_CHARS_MAX
+from consilium.ledger import codec
+from consilium.node.rpc.dispatch import Context, Method
+
+Time = Annotated[int, msgspec.Meta(ge=0, le=codec.UINT_MAX)]
+
+
+class OpenParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """`readings.open`."""
+
+    patient: Hex16
+    reader: Hex16
+    reader_key: Hex32
+    purpose: Annotated[str, msgspec.Meta(max_length=PURPOSE_CHARS_MAX)]
+    records: Annotated[list[Hex16], msgspec.Meta(min_length=1, max_length=RECORDS_MAX)]
+    read_ms: Time
+    ephemeral: Hex32
+    signature: Hex64
+
+
+class LinesParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """`readings.lines`."""
+
+    patient: Hex16
+    key: Hex32
+    asked_ms: Time
+    signature: Hex64
+    after: Time = 0
+
+
+async def open_(context: Context, params: OpenParams) -> Any:
+    asked = OwnRequest(
+        patient=bytes(params.patient),
+        reader=bytes(params.reader),
+        reader_key=bytes(params.reader_key),
+        purpose=params.purpose,
+        records=tuple(bytes(one) for one in params.records),
+        read_ms=params.read_ms,
+        ephemeral=bytes(params.ephemeral),
+        signature=bytes(params.signature),
+    )
+    return values.SealedKeysValue(await context.api.open_own(asked))
+
+
+async def lines(context: Context, params: LinesParams) -> Any:
+    institution, found = await context.api.own_readings(
+        bytes(params.patient), bytes(params.key), params.asked_ms, bytes(params.signature), params.after
+    )
+    return values.LinesValue(Hex16(institution), [codec.encode(one) for one in found])
+
+
+ROWS: Final = (
+    Method(
+        "readings.open",
+        "Open the institution's own records for a practitioner: the log first.",
+        OpenParams,
+        open_,
+        privileged=True,
+    ),
+    Method(
+        "readings.lines",
+        "Who read the institution's own records: for the patient.",
+        LinesParams,
+        lines,
+    ),
+)
+"""Rows of `methods.METHODS`."""

@@ -1,0 +1,68 @@
+"""The RPC's methods about sealed letters; as `methods`, whose table they are a part of."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import msgspec
+
+from consilium.client.rpc import letters as values
+from consilium.client.rpc.letters import Letter, LetterValue
+from consilium.client.rpc.values import Hex32
+from consilium.node.peers.messages import LetterRequest
+from consilium.node.rpc.dispatch import Context, Method
+
+
+class LeaveParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """`letters.leave`."""
+
+    request: values.LetterRequest
+    letter: Letter
+
+
+class FetchParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """`letters.fetch`."""
+
+    request: values.LetterRequest
+    reply_to: Hex32
+
+
+def _request(value: values.LetterRequest) -> LetterRequest:
+    return LetterRequest(
+        thing=bytes(value.thing),
+        digest=bytes(value.digest),
+        key=bytes(value.key),
+        time_ms=value.time_ms,
+        signature=bytes(value.signature),
+        asker=None if value.asker is None else bytes(value.asker),
+        answer=None if value.answer is None else bytes(value.answer),
+    )
+
+
+async def leave(context: Context, params: LeaveParams) -> Any:
+    await context.api.letters.leave(_request(params.request), params.letter)
+    return {}
+
+
+async def fetch(context: Context, params: FetchParams) -> Any:
+    found = await context.api.letters.fetch(_request(params.request), bytes(params.reply_to))
+    return LetterValue(found.sealed, found.tries_left)
+
+
+ROWS: Final = (
+    Method(
+        "letters.leave",
+        "Keep a sealed letter that a thing in state names.",
+        LeaveParams,
+        leave,
+        waits=True,
+    ),
+    Method(
+        "letters.fetch",
+        "A sealed letter, for whom the thing names as reader.",
+        FetchParams,
+        fetch,
+        waits=True,
+    ),
+)
+"""Rows of `methods.METHODS`."""

@@ -1,0 +1,35 @@
+"""The RPC's method about acts of people at home; as `methods`, whose table it is a part of."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final
+
+import msgspec
+
+from consilium.client.operations.identity.carrying import ACTS_MAX, CARRY, ActValue
+from consilium.client.rpc.answers import committed_value
+from consilium.client.rpc.values import Hex32
+from consilium.node.rpc.dispatch import Context, Method
+from consilium.node.services.relay.api import HomeAct
+
+
+class CarryParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """`acts.carry`."""
+
+    chain_id: Hex32
+    acts: Annotated[list[ActValue], msgspec.Meta(min_length=1, max_length=ACTS_MAX)]
+
+
+async def carry(context: Context, params: CarryParams) -> Any:
+    acts = [HomeAct(one.operation, bytes(one.key), one.body) for one in params.acts]
+    return committed_value(await context.api.carrying.carry(bytes(params.chain_id), acts))
+
+
+CARRYING: Final = Method(
+    CARRY,
+    "Hand in what people at home signed, in the institution's name.",
+    CarryParams,
+    carry,
+    waits=True,
+)
+"""A row of `methods.METHODS`."""

@@ -1,0 +1,61 @@
+"""The RPC's methods about rooms; as `methods`, whose table they are a part of."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import msgspec
+
+from consilium.client.rpc import rooms as values
+from consilium.client.rpc.rooms import RoomCall
+from consilium.client.rpc.values import Hex64
+from consilium.node.rpc.dispatch import Context, Method
+from consilium.node.services.signaling.api import Asked
+
+
+class SayParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """`rooms.say`."""
+
+    call: RoomCall
+    text: values.Text
+
+
+class HearParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """`rooms.hear`."""
+
+    call: RoomCall
+    after_ms: values.Time
+
+
+class RelaysParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """`rooms.relays`."""
+
+    call: RoomCall
+
+
+def _asked(context: Context, call: RoomCall) -> Asked:
+    signature, passed_on = bytes(call.signature), context.caller.passed_on
+    return Asked(bytes(call.thing), bytes(call.key), call.time_ms, signature, passed_on)
+
+
+async def say(context: Context, params: SayParams) -> Any:
+    return values.SayValue(await context.api.rooms.say(_asked(context, params.call), params.text))
+
+
+async def hear(context: Context, params: HearParams) -> Any:
+    found = await context.api.rooms.hear(_asked(context, params.call), params.after_ms)
+    texts = [values.SaidValue(one.time_ms, one.text, Hex64(one.signature)) for one in found.texts]
+    return values.HeardValue(texts, found.again_ms)
+
+
+async def relays(context: Context, params: RelaysParams) -> Any:
+    given = await context.api.rooms.relays(_asked(context, params.call))
+    return values.RelaysValue(list(given.urls), given.username, given.credential, given.until_ms, given.only)
+
+
+ROWS: Final = (
+    Method(values.SAY, "Keep a text for the other side of a thing.", SayParams, say),
+    Method(values.HEAR, "What the other side says.", HearParams, hear, waits=True),
+    Method(values.RELAYS, "TURN servers for the two sides of a thing.", RelaysParams, relays),
+)
+"""Rows of `methods.METHODS`."""

@@ -1,0 +1,242 @@
+"""The node's part in finding patients: a part of each tag, id or nothing, and a line of who asked, before any answer.
+
+    data/patients/key                 the deals that make the tag key (`key_file`)
+    data/patients/directory.sqlite    who can be found here, and who looked (`directory`)
+
+Whoever asks is a member of the network, or works for one, and stands in the newest state; the rates are the member's.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from consilium.client.crypto import tagging
+from consilium.client.crypto.release import Partial
+from consilium.client.crypto.sharing import Share
+from consilium.client.crypto.tag_keys import DEAL_BYTES_MAX, Deal, TagKey, combine, share_of
+from consilium.client.rpc.patients import SEALED_PATIENT_BYTES, Agreed, question_digest
+from consilium.client.wallet import Wallet
+from consilium.client.wallet.cards import CARD_TTL_MS, CLOCK_MS_MAX, read_card
+from consilium.contracts.people import identity
+from consilium.contracts.people.attestation import institution_of
+from consilium.contracts.records.tombstones import patient_erased
+from consilium.ledger import codec
+from consilium.ledger.crypto import verify
+from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
+from consilium.node.services.patient_index.api import Question
+from consilium.node.services.patient_index.directory import Directory, Line
+from consilium.node.services.patient_index.key_file import read_deals, write_deals
+from consilium.runtime.clock import NodeClock
+
+DIRECTORY_FILE: Final = "directory.sqlite"
+QUESTION_AGE_MS_MAX: Final = 5 * 60 * 1000
+"""Who asks and the node must agree on the time by so much."""
+CARDS_MAX: Final = 4_096
+
+
+class _Installed(NamedTuple):
+    deals: tuple[Deal, ...]
+    key: TagKey
+    share: Share | None
+
+
+class _Left(NamedTuple):
+    patient: bytes
+    card: str
+    not_after_ms: int
+    taken_by: bytes | None
+
+
+class PatientDesk:
+    """See the module; implements `FindingDesk`. Without a wallet the node is nobody's, and every method refuses.
+
+    `questions_per_day` is how many of a kind an institution may ask."""
+
+    def __init__(
+        self,
+        *,
+        folder: Path,
+        wallet: Wallet | None,
+        chain_id: bytes,
+        state: Callable[[], StateReader],
+        clock: NodeClock,
+        questions_per_day: int,
+    ) -> None:
+        self._folder = folder
+        self._directory = Directory(folder / DIRECTORY_FILE)
+        self._wallet = wallet
+        self._chain_id = chain_id
+        self._state = state
+        self._clock = clock
+        self._questions_per_day = questions_per_day
+        self._lock = threading.Lock()
+        self._installed: _Installed | None = None
+        self._cards: dict[bytes, _Left] = {}
+
+    async def key(self) -> list[bytes]:
+        """See `FindingDesk`."""
+        installed = await asyncio.to_thread(self._read_key)
+        return [] if installed is None else [codec.encode(deal) for deal in installed.deals]
+
+    async def install_key(self, deals: Sequence[bytes], replace: bool) -> None:
+        """See `FindingDesk`."""
+        decoded = [codec.decode(raw, Deal, DEAL_BYTES_MAX) for raw in deals]
+        await asyncio.to_thread(self._install, decoded, replace)
+
+    async def part(self, question: Question, key: bytes, point: bytes) -> Partial:
+        """See `FindingDesk`."""
+        return await asyncio.to_thread(self._part, question, key, point)
+
+    async def look(self, question: Question, locator: bytes) -> bytes | None:
+        """See `FindingDesk`."""
+        return await asyncio.to_thread(self._look, question, locator)
+
+    async def register(self, patient: bytes, locator: bytes, sealed: bytes, agreed: Agreed) -> None:
+        """See `FindingDesk`."""
+        await asyncio.to_thread(self._register, patient, locator, sealed, agreed)
+
+    async def forget(self, patient: bytes) -> int:
+        """See `FindingDesk`."""
+        self._own()
+        return await asyncio.to_thread(self._directory.forget, patient)
+
+    async def seen(self, question: Question) -> tuple[int, list[Line]]:
+        """See `FindingDesk`."""
+        self._require(question, "patients.seen", b"")
+        return await asyncio.to_thread(self._seen, question.asker)
+
+    async def withdraw(self, question: Question) -> int:
+        """See `FindingDesk`."""
+        self._require(question, "patients.withdraw", b"")
+        return await asyncio.to_thread(self._directory.forget, question.asker)
+
+    async def leave_card(self, place: bytes, card: str) -> None:
+        """See `FindingDesk`. A patient has one card here at a time."""
+        self._own()
+        read, state, now_ms = read_card(card), self._state(), self._clock()
+        known = identity.require(state, read.patient)
+        # For whom it is made only its reader can know: who else has it learns no more than the id.
+        if not now_ms < read.not_after_ms <= now_ms + CARD_TTL_MS + CLOCK_MS_MAX or known.kind != "patient":
+            raise Refused("patients.bad_card", "it is over, or holds for too long")
+        if not any(read.is_signed_by(key, self._chain_id, self._own().identity) for key in known.keys):
+            raise Refused("patients.bad_card", "no key of this patient signed it for this institution")
+        kept = {at: one for at, one in self._cards.items() if one.not_after_ms > now_ms}
+        self._cards = {at: one for at, one in kept.items() if one.patient != read.patient}
+        if len(self._cards) >= CARDS_MAX or place in self._cards:
+            raise Refused("patients.too_many_cards", f"{len(self._cards)} are kept")
+        self._cards[place] = _Left(read.patient, card, read.not_after_ms, None)
+
+    async def take_card(self, question: Question, place: bytes) -> str | None:
+        """See `FindingDesk`. The same question gets the same answer, for an answer may be lost."""
+        digest, _ = await asyncio.to_thread(self._ask, question, "patients.take", place)
+        found = self._cards.get(place)
+        if found is None or found.not_after_ms <= self._clock() or found.taken_by not in (None, digest):
+            return None
+        self._cards[place] = found._replace(taken_by=digest)
+        return found.card
+
+    def sweep(self) -> int:
+        """Forget erased patients, and lines that are too old. Returns how many patients. Blocks for the disk."""
+        if self._wallet is None or not (self._folder / DIRECTORY_FILE).exists():
+            return 0
+        state = self._state()
+        return self._directory.sweep(lambda patient: patient_erased(state, patient), self._clock())
+
+    # Inside; these block
+
+    def _own(self) -> Wallet:
+        if self._wallet is None:
+            raise Refused("patients.disabled")
+        return self._wallet
+
+    def _install(self, deals: Sequence[Deal], replace: bool) -> None:
+        wallet, state, now_ms = self._own(), self._state(), self._clock()
+        with self._lock:
+            key = combine(deals, lambda who, key: identity.key_standing(state, who, key, now_ms) is None)
+            if key.chain_id != self._chain_id:
+                raise Refused("patients.bad_deal", "they are for another network")
+            present = self._load()
+            is_other = present is not None and present.key.point != key.point
+            if is_other and not replace:
+                raise Refused("patients.other_key", "nobody who is registered here would be found any more")
+            share = share_of(deals, key, wallet.identity, wallet.encryption)
+            write_deals(self._folder, deals)
+            self._installed = _Installed(tuple(deals), key, share)
+            if is_other:
+                self._directory.clear()
+
+    def _read_key(self) -> _Installed | None:
+        with self._lock:
+            return self._load()
+
+    def _load(self) -> _Installed | None:
+        if self._installed is None and self._wallet is not None:
+            deals = read_deals(self._folder)
+            if not deals:
+                return None
+            # Who signed was asked when they came: signing keys are changed, and the deals stay.
+            key = combine(deals, lambda who, key: True)
+            share = share_of(deals, key, self._wallet.identity, self._wallet.encryption)
+            self._installed = _Installed(deals, key, share)
+        return self._installed
+
+    def _part(self, question: Question, key: bytes, point: bytes) -> Partial:
+        installed = self._read_key()
+        if installed is None or installed.share is None:
+            raise Refused("patients.no_share")
+        if installed.key.digest() != key:
+            raise Refused("patients.other_key", f"this node has {installed.key.digest().hex()[:16]}…")
+        self._ask(question, "patients.part", key + point)
+        return tagging.make_part(installed.share, installed.key, point)
+
+    def _look(self, question: Question, locator: bytes) -> bytes | None:
+        digest, _ = self._ask(question, "patients.look", locator)
+        found = self._directory.look(digest, locator)
+        if found is None or identity.standing(self._state(), found[0]) is not None:
+            return None
+        return None if patient_erased(self._state(), found[0]) else found[1]
+
+    def _register(self, patient: bytes, locator: bytes, sealed: bytes, agreed: Agreed) -> None:
+        wallet, state = self._own(), self._state()
+        known = identity.require(state, patient)
+        if known.kind != identity.PATIENT or known.sponsor != wallet.identity:
+            raise Refused("patients.not_enrolled_here", patient.hex())
+        if patient_erased(state, patient):
+            raise Refused("erasure.erased", patient.hex())
+        if len(sealed) != SEALED_PATIENT_BYTES:
+            raise Refused("codec.malformed", f"a sealed patient has {SEALED_PATIENT_BYTES} bytes")
+        self._directory.register(patient, locator, sealed, agreed, self._clock())
+
+    def _seen(self, patient: bytes) -> tuple[int, list[Line]]:
+        return self._directory.numbers(patient), self._directory.lines(patient)
+
+    def _ask(self, question: Question, method: str, payload: bytes) -> tuple[bytes, bytes]:
+        """Check and log a member's question. Returns its digest, and the institution that answers for it."""
+        digest = self._require(question, method, payload)
+        institution = institution_of(self._state(), question.asker)
+        if institution is None:
+            raise Refused("patients.not_a_member", question.asker.hex())
+        self._directory.note(
+            digest, method, institution, question.asker, self._clock(), self._questions_per_day
+        )
+        return digest, institution
+
+    def _require(self, question: Question, method: str, payload: bytes) -> bytes:
+        """That who is named asks this, here and now."""
+        wallet, state, now_ms = self._own(), self._state(), self._clock()
+        if self._clock.apart_ms(question.time_ms) > QUESTION_AGE_MS_MAX:
+            raise Refused("patients.stale_question", f"asked at {question.time_ms} ms; it is {now_ms} ms")
+        problem = identity.key_standing(state, question.asker, question.key, now_ms)
+        if problem is not None:
+            raise Refused(problem, question.asker.hex())
+        digest = question_digest(
+            self._chain_id, wallet.identity, method, question.asker, question.key, question.time_ms, payload
+        )
+        if not verify(question.key, digest, question.signature):
+            raise Refused("patients.bad_signature", question.asker.hex())
+        return digest

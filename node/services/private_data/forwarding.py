@@ -1,0 +1,134 @@
+"""Nodes pass letters on, so that a program needs no other node than its own.
+
+A letter that is left at a node goes to one more, a validator where there is one: it outlives a disk. Whoever lacks a
+letter asks its peers, and then one validator to ask its own: a pharmacy and a clinic may both be observers, which know
+validators alone. What travels is the client's own signed request, which each node checks for itself, and an answer that
+only the client can open: no node has to trust another.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from typing import Final
+
+from consilium.client.custody.quorum_request import Gathering
+from consilium.ledger.errors import Refused
+from consilium.node.peers.messages import Kind, LetterAnswer, LetterAsk, LetterRequest
+from consilium.node.peers.port import Peers
+from consilium.node.peers.requests import UNSENT, PeerQuestions
+from consilium.node.services.private_data.api import Given, LetterDesk
+
+KINDS: Final = (Kind.LETTER_ASK, Kind.LETTER_ANSWER)
+PASSES_ON: Final = "letters"
+"""The word by which a node tells its peers that it knows these messages, among what else it tells about itself."""
+ANSWER_S: Final = 6.0
+"""So long a peer has to answer: it may wait for a block first."""
+HEAD_START_S: Final = 1.0
+"""A letter goes to the next peer if one has not taken it by then."""
+TRIED_MAX: Final = 3
+"""Peers that are offered a letter, where none takes it."""
+ANSWERED_AT_ONCE: Final = 128
+ASKED_AT_ONCE: Final = 32
+"""By one peer."""
+ELSEWHERE: Final = frozenset({"letters.not_here", "vault.damaged", "vault.unavailable"})
+"""Why a letter is not to be had here, and may be from others."""
+_KEPT: Final = b""
+_TRIES_BYTES: Final = 1
+"""So long is an answer that says how many tries are left."""
+
+
+class LetterPost:
+    """Implements `LetterDesk` on the node's `own` one and on its peers. `about` tells what a peer said of itself,
+    `validators` who they are."""
+
+    def __init__(
+        self,
+        own: LetterDesk,
+        peers: Peers,
+        about: Callable[[bytes], str],
+        validators: Callable[[], Collection[bytes]],
+    ) -> None:
+        self._own = own
+        self._peers = peers
+        self._about = about
+        self._validators = validators
+        self._questions = PeerQuestions(
+            LetterAsk, LetterAnswer, peers, self._said, at_once=ANSWERED_AT_ONCE, of_peer=ASKED_AT_ONCE
+        )
+
+    async def leave(self, request: LetterRequest, letter: bytes) -> None:
+        """See `LetterDesk`. One more node has it on return, unless none takes it."""
+        await self._own.leave(request, letter)
+        ask = LetterAsk(UNSENT, request, letter=letter)
+        # Another order for each letter, so that all peers get their part of them.
+        near = sorted(
+            self._near(), key=lambda peer: [a ^ b for a, b in zip(peer, request.digest, strict=True)]
+        )
+        validators = self._validators()
+        near.sort(key=lambda peer: peer not in validators)
+        await self._first(near[:TRIED_MAX], ask, HEAD_START_S)
+
+    async def fetch(self, request: LetterRequest, reply_to: bytes) -> Given:
+        """See `LetterDesk`."""
+        return await self._fetch(request, reply_to, far=True)
+
+    async def run(self) -> None:
+        """Answer peers, until cancelled."""
+        await self._questions.run()
+
+    def handle(self, peer: bytes, kind: int, body: bytes) -> None:
+        """A message of one of KINDS. Raises Refused where it is malformed."""
+        self._questions.handle(peer, kind, body)
+
+    # Inside
+
+    def _near(self) -> list[bytes]:
+        return sorted(peer for peer in self._peers.connected() if PASSES_ON in self._about(peer).split())
+
+    async def _fetch(
+        self, request: LetterRequest, reply_to: bytes, *, far: bool, besides: bytes | None = None
+    ) -> Given:
+        """From here, or from peers; with `far`, from theirs too."""
+        try:
+            return await self._own.fetch(request, reply_to)
+        except Refused as refusal:
+            if refusal.code not in ELSEWHERE:
+                raise
+            near = [peer for peer in self._near() if peer != besides]
+            found = await self._first(near, LetterAsk(UNSENT, request, reply_to=reply_to))
+            if found is None and far:
+                validators = [peer for peer in near if peer in self._validators()]
+                found = await self._first(
+                    validators[:1], LetterAsk(UNSENT, request, reply_to=reply_to, far=True)
+                )
+            if found is None:
+                raise
+            return Given(None, found[0]) if len(found) == _TRIES_BYTES else Given(found)
+
+    async def _first(self, peers: Sequence[bytes], ask: LetterAsk, head_start_s: float = 0) -> bytes | None:
+        """What the first says that has it, else whatever one says; each is asked so long after the one before."""
+        left, wrong = list(peers), None
+        within_s = 2 * ANSWER_S if ask.far else ANSWER_S
+        async with Gathering[bytes, bytes | None]() as asking:
+            while left or asking.waiting:
+                if left:
+                    asking.ask(left[0], self._questions.put(left.pop(0), ask, within_s))
+                answer = await asking.next(head_start_s if left else None)
+                said = None if answer is None else answer[1]
+                if isinstance(said, bytes) and len(said) != _TRIES_BYTES:
+                    return said
+                if isinstance(said, bytes):
+                    wrong = max(wrong or said, said)
+        return wrong
+
+    async def _said(self, peer: bytes, ask: LetterAsk) -> bytes | None:
+        if ask.letter is not None:
+            await self._own.leave(ask.request, ask.letter)
+            return _KEPT
+        if ask.reply_to is None:
+            return None
+        if ask.far:
+            given = await self._fetch(ask.request, ask.reply_to, far=False, besides=peer)
+        else:
+            given = await self._own.fetch(ask.request, ask.reply_to)
+        return bytes([given.tries_left or 0]) if given.sealed is None else given.sealed

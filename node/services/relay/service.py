@@ -1,0 +1,224 @@
+"""Hands in what people at home signed, as transactions of the institution that runs this node.
+
+Whoever has no identity signs with a key of its own (`contracts.people.carried`), and no hospital's program stands
+beside them. So the node does what such a program would: it looks whether the acts are what their keys signed, and of
+operations that are meant for this; it has the ledger's own rules try them, since a refused transaction stands in the
+chain for good; and it hands them in.
+
+The same acts make the same transaction for some minutes, at every node of the institution that has this wallet: so the
+ledger counts it once, however often somebody asks, and nothing is kept for that on disk. Where the ledger refuses acts
+because they stand already, the node finds the transaction in which they do, and answers with that.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final, Protocol
+
+from consilium.client.operations.identity.carried import Carried, require_signed
+from consilium.client.rpc import Committed
+from consilium.client.wallet import Wallet
+from consilium.config.sections import CarryingSection
+from consilium.contracts.people.carried import CarriedAct
+from consilium.contracts.registry import Registry
+from consilium.ledger import codec
+from consilium.ledger.crypto import Tag
+from consilium.ledger.errors import Refused, refused_by_others
+from consilium.ledger.execution import LEAF_BYTES_MAX, OK, ReceiptLeaf
+from consilium.ledger.transaction import (
+    OPERATION_BODY_BYTES_MAX,
+    TRANSACTION_VERSION,
+    Operation,
+    Transaction,
+    Verified,
+    sign_transaction,
+    transaction_id,
+)
+from consilium.node.consensus.executor import Executor
+from consilium.node.mempool.submitter import Entrance
+from consilium.node.services.relay.allowance import Allowance, Later
+from consilium.node.services.relay.api import HomeAct
+from consilium.runtime.threads import Bulkhead
+
+SPAN_MS: Final = 4 * 60 * 1000
+"""The same acts make the same transaction for so long. It is valid for one to two spans: less than ten minutes."""
+AHEAD_MS_MAX: Final = 2 * 60 * 1000
+"""A chain that was idle is behind the clock; what is further ahead of it than ten minutes it does not take."""
+SPANS_BACK_MAX: Final = 360
+"""A day: so long ago acts may have been handed in that are found again."""
+ANSWER_S: Final = 15.0
+"""Less than another node waits that passes a call on. Whoever asks again goes on waiting for the same transaction."""
+UNDECIDED_MAX: Final = 4_096
+NONCE_BYTES: Final = 16
+CARRYING: Final = "carrying"
+"""The threads in which signatures and rules are tried."""
+
+_REQUEST: Final = Tag("consilium/carrying/1")
+
+
+class Ledger(Entrance, Protocol):
+    """Takes transactions in, and knows what became of them."""
+
+    async def transaction(self, transaction: bytes) -> Committed: ...
+
+
+class CarryingDesk:
+    """See the module. Without a wallet nothing is handed in. `rules` are those in force."""
+
+    def __init__(
+        self,
+        section: CarryingSection,
+        *,
+        wallet: Wallet | None,
+        executor: Executor,
+        rules: Callable[[], Registry],
+        ledger: Ledger,
+        clock_ms: Callable[[], int],
+    ) -> None:
+        self._wallet = wallet if section.hands_in else None
+        self._why_off = "its operator switched that off" if wallet is not None else "it has no wallet"
+        self._executor = executor
+        self._rules = rules
+        self._ledger = ledger
+        self._clock_ms = clock_ms
+        self._by_key = Allowance(section.key_acts_per_minute)
+        self._in_all = Allowance(section.acts_per_minute)
+        self._searches = Allowance(section.acts_per_minute)
+        """For earlier transactions: one costs ten times as much as a try, and anybody can make up keys and acts."""
+        self._threads = Bulkhead(CARRYING, "rpc.busy")
+        self._undecided: OrderedDict[bytes, Verified[Transaction]] = OrderedDict()
+        """By the name of what was asked: handed in, and nobody was told yet what became of it."""
+
+    async def carry(self, chain_id: bytes, acts: Sequence[HomeAct]) -> Committed:
+        """See `api.CarryingDesk`."""
+        if self._wallet is None:
+            raise Refused("carrying.off", self._why_off)
+        if chain_id != self._executor.store.chain_id:
+            raise Refused("genesis.wrong_network", f"they were signed for {chain_id.hex()}")
+        await self._threads.run(self._require_good, acts)
+        for key in sorted({one.key for one in acts}):
+            self._by_key.take(key, sum(one.key == key for one in acts))
+        name = bytes(_REQUEST.digest(codec.encode([tuple(one) for one in acts])))[:NONCE_BYTES]
+        operations = [Operation(one.operation, one.body) for one in acts]
+        signed = self._undecided.get(name)
+        if signed is None or signed.value.valid_until <= self._executor.store.tip.time_ms:
+            signed = self._signed(self._wallet, name, operations)
+            refusal = await self._threads.run(self._rehearsed, signed)
+            if refusal is not None:
+                return await self._standing(self._wallet, name, operations, refusal)
+            self._in_all.take(b"", len(acts))
+        decided = await self._decided(name, signed)
+        if decided.leaf.code == OK:
+            return decided
+        refusal = _refusal(signed.value, decided.leaf, decided.detail)
+        return await self._standing(self._wallet, name, operations, refusal)
+
+    async def _decided(self, name: bytes, signed: Verified[Transaction]) -> Committed:
+        """What became of it. Where that is not known in time, the next who asks waits for the same transaction."""
+        (answer,) = await self._ledger.submit([signed.raw])
+        if answer.code not in (None, "transaction.duplicate"):
+            self._undecided.pop(name, None)
+            if answer.retry_after_ms is not None:
+                raise Later(answer.code or "", answer.detail, answer.retry_after_ms)
+            raise Refused(answer.code or "", answer.detail)
+        self._undecided[name] = signed
+        if len(self._undecided) > UNDECIDED_MAX:
+            self._undecided.popitem(last=False)
+        try:
+            decided = await self._ledger.wait(signed.id, ANSWER_S, certified=True)
+        except Refused as refusal:
+            if refusal.code == "transaction.expired":
+                self._undecided.pop(name, None)
+            raise
+        self._undecided.pop(name, None)
+        return decided
+
+    async def _standing(
+        self, wallet: Wallet, name: bytes, operations: list[Operation], refusal: Refused
+    ) -> Committed:
+        """The transaction in which these very acts stand already. Raises the refusal where there is none, or where a
+        minute's searches are used up."""
+        try:
+            self._searches.take(b"", 1)
+        except Later:
+            raise refusal from None
+        for one in await self._threads.run(self._earlier, wallet, name, operations):
+            found = await self._ledger.transaction(one)
+            if found.leaf.code == OK:
+                return found
+        raise refusal
+
+    # These block.
+
+    def _require_good(self, acts: Sequence[HomeAct]) -> None:
+        """That each is an act from home, whose key signed it for this institution, and that holds."""
+        rules, chain_id = self._rules(), self._executor.store.chain_id
+        now_ms = self._now_ms()
+        for one in acts:
+            spec = rules.operations.get(one.operation)
+            if spec is None:
+                raise Refused("transaction.unknown_operation", one.operation)
+            if not spec.from_home:
+                raise Refused("carrying.not_from_home", one.operation)
+            body = codec.decode(one.body, spec.body, OPERATION_BODY_BYTES_MAX)
+            act = getattr(body, "act", None)
+            if not isinstance(act, CarriedAct):
+                raise Refused("carried.bad_signature", f"{one.operation}: nobody signed it")
+            if self._wallet is not None and act.carrier not in (None, self._wallet.identity):
+                raise Refused("carried.other_carrier", f"{one.operation}: it names another institution")
+            if now_ms >= act.not_after:
+                raise Refused("carried.over", f"{one.operation}: it ended at {act.not_after} ms")
+            require_signed(Carried(chain_id, one.operation, one.key, body))
+
+    def _rehearsed(self, signed: Verified[Transaction]) -> Refused | None:
+        """Why the ledger would refuse it, if it would."""
+        outcome = self._executor.rehearse(signed, self._now_ms())
+        if not outcome.leaves:
+            return Refused(outcome.skipped[0][1])
+        leaf = codec.decode(outcome.leaves[0], ReceiptLeaf, LEAF_BYTES_MAX)
+        detail = outcome.refusals[0][1].detail if outcome.refusals else ""
+        return None if leaf.code == OK else _refusal(signed.value, leaf, detail)
+
+    def _earlier(self, wallet: Wallet, name: bytes, operations: list[Operation]) -> list[bytes]:
+        """Ids under which these acts are in the chain, newest first."""
+        store = self._executor.store
+        return [one for one in self._ids(wallet, name, operations) if store.place_of(one) is not None]
+
+    def _ids(self, wallet: Wallet, name: bytes, operations: list[Operation]) -> Iterator[bytes]:
+        """What the transaction of these acts is called, by when it was made; first as by a clock that is ahead."""
+        chain_id, who, key = self._executor.store.chain_id, wallet.identity, wallet.signing.public
+        newest_ms = self._valid_until() + SPAN_MS
+        for back in range(SPANS_BACK_MAX):
+            until = newest_ms - back * SPAN_MS
+            yield transaction_id(
+                Transaction(TRANSACTION_VERSION, chain_id, who, key, name, until, operations, bytes(64))
+            )
+
+    # Inside
+
+    def _signed(self, wallet: Wallet, name: bytes, operations: list[Operation]) -> Verified[Transaction]:
+        """The same for the same acts, for as long as `_valid_until` is."""
+        return sign_transaction(
+            wallet.signing,
+            chain_id=self._executor.store.chain_id,
+            sender=wallet.identity,
+            nonce=name,
+            valid_until=self._valid_until(),
+            operations=operations,
+        )
+
+    def _valid_until(self) -> int:
+        tip_ms = self._executor.store.tip.time_ms
+        return (min(self._now_ms(), tip_ms + AHEAD_MS_MAX) // SPAN_MS + 2) * SPAN_MS
+
+    def _now_ms(self) -> int:
+        """What the next block's time will be, or a little later."""
+        return max(self._clock_ms(), self._executor.store.tip.time_ms)
+
+
+def _refusal(transaction: Transaction, leaf: ReceiptLeaf, detail: str) -> Refused:
+    """With the ledger's own code, and which of the acts it is about."""
+    said = refused_by_others(leaf.code, detail)
+    name = "them" if leaf.failed is None else transaction.operations[leaf.failed].name
+    return Refused(said.code, f"the ledger refuses {name}: {said.words}", said.entry)

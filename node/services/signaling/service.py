@@ -1,0 +1,213 @@
+"""Keeps rooms: short texts that the two sides of a thing in state leave for each other (`contracts.kernel.rooms`).
+
+All of it is in memory, and gone with the node: whoever hears nothing says it again. A call is signed by a side's key,
+and the thing in state says whose these are, and when the room is open. That signature covers the text, and goes with it
+to the other side: the node knows that somebody talks, and can lose what they say, but not change it.
+
+A side has a few texts, and the oldest make room for new ones. Rooms that are over, or that nobody has entered for a
+while, make room for others.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from consilium.client.rpc.rooms import HEAR, RELAYS, SAY, TIME_BYTES, call_digest
+from consilium.contracts.kernel.rooms import Room, RoomKind
+from consilium.ledger.crypto import verify
+from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
+from consilium.node.services.signaling.api import Asked, Heard, Relays, Said
+from consilium.node.services.signaling.relays import RelayServers
+from consilium.runtime.clock import NodeClock
+from consilium.runtime.threads import Bulkhead
+
+CLOCK_MS_MAX: Final = 60_000
+"""A call can be repeated for so long, by whoever saw it. Clients go by the network's time."""
+WAIT_S: Final = 20.0
+"""So long somebody listens in one call."""
+TEXTS_MAX: Final = 64
+TEXTS_BYTES_MAX: Final = 40 * 1024
+"""Of each side, in a room."""
+LISTENERS_MAX: Final = 4
+"""Of each side: a page that was closed listens on for a while."""
+AGAIN_MS: Final = 1_500
+"""Whoever cannot wait here asks again after so long."""
+LIVELY_AGAIN_MS: Final = 250
+LIVELY_S: Final = 20.0
+"""The same while the two are about to connect: somebody said something within so many seconds."""
+IDLE_S: Final = 600.0
+"""A room that nobody entered for so long makes room for another."""
+ROOMS: Final = "rooms"
+"""The threads that look into state for them."""
+
+
+@dataclass(slots=True)
+class _Side:
+    """What one side said, and who of it listens, by the events that end their waiting."""
+
+    texts: deque[Said] = field(default_factory=deque)
+    size: int = 0
+    listeners: deque[asyncio.Event] = field(default_factory=deque)
+
+    def add(self, said: Said) -> None:
+        self.texts.append(said)
+        self.size += len(said.text)
+        while len(self.texts) > TEXTS_MAX or self.size > TEXTS_BYTES_MAX:
+            self.size -= len(self.texts.popleft().text)
+
+    def after(self, time_ms: int) -> list[Said]:
+        return [one for one in self.texts if one.time_ms > time_ms]
+
+    def wake(self) -> None:
+        for one in self.listeners:
+            one.set()
+
+
+@dataclass(slots=True)
+class _Open:
+    """A room in memory. `entered_s` is when somebody was here last, `said_s` when somebody said something."""
+
+    until_ms: int
+    entered_s: float
+    said_s: float = -LIVELY_S
+    sides: tuple[_Side, _Side] = field(default_factory=lambda: (_Side(), _Side()))
+
+    @property
+    def is_empty(self) -> bool:
+        return not any(side.listeners for side in self.sides)
+
+
+class RoomDesk:
+    """See the module. `own` is the institution that runs this node, `is_first` says whether this one of its nodes has
+    its rooms, and `kinds` are those that contracts name."""
+
+    def __init__(
+        self,
+        *,
+        own: bytes | None,
+        is_first: Callable[[], bool],
+        chain_id: bytes,
+        state: Callable[[], StateReader],
+        kinds: Callable[[], Sequence[RoomKind]],
+        clock: NodeClock,
+        relays: RelayServers,
+        rooms_max: int,
+    ) -> None:
+        self._own = own
+        self._is_first = is_first
+        self._chain_id = chain_id
+        self._state = state
+        self._kinds = kinds
+        self._clock = clock
+        self._relays = relays
+        self._rooms_max = rooms_max
+        self._rooms: dict[bytes, _Open] = {}
+        self._threads = Bulkhead(ROOMS, "rpc.busy")
+
+    async def say(self, asked: Asked, text: bytes) -> int | None:
+        """See `api.RoomDesk`."""
+        room, side = await self._threads.run(self._entered, asked, SAY, text)
+        here = self._open(asked.thing, room)
+        own, said = here.sides[side], Said(asked.time_ms, text, asked.signature)
+        if said in own.texts:
+            return None
+        if own.texts and said.time_ms <= own.texts[-1].time_ms:
+            return own.texts[-1].time_ms
+        own.add(said)
+        here.said_s = here.entered_s
+        here.sides[1 - side].wake()
+        return None
+
+    async def hear(self, asked: Asked, after_ms: int) -> Heard:
+        """See `api.RoomDesk`."""
+        payload = after_ms.to_bytes(TIME_BYTES, "big")
+        room, side = await self._threads.run(self._entered, asked, HEAR, payload)
+        here = self._open(asked.thing, room)
+        own, other = here.sides[side], here.sides[1 - side]
+        # Another node keeps a place for a call that it passes on: nobody waits there.
+        is_through = not asked.passed_on and not other.after(after_ms) and await _waited(own.listeners)
+        found = other.after(after_ms)
+        if found or is_through:
+            return Heard(found, 0)
+        is_lively = asyncio.get_running_loop().time() - here.said_s < LIVELY_S
+        return Heard([], LIVELY_AGAIN_MS if is_lively else AGAIN_MS)
+
+    async def relays(self, asked: Asked) -> Relays:
+        """See `api.RoomDesk`."""
+        room, _ = await self._threads.run(self._entered, asked, RELAYS, b"")
+        return await self._threads.run(self._relays.given, self._clock(), room.until_ms)
+
+    def _open(self, thing: bytes, room: Room) -> _Open:
+        """The room in memory, where there is place for it. Raises Refused `rooms.full`."""
+        now_s = asyncio.get_running_loop().time()
+        here = self._rooms.get(thing)
+        if here is None:
+            if len(self._rooms) >= self._rooms_max:
+                self._clear(now_s)
+            if len(self._rooms) >= self._rooms_max:
+                raise Refused("rooms.full", f"{self._rooms_max} rooms are in use")
+            here = self._rooms[thing] = _Open(room.until_ms, now_s)
+        here.until_ms, here.entered_s = room.until_ms, now_s
+        return here
+
+    def _clear(self, now_s: float) -> None:
+        now_ms = self._clock()
+        over = [
+            thing
+            for thing, one in self._rooms.items()
+            if one.is_empty and (one.until_ms <= now_ms or one.entered_s + IDLE_S <= now_s)
+        ]
+        for thing in over:
+            del self._rooms[thing]
+
+    def _entered(self, asked: Asked, method: str, payload: bytes) -> tuple[Room, int]:
+        """The room, and which side asks. Reads state, and blocks."""
+        now_ms = self._clock()
+        if self._clock.apart_ms(asked.time_ms) > CLOCK_MS_MAX:
+            raise Refused("rooms.wrong_time", f"said at {asked.time_ms} ms; it is {now_ms} ms")
+        signed = call_digest(self._chain_id, method, asked.thing, asked.key, asked.time_ms, payload)
+        if not verify(asked.key, signed, asked.signature):
+            raise Refused("rooms.bad_signature", asked.key.hex())
+        room = self._room(asked.thing)
+        if room is None:
+            raise Refused("rooms.unknown", asked.thing.hex())
+        side = room.side(asked.key)
+        if side is None:
+            raise Refused("rooms.not_yours", asked.key.hex())
+        if room.keeper is not None and not (
+            room.keeper == self._own and (asked.passed_on or self._is_first())
+        ):
+            raise Refused("rooms.elsewhere", f"it is at institution {room.keeper.hex()}")
+        if not room.is_open(now_ms):
+            raise Refused("rooms.closed", f"it is open from {room.opens_ms} to {room.until_ms} ms")
+        return room, side
+
+    def _room(self, thing: bytes) -> Room | None:
+        state = self._state()
+        for kind in self._kinds():
+            prefix = kind.slot.prefix
+            if thing.startswith(prefix) and (room := kind.find(state, thing[len(prefix) :])) is not None:
+                return room
+        return None
+
+
+async def _waited(listeners: deque[asyncio.Event]) -> bool:
+    """Whether nobody woke this listener for as long as one waits."""
+    if len(listeners) >= LISTENERS_MAX:
+        listeners.popleft().set()  # whoever came first has most likely gone
+    listener = asyncio.Event()
+    listeners.append(listener)
+    try:
+        async with asyncio.timeout(WAIT_S):
+            await listener.wait()
+    except TimeoutError:
+        return True
+    finally:
+        if listener in listeners:
+            listeners.remove(listener)
+    return False

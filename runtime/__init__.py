@@ -1,0 +1,1 @@
+"""Process-level building blocks: files, locks, clocks, threads, signals, logging and listeners."""

@@ -1,0 +1,1 @@
+"""Structured logging: set-up, console format, the writer thread and throttling."""

@@ -1,0 +1,1 @@
+"""TCP and HTTP listeners: ports, certificates and connection limits."""

@@ -1,0 +1,323 @@
+"""Envelopes (sealed records) by digest: durable when a call returns, checked on the way in and on the way out.
+
+Small ones are kept as one row. Large ones, an imaging study of hundreds of megabytes, come and go as streams: their
+pieces are written under an id of their own, and become an envelope with the one synced row that names them, once the
+digest of all of them is right. So a stream that breaks leaves nothing that is ever served, and a bad copy cannot
+damage a good one.
+
+An erased envelope leaves a tombstone, and its digest is refused for ever: an old backup or a returning holder cannot
+bring it back. What an envelope is, and how its digest is made, is the client's affair; the vault is given the
+function.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final
+
+from consilium.ledger.crypto import Hasher
+from consilium.ledger.errors import Refused, StoreFailed
+from consilium.runtime.clock import wall_ms
+from consilium.storage import schema
+from consilium.storage.kv import KeyValue, Write
+from consilium.storage.scrubbing import scrub
+from consilium.storage.vault.port import (
+    ENVELOPE_BYTES_MAX,
+    LIST_DIGESTS_MAX,
+    PIECE_BYTES,
+    EnvelopeStore,
+    Incoming,
+    Totals,
+    checked_envelopes,
+)
+from consilium.storage.vault.rows import Row, row_in, totals_row, totals_write
+from consilium.storage.vault.streams import Receiving, Resumed
+
+__all__ = ["EnvelopeStore", "Incoming", "Totals", "Vault"]
+
+_STREAM_ID_BYTES: Final = 8
+RESUMED_WITHIN_MS: Final = 24 * 3_600 * 1_000
+"""So long what was left half-way is kept for its sender."""
+
+
+class _Whole:
+    """A digest function that wants everything at once, as a Hasher: for small things only."""
+
+    def __init__(self, digest_of: Callable[[bytes], bytes]) -> None:
+        self._digest_of = digest_of
+        self._pieces: list[bytes] = []
+
+    def update(self, piece: bytes, /) -> None:
+        self._pieces.append(piece)
+
+    def digest(self) -> bytes:
+        return self._digest_of(b"".join(self._pieces))
+
+
+class Vault:
+    """Envelopes in a key-value store of their own.
+
+    `digest_of` makes the digest of a whole envelope, `hasher` begins the same digest of one that comes in pieces.
+    """
+
+    def __init__(
+        self,
+        store: KeyValue,
+        digest_of: Callable[[bytes], bytes],
+        *,
+        create: bool = False,
+        hasher: Callable[[], Hasher] | None = None,
+        clock_ms: Callable[[], int] = wall_ms,
+    ) -> None:
+        """Raises Refused `store.newer_format`, `store.older_format`, `store.corrupt`."""
+        self._store = store
+        self._digest_of = digest_of
+        self.hasher: Callable[[], Hasher] = hasher or (lambda: _Whole(digest_of))
+        self._clock_ms = clock_ms
+        self._lock = threading.Lock()
+        if create:
+            store.write([(schema.FORMAT, schema.format_bytes(schema.VAULT_FORMAT))], sync=True)
+        schema.check_format(store, schema.VAULT_FORMAT)
+        self._totals = totals_row(store)
+        self._writing: set[bytes] = set()
+        """Streams that somebody goes on with."""
+        for key, sender in list(store.iterate(schema.RECEIVING)):  # what a crash interrupted
+            if not self._may_go_on(sender):
+                self.abandon(key[1:])
+
+    @property
+    def remote(self) -> bool:
+        return False
+
+    @property
+    def problem(self) -> str:
+        return ""
+
+    def interrupt(self) -> None:
+        """Nothing here waits for anybody else."""
+
+    def put_many(self, envelopes: Sequence[tuple[bytes, bytes]]) -> None:
+        given = checked_envelopes(envelopes, self._digest_of)
+        with self._lock:
+            if any(self.erased(digest) for digest in given):
+                raise Refused("vault.deleted")
+            writes: list[Write] = []
+            count = size = 0
+            for digest, envelope in given.items():
+                # What is here already may be damaged: whoever puts it again repairs it.
+                writes.append((schema.ENVELOPE + digest, envelope))
+                before = self._row(digest)
+                if before is None:
+                    count, size = count + 1, size + len(envelope)
+                if before is None or before.stream:
+                    row = Row(len(envelope), self._clock_ms(), b"")
+                    writes.append((schema.ENVELOPE_SIZE + digest, row.encode()))
+                    writes += before.without_pieces() if before is not None else []
+            self._write(writes, count, size)
+
+    def receive(self, digest: bytes) -> Incoming:
+        if self.erased(digest):
+            raise Refused("vault.deleted")
+        stream = os.urandom(_STREAM_ID_BYTES)
+        self._store.write([(schema.RECEIVING + stream, b"")], sync=False)
+        return Receiving(self, self._store, digest, stream)
+
+    def resume(self, digest: bytes) -> Incoming:
+        if self.erased(digest):
+            raise Refused("vault.deleted")
+        with self._lock:
+            for key, sender in list(self._store.iterate(schema.RECEIVING)):
+                if sender and key[1:] not in self._writing and not self._may_go_on(sender):
+                    self.abandon(key[1:])
+            stream = self._left_of(digest)
+            if stream is None:
+                stream = os.urandom(_STREAM_ID_BYTES)
+                sender = digest + self._clock_ms().to_bytes(8, "big")
+                self._store.write([(schema.RECEIVING + stream, sender)], sync=False)
+            self._writing.add(stream)
+        return Resumed(self, self._store, digest, stream)
+
+    def received(self, digest: bytes) -> int:
+        stream = self._left_of(digest)
+        if stream is None:
+            return 0
+        # Pieces lie without a gap, so the first that is missing is found by halves.
+        least, most = 0, 1
+        while self._has_piece(stream, most - 1):
+            least, most = most, 2 * most
+        while most - least > 1:
+            middle = (least + most) // 2
+            least, most = (middle, most) if self._has_piece(stream, middle - 1) else (least, middle)
+        return least * PIECE_BYTES
+
+    def get(self, digest: bytes) -> bytes | None:
+        row = self._row(digest)
+        if row is not None and row.stream:
+            if row.size > ENVELOPE_BYTES_MAX:
+                raise Refused("vault.oversized", f"{row.size} bytes: read it as a stream")
+            return b"".join(self._pieces(digest, row))
+        envelope = self._bytes(schema.ENVELOPE + digest, digest)
+        if envelope is not None and self._digest_of(envelope) != digest:
+            raise Refused("vault.damaged", f"the envelope {digest.hex()[:16]} was altered on this disk")
+        return envelope
+
+    def read(self, digest: bytes) -> Iterator[bytes] | None:
+        row = self._row(digest)
+        if row is None:
+            return None
+        if row.stream:
+            return self._pieces(digest, row)
+        envelope = self.get(digest)
+        return None if envelope is None else iter((envelope,))
+
+    def piece(self, digest: bytes, number: int) -> bytes | None:
+        row = self._row(digest)
+        if row is None or number * PIECE_BYTES >= row.size:
+            return None
+        if row.stream:
+            return self._bytes(schema.piece_key(row.stream, number), digest)
+        envelope = self._bytes(schema.ENVELOPE + digest, digest) or b""
+        return envelope[number * PIECE_BYTES : (number + 1) * PIECE_BYTES] or None
+
+    def size(self, digest: bytes) -> int | None:
+        row = self._row(digest)
+        return None if row is None else row.size
+
+    def has(self, digest: bytes) -> bool:
+        return self._store.get(schema.ENVELOPE_SIZE + digest) is not None
+
+    def came_ms(self, digest: bytes) -> int | None:
+        row = self._row(digest)
+        return None if row is None else row.came_ms
+
+    def erase(self, digests: Sequence[bytes]) -> int:
+        return self._delete(digests, tombstones=True)
+
+    def forget(self, digests: Sequence[bytes]) -> int:
+        return self._delete(digests, tombstones=False)
+
+    def scrub(self) -> bool:
+        return scrub(self._store, (schema.ENVELOPE, schema.PIECE))
+
+    def erased(self, digest: bytes) -> bool:
+        return self._store.get(schema.TOMBSTONE + digest) is not None
+
+    def digests(self, after: bytes = b"", limit: int = LIST_DIGESTS_MAX) -> list[tuple[bytes, int]]:
+        start = schema.ENVELOPE_SIZE + after + (b"\x00" if after else b"")
+        rows = self._store.iterate(schema.ENVELOPE_SIZE, start=start, limit=min(limit, LIST_DIGESTS_MAX))
+        return [(key[1:], int.from_bytes(row[:8], "big")) for key, row in rows]
+
+    def totals(self) -> Totals:
+        return self._totals
+
+    def close(self) -> None:
+        """Close the store."""
+        self._store.close()
+
+    # ---- streams
+
+    def adopt(self, digest: bytes, stream: bytes, size: int) -> None:
+        """Make the pieces of a stream an envelope, in place of an earlier copy. `Receiving` has checked them."""
+        with self._lock:
+            if self.erased(digest):
+                raise Refused("vault.deleted")
+            before = self._row(digest)
+            writes: list[Write] = [
+                (schema.RECEIVING + stream, None),
+                (schema.ENVELOPE + digest, None),
+                (schema.ENVELOPE_SIZE + digest, Row(size, self._clock_ms(), stream).encode()),
+                *(before.without_pieces() if before is not None else []),
+                *([(schema.DELETED + schema.ENVELOPE + digest, b"")] if before is not None else []),
+            ]
+            self._write(writes, before is None, size - (before.size if before is not None else 0))
+            self._writing.discard(stream)
+
+    def abandon(self, stream: bytes) -> None:
+        """Delete the pieces of a stream that became no envelope."""
+        keys = [key for key, _ in self._store.iterate(schema.PIECE + stream)]  # one piece in memory at a time
+        writes: list[Write] = [(key, None) for key in keys]
+        writes.append((schema.RECEIVING + stream, None))
+        if keys:
+            writes.append((schema.DELETED + schema.PIECE + stream, b""))
+        self._store.write(writes, sync=False)
+        self._writing.discard(stream)
+
+    def leave(self, digest: bytes, stream: bytes) -> None:
+        """Somebody stopped writing a stream, and may go on with it, unless the envelope was erased meanwhile."""
+        self._writing.discard(stream)
+        if self.erased(digest):
+            self.abandon(stream)
+
+    def _may_go_on(self, sender: bytes) -> bool:
+        """Whether what RECEIVING says of a stream lets somebody go on with it."""
+        digest, came_ms = sender[:-8], int.from_bytes(sender[-8:], "big")
+        return bool(sender) and not self.erased(digest) and self._clock_ms() < came_ms + RESUMED_WITHIN_MS
+
+    def _left_of(self, digest: bytes) -> bytes | None:
+        """The stream of an envelope that was left half-way."""
+        for key, sender in self._store.iterate(schema.RECEIVING):
+            if sender[:-8] == digest and key[1:] not in self._writing:
+                return key[1:]
+        return None
+
+    def _has_piece(self, stream: bytes, number: int) -> bool:
+        return len(self._store.get(schema.piece_key(stream, number)) or b"") == PIECE_BYTES
+
+    def _pieces(self, digest: bytes, row: Row) -> Iterator[bytes]:
+        hasher = self.hasher()
+        for number, key in enumerate(row.piece_keys()):
+            piece = self._bytes(key, digest)
+            if piece is None:
+                raise self._gone(digest)
+            hasher.update(piece)
+            if (number + 1) * PIECE_BYTES >= row.size and hasher.digest() != digest:
+                raise Refused("vault.damaged", f"the envelope {digest.hex()[:16]} was altered on this disk")
+            yield piece
+
+    def _bytes(self, key: bytes, digest: bytes) -> bytes | None:
+        """What is kept of an envelope. Damage is this envelope's affair alone: a whole copy can take its place."""
+        try:
+            return self._store.get(key)
+        except StoreFailed as failed:
+            if failed.code != "store.corrupt":
+                raise
+            raise Refused("vault.damaged", f"the envelope {digest.hex()[:16]}: {failed}") from None
+
+    def _gone(self, digest: bytes) -> Refused:
+        """A piece is not there: the envelope was replaced or deleted while it was read, or the disk lost it."""
+        code = "vault.deleted" if self.erased(digest) else "vault.damaged"
+        return Refused(code, f"a piece of {digest.hex()[:16]} is not there (any more)")
+
+    # ---- inside
+
+    def _delete(self, digests: Sequence[bytes], *, tombstones: bool) -> int:
+        with self._lock:
+            rows = {digest: self._row(digest) for digest in digests}
+            present = [row for row in rows.values() if row is not None]
+            writes: list[Write] = []
+            for digest, row in rows.items():
+                writes.append((schema.ENVELOPE + digest, None))
+                writes.append((schema.ENVELOPE_SIZE + digest, None))
+                writes.append((schema.DELETED + schema.ENVELOPE + digest, b""))
+                writes += row.without_pieces() if row is not None else []
+                if tombstones:
+                    writes.append((schema.TOMBSTONE + digest, b""))
+            self._write(writes, -len(present), -sum(row.size for row in present))
+            for key, sender in list(self._store.iterate(schema.RECEIVING)) if tombstones else ():
+                if (
+                    sender[:-8] in rows and key[1:] not in self._writing
+                ):  # who writes it sees to it in the end
+                    self.abandon(key[1:])
+        return len(present)
+
+    def _row(self, digest: bytes) -> Row | None:
+        raw = self._store.get(schema.ENVELOPE_SIZE + digest)
+        return None if raw is None else row_in(raw)
+
+    def _write(self, writes: list[Write], envelopes: int, size: int) -> None:
+        """Write, synced, and count."""
+        totals = Totals(self._totals.envelopes + envelopes, self._totals.bytes + size)
+        self._store.write([*writes, totals_write(totals)], sync=True)
+        self._totals = totals

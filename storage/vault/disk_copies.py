@@ -1,0 +1,45 @@
+"""Envelopes that a node kept on its disk before it was given an object store. They stay where they are, and are read
+and erased there, until somebody puts them again."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from consilium.storage import schema
+from consilium.storage.kv import KeyValue, Write
+from consilium.storage.scrubbing import scrub
+from consilium.storage.vault.port import PIECE_BYTES
+from consilium.storage.vault.rows import Row
+
+
+class DiskCopies:
+    """See the module. `store` is the vault's, as `storage.vault.disk` writes it."""
+
+    def __init__(self, store: KeyValue) -> None:
+        self._store = store
+
+    def read(self, digest: bytes, row: Row) -> Iterator[bytes] | None:
+        """The envelope's pieces, unchecked; None where it is not on the disk."""
+        if row.stream:
+            return (self._store.get(key) or b"" for key in row.piece_keys())
+        whole = self._store.get(schema.ENVELOPE + digest)
+        return None if whole is None else iter((whole,))
+
+    def piece(self, digest: bytes, row: Row, number: int) -> bytes | None:
+        """As `EnvelopeStore.piece`; None also where it is not on the disk."""
+        if row.stream:
+            return self._store.get(schema.piece_key(row.stream, number))
+        whole = self._store.get(schema.ENVELOPE + digest) or b""
+        return whole[number * PIECE_BYTES : (number + 1) * PIECE_BYTES] or None
+
+    def deletion(self, digest: bytes, row: Row) -> list[Write]:
+        """What deletes the envelope's bytes here, as far as they are here."""
+        if row.stream:
+            return row.without_pieces()
+        if self._store.get(schema.ENVELOPE + digest) is None:
+            return []
+        return [(schema.ENVELOPE + digest, None), (schema.DELETED + schema.ENVELOPE + digest, b"")]
+
+    def scrub(self) -> bool:
+        """See that what was deleted has left the disk. False: not yet, call again."""
+        return scrub(self._store, (schema.ENVELOPE, schema.PIECE))

@@ -1,0 +1,379 @@
+"""Envelopes in an S3-compatible object store, for institutions whose envelopes outgrow one disk.
+
+Only the bytes are there. What is kept, how long it is, when it came and what was erased stays in the node's own small
+store: so listing, counting and tombstones cost no call, are in the node's backup, and a bucket that somebody else
+changed is found out: an object that is not indexed here is not served, and every byte's digest is checked on its way
+out. An object appears in the bucket only once its digest was right (multipart uploads are completed at the end).
+
+Erasing and forgetting are done in the index, and need no answer of the store. `scrub` then deletes the objects, and is
+repeated until the store has confirmed each. Of what is erased, the versions that a bucket keeps are deleted too, and so
+is what comes back into it, as far as it lets this node list and delete them; where it does not, nothing is attested.
+Better that it keeps none.
+
+Rows of RECEIVING name the objects that are in the bucket without being indexed, or may be: a digest; and the uploads in
+parts that this node began: a digest, and the store's id of the upload. Nobody else's uploads are touched, but those of
+what is erased.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import ExitStack, suppress
+from typing import Final
+
+from consilium.ledger.crypto import DIGEST_BYTES, Hasher
+from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_ms
+from consilium.storage import schema
+from consilium.storage.kv import KeyValue, Write
+from consilium.storage.vault.disk_copies import DiskCopies
+from consilium.storage.vault.in_use import InUse
+from consilium.storage.vault.object_store import PART_BYTES, Bucket
+from consilium.storage.vault.port import (
+    ENVELOPE_BYTES_MAX,
+    LIST_DIGESTS_MAX,
+    PIECE_BYTES,
+    STREAM_BYTES_MAX,
+    Incoming,
+    Totals,
+    checked_envelopes,
+)
+from consilium.storage.vault.rows import Row, row_in, totals_row, totals_write
+
+FOLDER: Final = "envelopes/"
+RETURNED_EVERY_MS: Final = 3_600_000
+"""So often the bucket is listed as a whole, a call for each thousand objects."""
+DELETED_AT_ONCE: Final = 256
+
+
+class S3Vault:
+    """Implements `EnvelopeStore`. `index` is the node's own store of the vault; `bucket` has the bytes."""
+
+    def __init__(
+        self,
+        index: KeyValue,
+        bucket: Bucket,
+        hasher: Callable[[], Hasher],
+        *,
+        clock_ms: Callable[[], int] = wall_ms,
+    ) -> None:
+        """Does not ask the bucket. Raises Refused `store.newer_format`, `store.older_format`, `store.corrupt`."""
+        self._index = index
+        self._bucket = bucket
+        self.hasher = hasher
+        self._clock_ms = clock_ms
+        self._lock = threading.Lock()
+        """Of the index: never held while the bucket is asked."""
+        self._in_use = InUse()
+        self._on_disk = DiskCopies(index)
+        schema.check_format(index, schema.VAULT_FORMAT)
+        self._totals = totals_row(index)
+        self._looked_ms: int | None = None
+        """When the whole bucket was last looked through for what had been erased."""
+
+    @property
+    def remote(self) -> bool:
+        return True
+
+    @property
+    def problem(self) -> str:
+        return self._bucket.problem
+
+    def interrupt(self) -> None:
+        self._bucket.interrupt()
+
+    def put_many(self, envelopes: Sequence[tuple[bytes, bytes]]) -> None:
+        given = checked_envelopes(envelopes, self._digest)
+        with self._in_use.putting(given):
+            self.announce(given)
+            self._bucket.put({name_of(digest): envelope for digest, envelope in given.items()})
+            self.adopt({digest: len(envelope) for digest, envelope in given.items()})
+
+    def receive(self, digest: bytes) -> Incoming:
+        if self.erased(digest):
+            raise Refused("vault.deleted")
+        return _Uploading(self, self._bucket, self._in_use, digest)
+
+    def resume(self, digest: bytes) -> Incoming:
+        return self.receive(digest)
+
+    def received(self, digest: bytes) -> int:
+        return 0
+
+    def get(self, digest: bytes) -> bytes | None:
+        size = self.size(digest)
+        if size is None:
+            return None
+        if size > ENVELOPE_BYTES_MAX:
+            raise Refused("vault.oversized", f"{size} bytes: read it as a stream")
+        pieces = self.read(digest)
+        return None if pieces is None else b"".join(pieces)
+
+    def read(self, digest: bytes) -> Iterator[bytes] | None:
+        row = self._row(digest)
+        return None if row is None else self._pieces(digest, row.size, self._on_disk.read(digest, row))
+
+    def piece(self, digest: bytes, number: int) -> bytes | None:
+        row = self._row(digest)
+        if row is None or number * PIECE_BYTES >= row.size:
+            return None
+        on_disk = self._on_disk.piece(digest, row, number)
+        return on_disk or self._bucket.get(name_of(digest), number * PIECE_BYTES, PIECE_BYTES)
+
+    def size(self, digest: bytes) -> int | None:
+        row = self._row(digest)
+        return None if row is None else row.size
+
+    def has(self, digest: bytes) -> bool:
+        return self._row(digest) is not None
+
+    def came_ms(self, digest: bytes) -> int | None:
+        row = self._row(digest)
+        return None if row is None else row.came_ms
+
+    def erase(self, digests: Sequence[bytes]) -> int:
+        return self._delete(digests, tombstones=True)
+
+    def forget(self, digests: Sequence[bytes]) -> int:
+        return self._delete(digests, tombstones=False)
+
+    def scrub(self) -> bool:
+        """Delete for good what is erased and may still be in the bucket, with its versions and unfinished uploads; what
+        was forgotten, or left by a failure; and at the start and now and then what came back, since a bucket has
+        backups too. False while something of it is being put. Raises Refused `vault.unavailable`."""
+        done = self._on_disk.scrub()
+        done = self._settle([key[1:] for key, _ in self._index.iterate(schema.RECEIVING)]) and done
+        now_ms = self._clock_ms()
+        if self._looked_ms is None or now_ms >= self._looked_ms + RETURNED_EVERY_MS:
+            returned = [
+                digest
+                for name in self._bucket.names(FOLDER)
+                if (digest := digest_in(name)) is not None and self.erased(digest)
+            ]
+            done = self._settle(returned) and done
+            self._looked_ms = now_ms
+        return done
+
+    def _settle(self, left: Sequence[bytes]) -> bool:
+        """See to what rows of RECEIVING tell of. False where somebody is putting some of it. All is tried before
+        `vault.unavailable` is raised."""
+        done, failed = True, list[Refused]()
+        for start in range(0, len(left), DELETED_AT_ONCE):
+            rows = left[start : start + DELETED_AT_ONCE]
+            with self._in_use.deleting({row[:DIGEST_BYTES] for row in rows}) as free:
+                mine = [row for row in rows if row[:DIGEST_BYTES] in free]
+                done = done and len(mine) == len(rows)
+                failed += self._abort_uploads([row for row in mine if len(row) > DIGEST_BYTES])
+                failed += self._delete_objects([row for row in mine if len(row) == DIGEST_BYTES])
+        if failed:
+            more = f" (and {len(failed) - 1} more)" if len(failed) > 1 else ""
+            raise Refused("vault.unavailable", f"not deleted: {failed[0].detail}{more}")
+        return done
+
+    def _delete_objects(self, digests: Sequence[bytes]) -> list[Refused]:
+        """Delete what is not indexed; for good, where it is erased. Returns why, for what is still there."""
+        before = {digest: (self.has(digest), self.erased(digest)) for digest in digests}
+        erased = [name_of(digest) for digest, known in before.items() if known == (False, True)]
+        loose = [name_of(digest) for digest, known in before.items() if known == (False, False)]
+        failed = {**self._bucket.purge(erased), **self._bucket.delete(loose)}
+        with self._lock:  # what was erased or forgotten meanwhile is still to be seen to
+            settled = [
+                digest
+                for digest, known in before.items()
+                if name_of(digest) not in failed and known == (self.has(digest), self.erased(digest))
+            ]
+            self._index.write([(schema.RECEIVING + digest, None) for digest in settled], sync=False)
+        return list(failed.values())
+
+    def _abort_uploads(self, rows: Sequence[bytes]) -> list[Refused]:
+        failed: list[Refused] = []
+        for row in rows:
+            try:
+                self.abort(row[:DIGEST_BYTES], row[DIGEST_BYTES:].decode())
+            except Refused as refusal:
+                failed.append(refusal)
+        return failed
+
+    def erased(self, digest: bytes) -> bool:
+        return self._index.get(schema.TOMBSTONE + digest) is not None
+
+    def digests(self, after: bytes = b"", limit: int = LIST_DIGESTS_MAX) -> list[tuple[bytes, int]]:
+        start = schema.ENVELOPE_SIZE + after + (b"\x00" if after else b"")
+        rows = self._index.iterate(schema.ENVELOPE_SIZE, start=start, limit=min(limit, LIST_DIGESTS_MAX))
+        return [(key[1:], row_in(row).size) for key, row in rows]
+
+    def totals(self) -> Totals:
+        return self._totals
+
+    def close(self) -> None:
+        """Close the index and the connection."""
+        self._bucket.close()
+        self._index.close()
+
+    def announce(self, rows: Collection[bytes]) -> None:
+        """So that what a crash or a failure leaves in the bucket is found again. Raises Refused `vault.deleted`."""
+        with self._lock:
+            if any(self.erased(row[:DIGEST_BYTES]) for row in rows):
+                raise Refused("vault.deleted")
+            self._index.write([(schema.RECEIVING + row, b"") for row in rows], sync=True)
+
+    def adopt(self, sizes: dict[bytes, int], upload: str | None = None) -> None:
+        """Index what is in the bucket whole and checked; with an upload's id, that one came by it. Raises Refused
+        `vault.deleted`: `scrub` deletes it again."""
+        with self._lock:
+            if any(self.erased(digest) for digest in sizes):  # while they came
+                raise Refused("vault.deleted")
+            before = {digest: self._row(digest) for digest in sizes}
+            fresh = {digest: size for digest, size in sizes.items() if before[digest] is None}
+            now_ms = self._clock_ms()
+            writes: list[Write] = [(schema.RECEIVING + digest, None) for digest in sizes]
+            for digest, row in before.items():
+                if row is not None and (deletion := self._on_disk.deletion(digest, row)):
+                    writes += [*deletion, (schema.ENVELOPE_SIZE + digest, row._replace(stream=b"").encode())]
+            if upload is not None:
+                writes += [(schema.RECEIVING + digest + upload.encode(), None) for digest in sizes]
+            writes += [
+                (schema.ENVELOPE_SIZE + digest, Row(size, now_ms, b"").encode())
+                for digest, size in fresh.items()
+            ]
+            self._write(writes, len(fresh), sum(fresh.values()))
+
+    def abort(self, digest: bytes, upload: str) -> None:
+        """Forget the parts of an upload. Raises Refused `vault.unavailable`; `scrub` does it then."""
+        self._bucket.abort(name_of(digest), upload)
+        self._index.write([(schema.RECEIVING + digest + upload.encode(), None)], sync=False)
+
+    def _delete(self, digests: Sequence[bytes], *, tombstones: bool) -> int:
+        with self._lock:
+            rows = {digest: self._row(digest) for digest in digests}
+            present = {digest: row for digest, row in rows.items() if row is not None}
+            writes: list[Write] = [(schema.ENVELOPE_SIZE + digest, None) for digest in rows]
+            for digest, row in present.items():
+                writes += self._on_disk.deletion(digest, row)
+            writes += [(schema.RECEIVING + digest, b"") for digest in rows]
+            if tombstones:
+                writes += [(schema.TOMBSTONE + digest, b"") for digest in rows]
+            self._write(writes, -len(present), -sum(row.size for row in present.values()))
+        return len(present)
+
+    def _pieces(self, digest: bytes, size: int, pieces: Iterator[bytes] | None) -> Iterator[bytes]:
+        """Those given, or the bucket's. The last one comes once the digest of all is right."""
+        hasher = self.hasher()
+        seen = 0
+        for piece in pieces or self._bucket.read(name_of(digest), PIECE_BYTES) or ():
+            seen += len(piece)
+            hasher.update(piece)
+            if seen >= size and (seen > size or hasher.digest() != digest):
+                raise Refused("vault.damaged", f"the object {digest.hex()[:16]} was altered in the store")
+            yield piece
+        if seen < size:
+            code = "vault.deleted" if self.erased(digest) else "vault.damaged"
+            raise Refused(code, f"the object {digest.hex()[:16]} is not there (any more), or not whole")
+
+    def require_whole(self, digest: bytes, size: int) -> None:
+        """The bucket does not know an upload any more: either it is complete, or its parts are lost. Reads all of it.
+        Raises Refused `vault.unavailable`."""
+        try:
+            for _ in self._pieces(digest, size, None):
+                pass
+        except Refused as refusal:
+            if refusal.code == "vault.unavailable":
+                raise
+            raise Refused("vault.unavailable", "the store lost the parts of an upload") from None
+
+    def _write(self, writes: list[Write], envelopes: int, size: int) -> None:
+        totals = Totals(self._totals.envelopes + envelopes, self._totals.bytes + size)
+        self._index.write([*writes, totals_write(totals)], sync=True)
+        self._totals = totals
+
+    def _digest(self, envelope: bytes) -> bytes:
+        hasher = self.hasher()
+        hasher.update(envelope)
+        return hasher.digest()
+
+    def _row(self, digest: bytes) -> Row | None:
+        raw = self._index.get(schema.ENVELOPE_SIZE + digest)
+        return None if raw is None else row_in(raw)
+
+
+class _Uploading:
+    """An envelope on its way into the bucket, in parts if it is large. It is there only where the digest is right."""
+
+    def __init__(self, vault: S3Vault, bucket: Bucket, in_use: InUse, digest: bytes) -> None:
+        self._vault = vault
+        self._bucket = bucket
+        self._in_use = in_use
+        self._digest = digest
+        self._hasher = vault.hasher()
+        self._buffer = bytearray()
+        self._putting = ExitStack()
+        self._upload: str | None = None
+        self._tags: list[str] = []
+        self._size = 0
+
+    @property
+    def size(self) -> int:
+        return self._size
+
+    def write(self, piece: bytes) -> None:
+        self._size += len(piece)
+        if self._size > STREAM_BYTES_MAX:
+            raise Refused("vault.oversized", f"more than {STREAM_BYTES_MAX} bytes")
+        self._hasher.update(piece)
+        self._buffer += piece
+        while len(self._buffer) > PART_BYTES:
+            self._send(bytes(memoryview(self._buffer)[:PART_BYTES]))
+            del self._buffer[:PART_BYTES]
+
+    def finish(self) -> int:
+        if self._hasher.digest() != self._digest:
+            raise Refused(
+                "vault.damaged", f"the bytes given for {self._digest.hex()[:16]} have another digest"
+            )
+        name = name_of(self._digest)
+        if self._upload is None:
+            self._putting.enter_context(self._in_use.putting([self._digest]))
+            self._vault.announce([self._digest])
+            self._bucket.put({name: bytes(self._buffer)})
+        else:
+            self._send(bytes(self._buffer))
+            self._vault.announce([self._digest])
+            if not self._bucket.complete(name, self._upload, self._tags):
+                self._vault.require_whole(self._digest, self._size)
+        self._vault.adopt({self._digest: self._size}, self._upload)
+        self._upload = None
+        return self._size
+
+    def _send(self, part: bytes) -> None:
+        name = name_of(self._digest)
+        if self._upload is None:
+            self._putting.enter_context(self._in_use.putting([self._digest]))
+            self._upload = self._bucket.begin(name)
+            self._vault.announce([self._digest + self._upload.encode()])
+        elif self._vault.erased(self._digest):
+            raise Refused("vault.deleted")
+        self._tags.append(self._bucket.part(name, self._upload, len(self._tags) + 1, part))
+
+    def __enter__(self) -> _Uploading:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        with self._putting:
+            if self._upload is not None:
+                with suppress(Refused):  # then `scrub` does it
+                    self._vault.abort(self._digest, self._upload)
+
+
+def name_of(digest: bytes) -> str:
+    """The object of an envelope."""
+    return FOLDER + digest.hex()
+
+
+def digest_in(name: str) -> bytes | None:
+    """The digest of the envelope whose object has this name; None for what is no envelope of ours."""
+    try:
+        digest = bytes.fromhex(name.removeprefix(FOLDER))
+    except ValueError:
+        return None
+    return digest if name_of(digest) == name else None

@@ -1,0 +1,118 @@
+"""Large envelopes on their way into a vault: pieces under an id of their own, which the vault adopts once the digest of
+all of them is right.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Protocol
+
+from consilium.ledger.crypto import Hasher
+from consilium.ledger.errors import Refused
+from consilium.storage import schema
+from consilium.storage.kv import KeyValue
+from consilium.storage.vault.port import PIECE_BYTES, STREAM_BYTES_MAX
+
+
+class StreamVault(Protocol):
+    """What becomes of a stream."""
+
+    def hasher(self) -> Hasher: ...
+
+    def adopt(self, digest: bytes, stream: bytes, size: int) -> None:
+        """It is an envelope."""
+
+    def abandon(self, stream: bytes) -> None:
+        """It is none."""
+
+    def leave(self, digest: bytes, stream: bytes) -> None:
+        """Somebody may go on with it."""
+
+
+class Receiving:
+    """Writes pieces as they come, unsynced; the row that names them is synced, and everything before it with it."""
+
+    def __init__(self, vault: StreamVault, store: KeyValue, digest: bytes, stream: bytes) -> None:
+        self._vault = vault
+        self._store = store
+        self._digest = digest
+        self._stream = stream
+        self._hasher = vault.hasher()
+        self._buffer = bytearray()
+        self._number = 0
+        self._size = 0
+        self._open = True
+
+    @property
+    def size(self) -> int:
+        return self._size
+
+    def write(self, piece: bytes) -> None:
+        self._size += len(piece)
+        if self._size > STREAM_BYTES_MAX:
+            raise Refused("vault.oversized", f"more than {STREAM_BYTES_MAX} bytes")
+        self._hasher.update(piece)
+        self._buffer += piece
+        while len(self._buffer) >= PIECE_BYTES:
+            self._put(bytes(memoryview(self._buffer)[:PIECE_BYTES]))
+            del self._buffer[:PIECE_BYTES]
+
+    def finish(self) -> int:
+        if self._hasher.digest() != self._digest:
+            raise Refused(
+                "vault.damaged", f"the bytes given for {self._digest.hex()[:16]} have another digest"
+            )
+        if self._buffer:
+            self._put(bytes(self._buffer))
+            self._buffer.clear()
+        self._vault.adopt(self._digest, self._stream, self._size)
+        self._open = False
+        return self._size
+
+    def _put(self, piece: bytes) -> None:
+        self._store.write([(schema.piece_key(self._stream, self._number), piece)], sync=False)
+        self._number += 1
+
+    def __enter__(self) -> Receiving:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._open:
+            self._open = False
+            self._vault.abandon(self._stream)
+
+
+class Resumed(Receiving):
+    """Goes on with the pieces that an earlier attempt left, and leaves its own to the next. What was found to be wrong
+    is forgotten as a whole."""
+
+    def __init__(self, vault: StreamVault, store: KeyValue, digest: bytes, stream: bytes) -> None:
+        super().__init__(vault, store, digest, stream)
+        while len(piece := store.get(schema.piece_key(stream, self._number)) or b"") == PIECE_BYTES:
+            self._hasher.update(piece)
+            self._number += 1
+            self._size += PIECE_BYTES
+
+    def write(self, piece: bytes) -> None:
+        with self._forgotten_if_wrong():
+            super().write(piece)
+
+    def finish(self) -> int:
+        with self._forgotten_if_wrong():
+            return super().finish()
+
+    def __exit__(self, *_: object) -> None:
+        if self._open:
+            self._open = False
+            self._vault.leave(self._digest, self._stream)
+
+    @contextmanager
+    def _forgotten_if_wrong(self) -> Iterator[None]:
+        try:
+            yield
+        except Refused as refusal:
+            if refusal.code != "vault.unavailable":  # the disk's fault, and not the bytes'
+                self._open = False
+                self._vault.abandon(self._stream)
+            raise

@@ -1,0 +1,1 @@
+"""A local cluster's folder, processes and network links."""

@@ -1,0 +1,173 @@
+"""One cluster for many tests, each with an event loop of its own, or with none.
+
+    with SharedCluster() as cluster:            # once
+        with cluster.for_one_test():            # for each test: the network is whole, the patient is new
+            asyncio.run(test(cluster))
+
+The nodes are started and ended, and their links kept, by a thread with its own event loop. Whatever else a LocalCluster
+does it does in the loop of whoever calls it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager
+from typing import Any, Final, TypeVar
+
+import aiohttp
+
+from consilium.client.rpc import RpcClient
+from consilium.client.rpc.transport import open_session
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.ingest.importer import open_chart
+from consilium.testkit.cluster.folder import NodeFolder
+from consilium.testkit.local_cluster import LocalCluster
+
+CUSTODIANS: Final = 3
+"""Who keep a new patient's sensitive records: two open them together, so one may be missing."""
+
+_T = TypeVar("_T")
+
+
+class SharedCluster(LocalCluster):
+    """See the module. Takes what LocalCluster takes."""
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._loop = asyncio.new_event_loop()
+        self._thread = threading.Thread(target=self._loop.run_forever, name="consilium-cluster", daemon=True)
+        self._patient: Session | None = None
+
+    @property
+    def patient(self) -> Session:
+        """This test's own patient, in a session with the first node: enrolled there, with nothing recorded yet."""
+        if self._patient is None:
+            raise RuntimeError("a patient belongs to a test: `with cluster.for_one_test()`")
+        return self._patient
+
+    async def new_patient(self, label: str = "patient") -> Session:
+        """One more patient, as `patient`."""
+        session = self.session(0, Wallet.create(label, "patient"))
+        wallet = await open_chart(self.session(0), session, lambda _: None, self.clients[:CUSTODIANS])
+        return self.session(0, wallet)
+
+    def __enter__(self) -> SharedCluster:
+        self._thread.start()
+        try:
+            self._do(self.__aenter__())
+        except BaseException:
+            self._end_loop()
+            raise
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        try:
+            self._do(self.__aexit__(None, None, None))
+        finally:
+            self._end_loop()
+
+    @contextmanager
+    def for_one_test(self) -> Iterator[SharedCluster]:
+        """Whatever the last test did to them, all nodes run and reach each other, and `patient` is somebody new.
+
+        Raises RuntimeError at the end where a node died by itself, with the end of its log.
+        """
+        self._do(self._mend())
+        self._patient = self._do(self.new_patient())
+        try:
+            yield self
+        finally:
+            self._patient = None
+            for client in self.clients:
+                if isinstance(client, _Client):
+                    client.let_go()
+            self._raise_deaths()
+
+    def partition(self, *groups: Any) -> None:
+        """As LocalCluster does."""
+        self._on_links(lambda: super(SharedCluster, self).partition(*groups))
+
+    def heal(self) -> None:
+        """As LocalCluster does."""
+        self._on_links(super().heal)
+
+    async def _client(self, node: NodeFolder) -> RpcClient:
+        return _Client(node.url(), node.token())
+
+    async def _mend(self) -> None:
+        self.heal()
+        for index in sorted(self._paused):
+            await self.resume(index)
+        ended = [node.index for node in self.nodes if self.pid(node.index) is None]
+        for index in ended:
+            self._start(self.nodes[index])
+        await self._ready([self.nodes[index] for index in ended])
+
+    def _raise_deaths(self) -> None:
+        for index, child in list(self._children.items()):
+            self._note_death(index, child)
+            if index in self._died:
+                del self._children[index]
+        died, self._died = self._died, {}
+        if died:
+            raise RuntimeError("\n".join(died.values()))
+
+    def _on_links(self, act: Callable[[], None]) -> None:
+        """Links belong to the thread's loop."""
+
+        async def there() -> None:
+            act()
+
+        if threading.current_thread() is self._thread:
+            act()
+        else:
+            self._do(there())
+
+    def _do(self, work: Coroutine[Any, Any, _T]) -> _T:
+        """Have the thread do it. Where the wait is interrupted the work is cancelled, and has cleaned up on return."""
+        ended = threading.Event()
+
+        async def watched() -> _T:
+            try:
+                return await work
+            finally:
+                ended.set()
+
+        future = asyncio.run_coroutine_threadsafe(watched(), self._loop)
+        try:
+            return future.result()
+        except BaseException:
+            if future.cancel():
+                ended.wait()
+            raise
+
+    def _end_loop(self) -> None:
+        self._loop.call_soon_threadsafe(self._loop.stop)
+        self._thread.join()
+        self._loop.close()
+
+
+class _Client(RpcClient):
+    """A client for whichever event loop runs. It keeps no connection, so that none is left in a loop that ended."""
+
+    def __init__(self, url: str, token: str | None) -> None:
+        super().__init__(url, token)
+        self._opened: dict[asyncio.AbstractEventLoop, aiohttp.ClientSession] = {}
+
+    def let_go(self) -> None:
+        """Forget the loops that it was used in."""
+        while self._opened:
+            _, session = self._opened.popitem()
+            session.detach()
+
+    async def __aexit__(self, *_: object) -> None:
+        self.let_go()
+
+    def _open(self) -> aiohttp.ClientSession:
+        loop = asyncio.get_running_loop()
+        if loop not in self._opened:
+            self._opened[loop] = open_session(None, keeps=False)
+        return self._opened[loop]

@@ -1,0 +1,49 @@
+"""A node in memory for commands that are run by themselves: `node.run(app, "list")`."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from typing import Any
+
+from typer import Typer
+from typer.testing import CliRunner
+
+from consilium.client.wallet import Wallet
+from consilium.ledger.genesis import Genesis
+from tests.unit.client.acting import network
+from tests.unit.node.care import Ward
+from tests.unit.node.harness import wallet_of
+
+
+async def as_it_is(care: Ward) -> None:
+    """Nothing more happened before the command."""
+
+
+class MemoryNode:
+    """Implements `appkit.cli.nodes.Node`. Each command finds the network as `prepare` leaves it."""
+
+    def __init__(self, prepare: Callable[[Ward], Awaitable[object]] = as_it_is) -> None:
+        self.prepare = prepare
+        self.asked: list[str] = []
+
+    def find(self, text: str) -> MemoryNode:
+        self.asked.append(text)
+        return self
+
+    @asynccontextmanager
+    async def connect(self) -> AsyncIterator[tuple[Any, Genesis]]:
+        async with network() as care:
+            await self.prepare(care)
+            yield care.rpc, care.harness.genesis
+
+    def run(self, app: Typer, *arguments: str, status: int = 0) -> Any:
+        """What a command of this node's institution answers with `--json`."""
+        done = CliRunner().invoke(app, [*arguments, "--node", "there", "--json"], obj=self.find)
+        assert done.exit_code == status, done.output
+        assert self.asked[-1] == "there"
+        return json.loads(done.stdout)
+
+    def institution(self) -> Wallet:
+        return wallet_of("institution 0")

@@ -1,0 +1,69 @@
+"""Groups of commands: loaded when asked for, and clear about what no command was begun for."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import typer
+from typer.testing import CliRunner
+
+from consilium.appkit.cli.commands import Commands, group, when_asked_for
+from consilium.appkit.cli.inputs import duration, hexadecimal
+
+
+def _key(text: str) -> bytes:
+    return hexadecimal(text, 2, "a key")
+
+
+def small() -> typer.Typer:
+    app = group()
+
+    @app.command("show")
+    def show(key: str = typer.Argument(parser=_key), as_json: bool = typer.Option(False, "--json")) -> None:
+        typer.echo(f"{key!r}")
+
+    return app
+
+
+def test_a_group_of_one_command_is_a_group() -> None:
+    done = CliRunner().invoke(small(), ["show", "abcd"])
+    assert (done.exit_code, done.stdout) == (0, f"{bytes.fromhex('abcd')!r}\n")
+
+
+def test_what_cannot_be_read_is_one_line_or_one_value() -> None:
+    people = CliRunner().invoke(small(), ["show", "12"])
+    assert (people.exit_code, people.stdout) == (2, "")
+    assert people.stderr.startswith("error: cli.bad_value: '12': a key has 4 hexadecimal digits")
+    programs = CliRunner().invoke(small(), ["show", "12", "--json"])
+    assert (programs.exit_code, json.loads(programs.stdout)["error"]["code"]) == (2, "cli.bad_value")
+
+
+def test_a_group_is_loaded_when_it_is_asked_for() -> None:
+    loaded: list[str] = []
+
+    def load() -> typer.Typer:
+        loaded.append("small")
+        return small()
+
+    class Root(Commands):
+        def __init__(self, *, commands: Any, **settings: Any) -> None:
+            super().__init__(commands={"small": when_asked_for("small", "Of one command.", load)}, **settings)
+
+    root = typer.Typer(cls=Root, callback=lambda: None)
+    assert "Of one command." in CliRunner().invoke(root, ["--help"]).stdout
+    assert loaded == []
+    assert CliRunner().invoke(root, ["small", "show", "abcd"]).exit_code == 0
+    assert CliRunner().invoke(root, ["small", "show", "zz"]).exit_code == 2
+    assert set(loaded) == {"small"}
+
+
+def test_a_default_that_is_no_text_is_not_read_again() -> None:
+    app = group()
+
+    @app.command("wait")
+    def wait(long: int = typer.Option(0, "--long", parser=duration)) -> None:
+        typer.echo(long)
+
+    assert CliRunner().invoke(app, ["wait"]).stdout == "0\n"
+    assert CliRunner().invoke(app, ["wait", "--long", "2m"]).stdout == "120000\n"

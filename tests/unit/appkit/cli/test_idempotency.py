@@ -1,0 +1,183 @@
+"""Who types the same again because no answer came has it done once."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from consilium.appkit.cli import idempotency, start_time
+from consilium.appkit.cli.idempotency import Keep, Retyped
+from consilium.client.rpc import Committed
+from consilium.client.session import Session, new_id
+from consilium.contracts import registry
+from consilium.contracts.people import teams
+from consilium.ledger.errors import Refused
+from tests.unit.client.acting import code_of, network
+from tests.unit.node.care import Ward
+
+
+def lost() -> Refused:
+    return Refused("rpc.timeout", "nobody answered")
+
+
+def files(folder: Path) -> list[Path]:
+    return list(folder.iterdir())
+
+
+class Clerk:
+    """Forms a team, each time another one."""
+
+    def __init__(self, care: Ward, folder: Path) -> None:
+        self.care = care
+        self.session: Session = care.north
+        self.retyped = Retyped(folder)
+        self.formed: list[bytes] = []
+
+    async def type(self, typed: str = "form a team", **options: bool) -> idempotency.Once:
+        beside = [f"number {len(self.formed)}"]
+        return await self.retyped.once(self.session, typed, self._form, beside, **options)
+
+    async def _form(self, keep: Keep) -> Committed:
+        team = new_id()
+        self.formed.append(team)
+        body = teams.FormTeam(team, "role")
+        return await self.session.submit([registry.operation("teams.form", body)], certified=True, keep=keep)
+
+    async def standing(self) -> int:
+        found = await self.session.states(teams.TEAMS, self.formed)
+        return sum(one is not None for one in found)
+
+
+@pytest.fixture(autouse=True)
+def typed_now() -> Iterator[None]:
+    """Each test types by itself."""
+    yield
+    start_time._BEGAN.set(None)
+
+
+async def test_what_nobody_was_shown_is_shown_however_late(tmp_path: Path) -> None:
+    async with network() as care:
+        clerk = Clerk(care, tmp_path)
+        care.rpc.fail["wait"] = [lost()]
+        await code_of(clerk.type())
+        await care.pass_time(2 * idempotency.RETYPED_MS)
+        assert (await clerk.type(however_late=True)).beside == ("number 0",)
+
+
+@pytest.mark.parametrize("call", ["submit", "wait"])
+async def test_after_a_lost_answer_the_same_words_mean_the_same(tmp_path: Path, call: str) -> None:
+    async with network() as care:
+        clerk = Clerk(care, tmp_path / "sent")
+        care.rpc.fail[call] = [lost()]
+        assert await code_of(clerk.type()) == "rpc.timeout"
+        again = await clerk.type()
+        assert (again.is_again, again.beside) == (True, ("number 0",))
+        another = await clerk.type()
+        assert (another.is_again, another.beside) == (False, ("number 1",))
+        assert len(clerk.formed) == await clerk.standing() == 2
+
+
+async def test_other_words_mean_something_else(tmp_path: Path) -> None:
+    async with network() as care:
+        clerk = Clerk(care, tmp_path)
+        care.rpc.fail["wait"] = [lost()]
+        await code_of(clerk.type("one"))
+        assert not (await clerk.type("other")).is_again
+        assert (await clerk.type("one")).is_again
+
+
+async def test_what_is_refused_is_forgotten(tmp_path: Path) -> None:
+    async with network() as care:
+        clerk = Clerk(care, tmp_path)
+        clerk.session = care.session(care.petra)
+        assert await code_of(clerk.type()) == await code_of(clerk.type()) != "ok"
+        assert len(clerk.formed) == 2
+        assert files(tmp_path) == []
+
+
+async def test_what_can_take_effect_no_more_is_done_anew(tmp_path: Path) -> None:
+    async with network() as care:
+        clerk = Clerk(care, tmp_path)
+        care.rpc.fail["submit"] = [lost()]
+        assert await code_of(clerk.type()) == "rpc.timeout"
+        await care.pass_time(11 * 60_000)
+        assert not (await clerk.type()).is_again
+        assert await clerk.standing() == 1
+
+
+async def test_until_somebody_was_told_the_same_words_mean_the_same(tmp_path: Path) -> None:
+    async with network() as care:
+        clerk = Clerk(care, tmp_path)
+        told: list[Callable[[], None]] = []
+        clerk.retyped = Retyped(tmp_path, told.append)
+        assert [(await clerk.type()).is_again for _ in range(3)] == [False, True, True]
+        told.pop()()
+        assert not (await clerk.type()).is_again
+        told.pop(0)()  # a slow command, which was about the first, says nothing of the second
+        assert (await clerk.type()).is_again
+
+
+async def test_of_two_who_find_it_dead_one_does_it_anew(tmp_path: Path) -> None:
+    async with network() as care:
+        clerk = Clerk(care, tmp_path)
+        care.rpc.fail["submit"] = [lost()]
+        await code_of(clerk.type())
+        await care.pass_time(11 * 60_000)
+        found = await asyncio.gather(clerk.type(), clerk.type())
+        assert sorted(one.is_again for one in found) == [False, True]
+        assert await clerk.standing() == 1
+
+
+async def test_two_who_type_it_in_one_moment_do_it_once(tmp_path: Path) -> None:
+    async with network() as care:
+        clerk = Clerk(care, tmp_path)
+        found = await asyncio.gather(clerk.type(), clerk.type())
+        assert sorted(one.is_again for one in found) == [False, True]
+        assert await clerk.standing() == 1
+
+
+async def test_who_typed_before_the_answer_came_means_the_same(tmp_path: Path) -> None:
+    """The second command was loaded while the first one ended."""
+    async with network() as care:
+        clerk = Clerk(care, tmp_path)
+        start_time._BEGAN.set(time.time())
+        await clerk.type()
+        assert (await clerk.type()).is_again
+        start_time._BEGAN.set(time.time() + 1)
+        assert not (await clerk.type()).is_again
+
+
+async def test_the_rent_of_last_month_is_not_this_month_s(tmp_path: Path) -> None:
+    async with network() as care:
+        clerk = Clerk(care, tmp_path)
+        care.rpc.fail["wait"] = [lost()]
+        await code_of(clerk.type())
+        await care.pass_time(2 * idempotency.RETYPED_MS)
+        assert await code_of(clerk.type()) == "cli.done_before"
+        assert not (await clerk.type()).is_again
+
+
+async def test_what_was_told_long_ago_is_thrown_away(tmp_path: Path) -> None:
+    async with network() as care:
+        clerk = Clerk(care, tmp_path)
+        await clerk.type("one")
+        (old,) = files(tmp_path)
+        os.utime(old, (0, 0))
+        await clerk.type("other")
+        assert len(files(tmp_path)) == 1
+
+
+async def test_a_file_that_is_none_is_named(tmp_path: Path) -> None:
+    async with network() as care:
+        clerk = Clerk(care, tmp_path)
+        care.rpc.fail["wait"] = [lost()]
+        await code_of(clerk.type())
+        (kept,) = files(tmp_path)
+        kept.write_text("{}")
+        with pytest.raises(Refused, match=kept.name):
+            await clerk.type()

@@ -1,0 +1,19 @@
+"""Whom the ledger knows."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from consilium.appkit.cli import nodes
+from consilium.ledger.errors import Refused
+from tests.unit.node.care import ward
+
+
+async def test_somebody_is_known_or_it_is_said() -> None:
+    async with ward() as care:
+        rpc: Any = care.rpc
+        await nodes.require_known(rpc, care.north.identity)
+        with pytest.raises(Refused, match=r"identity\.unknown"):
+            await nodes.require_known(rpc, bytes(16))

@@ -1,0 +1,62 @@
+"""`consilium demo NAME`: an application shows itself on a network of its own."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from typer.testing import CliRunner
+
+from consilium import applications
+from consilium.appkit.demo_output import Stage
+from consilium.cli.demo import application
+from consilium.cli.main import app
+from consilium.client.rpc import RpcClient
+
+ended: list[str] = []
+
+
+class Network:
+    """Stands in for a `LocalCluster`."""
+
+    def __init__(self, size: int, *, names: tuple[str, ...]) -> None:
+        assert size == len(names)
+        self.names = names
+
+    async def __aenter__(self) -> Network:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        ended.append(self.names[0])
+
+    def session(self, place: int) -> Any:
+        return SimpleNamespace(name=self.names[place], rpc=RpcClient("http://127.0.0.1:1"))
+
+
+async def tell(stage: Stage) -> None:
+    stage.teller.tell(f"{stage.sessions[1].name} is here.")
+
+
+def test_it_is_given_a_network_that_is_gone_afterwards(monkeypatch: pytest.MonkeyPatch) -> None:
+    demo = SimpleNamespace(INSTITUTIONS=("Hillside", "Linden"), tell=tell)
+    monkeypatch.setattr(application, "LocalCluster", Network)
+    monkeypatch.setattr(applications, "shown", lambda: ("visits",))
+    monkeypatch.setattr(applications, "module", lambda name, part: demo)
+    done = CliRunner().invoke(app, ["demo", "visits"])
+    assert (done.exit_code, ended.pop()) == (0, "Hillside")
+    assert "2 institutions start a network on this computer: Hillside and Linden." in done.stdout
+    assert "Linden is here." in done.stdout
+
+
+@pytest.mark.parametrize("typed", [("nobody",), ("prescription", "--stop"), ("prescription", "--once")])
+def test_what_shows_nothing_is_refused(typed: tuple[str, ...]) -> None:
+    done = CliRunner().invoke(app, ["demo", *typed])
+    assert done.exit_code == 2
+
+
+def test_whoever_has_a_demo_is_found() -> None:
+    for name in applications.shown():
+        demo = applications.module(name, "demo")
+        assert len(demo.INSTITUTIONS) >= 2
+        assert demo.tell.__module__ == demo.__name__

@@ -1,0 +1,44 @@
+"""What the doctor finds of a hospital's server that is to be followed."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from consilium.gateway.connector.source import Source
+from consilium.gateway.connector.state_store import Known
+from consilium.gateway.connector.status import Status
+from consilium.gateway.connector.submission import Told
+from consilium.gateway.connector.wiring import folder_of
+from consilium.ledger.errors import Refused
+from consilium.runtime.locks import folder_lock
+
+URL = "https://ehr.example/fhir"
+
+
+def folder_for(data: Path) -> Path:
+    folder = folder_of(data, Source(url=URL))
+    folder.mkdir(parents=True)
+    return folder
+
+
+def test_nobody_follows_the_server(sick: Any) -> None:
+    sick.type(f"consilium node set {sick.folder} follow.url={URL}")
+    (finding,) = sick.findings()
+    assert finding.code == "following.stopped"
+    assert finding.command.startswith("consilium gateway follow --node")
+
+
+def test_the_server_is_waited_for(sick: Any) -> None:
+    sick.type(f"consilium node set {sick.folder} follow.url={URL}")
+    folder = folder_for(sick.config.data_dir)
+    with folder_lock(folder):
+        known = Known(folder)
+        status = Status(known, URL, Told())
+        status.waits(Refused("following.busy", "status 429"), 60.0)
+        (finding,) = sick.findings()
+        assert finding.code == "following.busy"
+        assert finding.detail.startswith(f"{URL}: status 429, since ")
+        status.waits(None, 0.0)
+        assert sick.findings() == []
+        known.close()

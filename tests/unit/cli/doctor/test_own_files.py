@@ -1,0 +1,194 @@
+"""A folder that is damaged in one way has one finding, and what the doctor says to type mends it."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from consilium.node.stores.disk import note_contradiction
+from consilium.runtime.clock import CLOCK_VARIABLE
+from consilium.runtime.locks import folder_lock
+from consilium.testkit.cluster.folder import create_cluster
+
+
+def edit(path: Path, old: str, new: str) -> None:
+    text = path.read_text()
+    assert old in text
+    path.write_text(text.replace(old, new, 1))
+
+
+def test_a_sound_node_has_no_findings(sick: Any) -> None:
+    assert sick.findings() == []
+
+
+def test_a_node_in_a_container_of_its_own_is_left_alone(sick: Any) -> None:
+    """Only its lock is seen from here."""
+    with folder_lock(sick.config.data_dir / "chain"):
+        assert sick.findings() == []
+
+
+def test_a_misspelt_key(sick: Any) -> None:
+    edit(sick.file, "[rpc]\n", "[rpc]\nprot = 7200\n")
+    sick.is_healed("config.unknown_key", types="consilium node set")
+
+
+def test_a_value_that_does_not_fit(sick: Any) -> None:
+    edit(sick.file, "# connections_max = 512", "connections_max = 0")
+    sick.is_healed("config.invalid_value", types="consilium node set")
+
+
+def test_a_line_that_is_no_toml(sick: Any) -> None:
+    edit(sick.file, "[rpc]\n", "[rpc]\nport 7200\n")
+    sick.is_healed("config.malformed", types="sed")
+
+
+def test_a_stray_variable(sick: Any) -> None:
+    sick.monkeypatch.setenv("CONSILIUM_RPC_PROT", "7200")
+    sick.is_healed("config.unknown_key", types="unset")
+
+
+def test_the_clock_of_a_test_network(sick: Any, tmp_path: Path) -> None:
+    (tmp_path / "clock.json").write_text("{}")
+    sick.monkeypatch.setenv(CLOCK_VARIABLE, str(tmp_path / "clock.json"))
+    sick.is_healed("clock.malformed", types="unset")
+
+
+@pytest.mark.parametrize("name", ["node.key", "rpc.token"])
+def test_a_secret_that_others_can_read(sick: Any, name: str) -> None:
+    (sick.folder / name).chmod(0o644)
+    sick.is_healed("config.insecure_file", types="chmod")
+
+
+def test_the_secret_of_turn_servers_that_others_can_read(sick: Any) -> None:
+    edit(sick.file, "# relay_urls = []", 'relay_urls = ["turns:[::1]:5349?transport=tcp"]')
+    secret = sick.folder / "relay.secret"
+    secret.write_text("between us")
+    secret.chmod(0o644)
+    sick.is_healed("config.insecure_file", types="chmod")
+
+
+def test_files_of_another_user(sick: Any) -> None:
+    """As root this is tried for real; else the machine is read as if a file were another's."""
+    lost = sick.config.data_dir / "chain" / "CURRENT"
+    if os.geteuid() == 0:
+        os.chown(lost, 12_345, -1)
+        sick.is_healed("store.no_rights", types="chown -R root")
+        return
+    used = sick.tool("sudo")
+    sick.reads(user_of=lambda path: 0 if path == lost and not used.exists() else os.geteuid())
+    sick.is_healed("store.no_rights", types="sudo chown -R")
+
+
+def test_files_that_the_node_may_use_are_no_finding(sick: Any) -> None:
+    """Such as the folder of a volume that a container was given."""
+    shared = sick.config.data_dir / "chain"
+    shared.chmod(0o770)
+    (sick.config.data_dir / "lost+found").mkdir()
+    others = (shared, sick.config.data_dir / "lost+found")
+    sick.reads(user_of=lambda path: 12_345 if path in others else os.geteuid())
+    assert sick.findings() == []
+
+
+def test_somebody_else_asks(sick: Any) -> None:
+    """Whatever else they would see is theirs and not the node's."""
+    sick.reads(user=12_345)
+    (finding,) = sick.findings()
+    assert finding.code == "store.no_rights"
+    assert finding.command.startswith("sudo -u ")
+
+
+def test_a_passphrase_that_nobody_names(sick: Any) -> None:
+    edit(sick.file, 'passphrase_file = "passphrase"', "")
+    sick.is_healed("config.missing", types="custodian.passphrase_file")
+
+
+def test_a_passphrase_that_only_people_know(sick: Any) -> None:
+    """The next start is from the shell in which it was typed."""
+    edit(sick.file, 'passphrase_file = "passphrase"', "")
+    secret = (sick.folder / "passphrase").read_text().strip()
+    (sick.folder / "passphrase").unlink()
+    (finding,) = sick.findings()
+    assert finding.code == "config.missing"
+    sick.type(finding.command, secret)
+    assert sick.findings() == []
+
+
+def test_a_genesis_that_is_lost(sick: Any) -> None:
+    sick.config.genesis_path.unlink()
+    (finding,) = sick.findings()
+    assert finding.code == "config.missing"
+    shutil.copy(sick.folder.parent / "genesis.json", sick.folder)
+    assert sick.findings() == []
+
+
+def test_a_genesis_that_was_edited(sick: Any) -> None:
+    edit(sick.config.genesis_path, '"time_ms"', '"time"')
+    sick.is_healed("genesis.malformed", types="cp")
+
+
+def test_the_genesis_of_another_network(sick: Any, tmp_path: Path) -> None:
+    create_cluster(tmp_path / "other", 1)
+    shutil.copy(tmp_path / "other" / "genesis.json", sick.folder)
+    sick.is_healed("store.wrong_chain", types="cp")
+
+
+def test_a_data_folder_that_is_another(sick: Any) -> None:
+    edit(sick.file, '# data_dir = "data"', 'data_dir = "date"')
+    sick.is_healed("store.missing", types="node.data_dir=data")
+
+
+def test_a_disk_that_is_not_mounted(sick: Any) -> None:
+    """What lies on it is not to be made anew."""
+    used, chain = sick.tool("mount"), sick.config.data_dir / "chain"
+    away = chain.rename(sick.folder.parent / "disk")
+    chain.mkdir()
+    sick.reads(user=0, disks=lambda: f"# disks\n/dev/sdb1 {chain} ext4 defaults 0 2\n")
+    (finding,) = sick.findings()
+    assert (finding.code, finding.command) == ("store.missing", f"mount {chain}")
+    sick.type(finding.command)
+    assert used.read_text() == f"{chain}\n"
+    chain.rmdir()
+    away.rename(chain)
+    assert sick.findings() == []
+
+
+def test_a_disk_that_nobody_knows_is_not_made_anew(sick: Any) -> None:
+    promise = sick.config.data_dir / "promise"
+    shutil.rmtree(promise)
+    promise.mkdir()
+    (finding,) = sick.findings()
+    assert finding.command == ""
+    assert "not mounted" in finding.detail
+
+
+def test_a_chain_that_is_damaged(sick: Any) -> None:
+    (sick.config.data_dir / "chain" / "CURRENT").unlink()
+    sick.is_healed("store.corrupt", types="consilium node resync")
+
+
+def test_a_promise_that_is_lost(sick: Any) -> None:
+    shutil.rmtree(sick.config.data_dir / "promise")
+    sick.is_healed("promise.missing", types="consilium node resync")
+
+
+def test_a_chain_that_the_network_contradicts(sick: Any) -> None:
+    note_contradiction(sick.config, "another state at height 7")
+    sick.is_healed("chain.contradicted", types="consilium node resync")
+
+
+@pytest.mark.parametrize("left", [0, 400, 900])
+def test_a_configuration_that_was_cut_off(sick: Any, left: int) -> None:
+    """What is left can be read, and defaults would stand for the rest: nobody would keep the institution's shares."""
+    whole = sick.file.read_text("utf-8")
+    sick.file.write_text(whole[: whole.rfind("\n", 0, left) + 1], "utf-8")
+    sick.is_healed("config.cut_off", types="custodian.wallet_file=institution.wallet")
+
+
+def test_a_node_that_keeps_no_shares_is_no_finding(sick: Any) -> None:
+    edit(sick.file, 'wallet_file = "institution.wallet"', '# wallet_file = ""')
+    edit(sick.file, 'passphrase_file = "passphrase"', "")
+    assert sick.findings() == []

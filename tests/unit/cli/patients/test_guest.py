@@ -1,0 +1,77 @@
+"""`consilium guest`: a link that people can send, with a QR code, and a passcode apart from it."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+from typer.testing import CliRunner
+
+from consilium.appkit.cli import signing
+from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
+from consilium.cli.patients.guest import app
+from consilium.client import wallet as wallets
+from consilium.client.operations.charts import guests
+from consilium.client.wallet import Cost
+from tests.unit.appkit.cli.memory import MemoryNode
+from tests.unit.client.acting import later
+from tests.unit.node.care import Ward
+from tests.unit.node.harness import START_MS, wallet_of
+
+BY = ("--node", "there", "--wallet", "petra.wallet")
+
+
+@pytest.fixture(autouse=True)
+def petra(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv(PASSPHRASE_VARIABLE, "a sentence of words")
+    monkeypatch.setattr(signing, "wall_ms", lambda: START_MS + 10_000)
+    wallets.save(wallet_of("petra"), Path("petra.wallet"), "a sentence of words", Cost(1, 8 * 1024))
+
+
+def run(*arguments: str, node: MemoryNode | None = None, status: int = 0) -> str:
+    done = CliRunner().invoke(app, [*arguments, *BY], obj=(node or MemoryNode()).find)
+    assert done.exit_code == status, done.output
+    return done.stdout
+
+
+def test_the_link_is_shown_as_a_code_and_the_passcode_apart() -> None:
+    said = run("invite", "Dr Miller", "--for", "2d")
+    assert "#/open/" in said
+    assert "passcode: " in said
+    assert "█" in said
+    assert "passcode" not in run("invite", "Dr Miller", "--no-passcode")
+    made = json.loads(run("invite", "Dr Miller", "--no-passcode", "--json"))
+    assert (made["label"], made["passcode"]) == ("Dr Miller", None)
+
+
+def test_a_link_is_listed_with_all_that_it_takes_to_send_it_again() -> None:
+    made: list[guests.Invited] = []
+
+    async def invited(care: Ward) -> None:
+        made.append(await guests.invite(care.patient, "Aunt Jo", not_after_ms=later(care)))
+        await care.tick()
+
+    found: list[dict[str, Any]] = json.loads(run("list", "--json", node=MemoryNode(invited)))
+    (link,) = made
+    assert [(one["label"], one["token"], one["passcode"], one["state"]) for one in found] == [
+        ("Aunt Jo", link.token, link.passcode, "active")
+    ]
+    assert "Aunt Jo" in run("list", node=MemoryNode(invited))
+
+
+def test_what_cannot_be_a_link_is_refused_before_a_node_is_asked() -> None:
+    asked = ("open", "https://hospital.example/#/open/abc", "--node", "http://x", "--out", "o", "--json")
+    done = CliRunner().invoke(app, asked)
+    assert json.loads(done.stdout)["error"]["code"] == "guest.bad_link"
+
+
+def test_the_ledger_decides_how_long_and_which_classes() -> None:
+    assert (
+        json.loads(run("invite", "x", "--for", "91d", "--json", status=1))["error"]["code"]
+        == "guest.bad_period"
+    )
+    asked = ("invite", "x", "--class", "secrets", "--json")
+    assert json.loads(run(*asked, status=2))["error"]["code"] == "cli.bad_value"

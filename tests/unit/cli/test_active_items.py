@@ -1,0 +1,296 @@
+"""What was done before a command was refused stands in its one JSON value, beside the refusal."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import typer
+from typer.testing import CliRunner
+
+from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
+from consilium.appkit.cli.output import Report, reporting
+from consilium.cli.consent import access as access_commands, representation
+from consilium.cli.context.nodes import Target
+from consilium.cli.identity import keys
+from consilium.cli.main import app
+from consilium.cli.records import import_run
+from consilium.client import wallet as wallets
+from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.operations.charts import access, decisions
+from consilium.client.operations.charts.access import Asked, Fetched
+from consilium.client.operations.consent import representation as representing
+from consilium.client.operations.records import epochs, records as recording
+from consilium.client.operations.records.records import Imported
+from consilium.client.wallet import Wallet
+from consilium.ingest.intake import Taken
+from consilium.ledger.errors import Refused
+from tests.unit.appkit.cli.memory import MemoryNode
+from tests.unit.client.acting import network
+from tests.unit.client.operations.charts.test_charts import IDS, Custody
+from tests.unit.node.care import Ward
+from tests.unit.node.harness import wallet_of
+
+NODE = "http://127.0.0.1:1"
+"""Nobody is asked there: `Target.connect` is replaced."""
+RECEIPT = SimpleNamespace(id=b"t" * 32, height=7, time_ms=9)
+PATIENT = bytes(16)
+
+
+def run(*arguments: str, status: int) -> Any:
+    done = CliRunner().invoke(app, [*arguments, "--json"])
+    assert done.exit_code == status, done.output
+    assert "Traceback" not in done.stderr
+    return json.loads(done.stdout)
+
+
+@asynccontextmanager
+async def nobody(*_: object, **__: object) -> AsyncIterator[Any]:
+    """In place of a node, or of custodians: its state says nothing."""
+
+    async def state(key: bytes) -> tuple[None, int]:
+        return None, 0
+
+    yield SimpleNamespace(state=state), SimpleNamespace(chain_id=bytes(32))
+
+
+@asynccontextmanager
+async def no_custodians(*_: object, **__: object) -> AsyncIterator[Any]:
+    yield []
+
+
+@pytest.fixture(autouse=True)
+def wallet(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Wallet:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv(PASSPHRASE_VARIABLE, "a sentence of words")
+    monkeypatch.setattr(Target, "connect", nobody)
+    for module in (keys, representation):
+        monkeypatch.setattr(module, "custodians", no_custodians)
+    made = Wallet.create("lee")
+    wallets.save(made, Path("lee.wallet"), "a sentence of words")
+    return made
+
+
+@pytest.fixture
+def custody(monkeypatch: pytest.MonkeyPatch) -> Custody:
+    """Custodians as the reader's own tests have them, whose records say what they are."""
+    made = Custody(monkeypatch)
+    header: Any = SimpleNamespace(fields=HeaderFields("Observation", "o", "application/fhir+json"))
+
+    async def collect(session: Any, asked: Asked, *custodians: Any, **options: Any) -> Fetched:
+        found = await made._collect(session, asked, custodians, **options)
+        return Fetched(tuple(replace(one, header=header) for one in found.opened), found.withheld)
+
+    monkeypatch.setattr(access, "collect", collect)
+    monkeypatch.setattr(decisions, "_write", lambda *kept: None)  # these have no keys
+    return made
+
+
+def read(*named: bytes) -> tuple[str, ...]:
+    chosen = [word for record in named for word in ("--record", record.hex())]
+    return (
+        "records",
+        "read",
+        "--node",
+        NODE,
+        "--custodian",
+        NODE,
+        "--wallet",
+        "lee.wallet",
+        "--out",
+        "o",
+        *chosen,
+    )
+
+
+def test_a_record_that_is_withheld_hides_no_other(custody: Custody) -> None:
+    custody.broken = {IDS[1]: "vault.unknown"}
+    told = run(*read(*IDS[:3]), status=1)
+    assert [one["record"] for one in told["records"]] == [IDS[0].hex(), IDS[2].hex()]
+    ((withheld,),) = (one["withheld"] for one in told["requests"])
+    assert (withheld["record"], withheld["code"]) == (IDS[1].hex(), "vault.unknown")
+    assert (told["denied"], told["error"]["code"]) == (0, "vault.unknown")
+    assert all(Path(one["file"]).is_file() for one in told["records"])
+    assert len(json.loads(Path("o/index.json").read_bytes())) == 2
+
+
+def test_people_are_told_too_what_was_read_and_what_was_denied(custody: Custody) -> None:
+    custody.broken, custody.denied = {IDS[1]: "vault.unknown"}, frozenset({IDS[300]})
+    done = CliRunner().invoke(app, list(read(*IDS[:301])))
+    assert done.exit_code == 1
+    assert "255 records" in done.stdout
+    assert "DENY 45 records" in done.stdout
+    assert "vault.unknown" in done.stderr
+
+
+def test_where_nothing_was_done_there_is_the_refusal_alone(custody: Custody) -> None:
+    custody.broken = {IDS[0]: "whole custodian.stale"}
+    assert list(run(*read(IDS[0]), status=1)) == ["error"]
+
+
+def test_a_result_is_said_once_whatever_stood_before(capsys: pytest.CaptureFixture[str]) -> None:
+    def work(report: Report) -> None:
+        report.stands({"done": 1})
+        report.result({"done": 2}, lambda console: None)
+        raise Refused("rpc.timeout")
+
+    with pytest.raises(typer.Exit), reporting(True) as report:
+        work(report)
+    assert json.loads(capsys.readouterr().out) == {"done": 2}
+
+
+async def test_files_that_were_imported_before_a_refusal_are_named(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], wallet: Wallet
+) -> None:
+    done = Imported(PATIENT, bytes(16), b"b" * 16, (b"r" * 16,), (bytes(16),), (b"t" * 32,), 7)
+
+    class Intake:
+        def __init__(self, *_: object, **__: object) -> None: ...
+
+        async def require_importable(self, file: Any, again: bool) -> None: ...
+
+        async def take(self, file: Any, progress: object, again: bool) -> Taken:
+            if file.path.name == "bad.json":
+                raise Refused("quota.member_full")
+            return Taken(file.path, done, 0, (b"c" * 16,))
+
+    monkeypatch.setattr(import_run, "Intake", Intake)
+    monkeypatch.setattr(import_run, "custodians", no_custodians)
+    files: Any = [
+        SimpleNamespace(path=Path(name), release=lambda: None)
+        for name in ("good.json", "bad.json", "later.json")
+    ]
+    node: Any = SimpleNamespace(institution=lambda: wallet, config=None, connect=nobody)
+    nothing: Any = None
+    for as_json in (True, False):
+        with pytest.raises(typer.Exit) as ended, reporting(as_json) as report:
+            await import_run.import_files(report, node, nothing, files, [], False, False)
+        assert ended.value.exit_code == 1
+        told = capsys.readouterr()
+        if as_json:
+            value = json.loads(told.out)
+            assert [(one["file"], one["records"]) for one in value["imported"]] == [
+                ("good.json", [(b"r" * 16).hex()])
+            ]
+            assert value["error"]["code"] == "quota.member_full"
+        else:
+            assert "good.json" in told.out
+            assert "consilium keys deliver" in told.err
+
+
+async def test_what_was_imported_before_stops_no_other_file(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], wallet: Wallet
+) -> None:
+    done = Imported(PATIENT, bytes(16), b"b" * 16, (b"r" * 16,), (bytes(16),), (b"t" * 32,), 7)
+
+    class Intake:
+        def __init__(self, *_: object, **__: object) -> None: ...
+
+        async def require_importable(self, file: Any, again: bool) -> None:
+            if file.path.name.startswith("old"):
+                raise Refused("records.imported_before", "as bundle 12")
+
+        async def take(self, file: Any, progress: object, again: bool) -> Taken:
+            return Taken(file.path, done, 0, ())
+
+    monkeypatch.setattr(import_run, "Intake", Intake)
+    monkeypatch.setattr(import_run, "custodians", no_custodians)
+    node: Any = SimpleNamespace(institution=lambda: wallet, config=None, connect=nobody)
+
+    async def take(*names: str) -> list[str]:
+        files: Any = [SimpleNamespace(path=Path(name), release=lambda: None) for name in names]
+        nothing: Any = None
+        taken = await import_run.import_files(Report(False), node, nothing, files, [], False, False)
+        return [one.path.name for one in taken]
+
+    assert await take("old-1.json", "new.json", "old-2.json") == ["new.json"]
+    told = capsys.readouterr().err
+    assert all(one in told for one in ("skipped", "old-1.json", "old-2.json"))
+    with pytest.raises(Refused, match=r"old-1\.json.*old-2\.json") as refused:
+        await take("old-1.json", "old-2.json")
+    assert refused.value.code == "records.imported_before"
+
+
+@pytest.mark.parametrize("command", ["renew", "takeover"])
+def test_what_is_committed_stands_though_a_custodian_refuses_its_share(
+    command: str, monkeypatch: pytest.MonkeyPatch, wallet: Wallet
+) -> None:
+    async def begin(*_: object, **__: object) -> Any:
+        return wallet, RECEIPT
+
+    async def take_over(*_: object, **__: object) -> Any:
+        return SimpleNamespace(wallet=wallet, session=None, committed=RECEIPT)
+
+    async def refuse(*_: object, **__: object) -> None:
+        raise Refused("vault.behind")
+
+    monkeypatch.setattr(epochs, "begin_epoch", begin)
+    monkeypatch.setattr(representing, "take_over", take_over)
+    monkeypatch.setattr(recording, "deliver_begun", refuse)
+    common = ("--node", NODE, "--wallet", "lee.wallet")
+    if command == "renew":
+        told = run("keys", "renew", "00" * 16, *common, status=1)
+    else:
+        told = run("representation", "takeover", *common, "--out", "own.wallet", status=1)
+        assert told["file"] == "own.wallet"
+    assert (told["transaction"], told["error"]["code"]) == (RECEIPT.id.hex(), "vault.behind")
+
+
+async def test_custodians_that_have_their_shares_are_named_though_the_next_refuses(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    async with network() as care:
+
+        @asynccontextmanager
+        async def here() -> AsyncIterator[Any]:
+            yield care.rpc, care.harness.genesis
+
+        async def refuse(parcel: bytes) -> None:
+            raise Refused("custodian.not_ours")
+
+        @asynccontextmanager
+        async def two(*_: object, **__: object) -> AsyncIterator[Any]:
+            refusing = SimpleNamespace(deposit_share=refuse)
+            yield [
+                SimpleNamespace(institution=care.north.identity, rpc=care.rpc),
+                SimpleNamespace(institution=care.south.identity, rpc=refusing),
+            ]
+
+        monkeypatch.setattr(keys, "custodians", two)
+        node: Any = SimpleNamespace(connect=here)
+        with pytest.raises(typer.Exit), reporting(True) as report:
+            await keys._deliver(report, node, [], True, care.petra, care.petra.identity)
+        told = json.loads(capsys.readouterr().out)
+        assert told["custodians"] == [care.north.identity.hex()]
+        assert told["error"]["code"] == "custodian.not_ours"
+
+
+def test_an_accounting_stands_though_an_old_receipt_is_not_to_be_had() -> None:
+    async def forgetful(care: Ward) -> None:
+        async def receipt(transaction: bytes) -> bytes:
+            raise Refused("chain.before_snapshot")
+
+        care.rpc.verdict_receipt = receipt  # type: ignore[attr-defined]
+
+    wallets.save(wallet_of("petra"), Path("petra.wallet"), "a sentence of words")
+    asked = (
+        "accounting",
+        "--node",
+        "here",
+        "--wallet",
+        "petra.wallet",
+        "--out",
+        "out",
+        "--receipts",
+        "--json",
+    )
+    done = CliRunner().invoke(access_commands.app, asked, obj=MemoryNode(forgetful).find)
+    told = json.loads(done.stdout)
+    assert (done.exit_code, len(told["lines"]), told["out"]) == (1, 1, "out")
+    assert told["error"]["code"] == "chain.before_snapshot"

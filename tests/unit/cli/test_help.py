@@ -1,0 +1,123 @@
+"""Every command can be learnt from its own help, and can be used by programs. `scripts/docs` writes docs/cli.md."""
+
+from __future__ import annotations
+
+import shlex
+import subprocess
+import sys
+from collections.abc import Iterator
+from itertools import pairwise
+from typing import Any
+
+import pytest
+import typer
+from typer.testing import CliRunner
+
+import consilium
+from consilium.cli.main import app
+from tests.tables import for_each
+
+ROOT = typer.main.get_command(app)
+
+
+def _commands(command: Any, path: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], Any]]:
+    inner = getattr(command, "commands", None)
+    if inner is None:
+        yield path, command
+        return
+    for name, one in inner.items():
+        yield from _commands(one, (*path, name))
+
+
+COMMANDS = dict(_commands(ROOT))
+NAMES = sorted(" ".join(path) for path in COMMANDS)
+
+
+def _examples(command: Any) -> list[str]:
+    return (command.epilog or "").split("\n\n")[1:]
+
+
+def test_the_commands_that_the_project_promises_are_there() -> None:
+    promised = {
+        *("node init", "node start", "node status"),
+        *("cluster create", "cluster start", "cluster status", "cluster stop"),
+        *("keys create", "keys show", "records import", "records list", "records read"),
+        *("consent grant", "consent revoke", "consent list", "access log", "receipt get", "receipt verify"),
+    }
+    assert promised <= set(NAMES)
+
+
+@for_each("name", NAMES)
+def test_every_command_has_help_an_example_and_json(name: str) -> None:
+    command = COMMANDS[tuple(name.split())]
+    assert (command.help or "").strip()
+    assert any("--json" in parameter.opts for parameter in command.params)
+    examples = _examples(command)
+    assert examples
+    assert all(one.startswith(f"consilium {name}") for one in examples)
+    for parameter in command.params:
+        if any(opt.startswith("-") for opt in parameter.opts):
+            assert parameter.help, f"{name} {parameter.opts}"
+
+
+@for_each("name", NAMES)
+def test_no_command_takes_a_passphrase_as_an_argument(name: str) -> None:
+    options = {opt for parameter in COMMANDS[tuple(name.split())].params for opt in parameter.opts}
+    assert not options & {"--passphrase", "--password"}
+
+
+@for_each("name", NAMES)
+def test_help_is_printed(name: str) -> None:
+    shown = CliRunner().invoke(app, [*name.split(), "--help"])
+    assert shown.exit_code == 0
+    assert "Example" in shown.stdout
+
+
+@for_each("name", NAMES)
+def test_the_examples_give_what_the_command_takes(name: str) -> None:
+    parameters = COMMANDS[tuple(name.split())].params
+    known = {opt for one in parameters for opt in (*one.opts, *one.secondary_opts)}
+    needed = [
+        {*one.opts, *one.secondary_opts}
+        for one in parameters
+        if one.required and one.param_type_name == "option"
+    ]
+    for example in _examples(COMMANDS[tuple(name.split())]):
+        given = {word for word in shlex.split(example) if word.startswith("-") and word != "-"}
+        assert given <= known
+        assert all(opts & given for opts in needed)
+
+
+@pytest.mark.parametrize("arguments", [[], ["node"], ["records"]])
+def test_a_bare_group_shows_its_help(arguments: list[str]) -> None:
+    shown = CliRunner().invoke(app, arguments)
+    assert shown.exit_code == 2
+    assert "Usage" in shown.output
+
+
+def test_wrong_usage_is_status_2() -> None:
+    assert CliRunner().invoke(app, ["node", "status"]).exit_code == 2
+    assert CliRunner().invoke(app, ["nonsense"]).exit_code == 2
+    assert CliRunner().invoke(app, ["cluster", "create", "x", "--nodes", "0"]).exit_code == 2
+
+
+def test_all_that_is_missing_is_named_at_once() -> None:
+    said = CliRunner().invoke(app, ["consent", "grant", "--until", "30d"]).stderr
+    assert "Missing options --node, --wallet and --grantee." in said
+    assert "Missing option '--out'." in CliRunner().invoke(app, ["keys", "create"]).stderr
+
+
+@for_each("name", ["", *NAMES])
+def test_help_fits_80_columns_and_is_wrapped_once(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    lines = CliRunner().invoke(app, [*name.split(), "--help"]).stdout.splitlines()
+    assert [line for line in lines if len(line) > 80 and " " in line.strip()] == []
+    for line, following in pairwise(lines):  # a line ends where the next word has no room
+        if line and following and line[0] != " " != following[0] and line not in ("Needed", "Options"):
+            assert len(line) + 1 + len(following.split()[0]) > 80, line
+
+
+def test_the_version_needs_no_command() -> None:
+    assert CliRunner().invoke(app, ["--version"]).stdout == f"consilium {consilium.__version__}\n"
+    module = subprocess.run([sys.executable, "-m", "consilium", "--version"], capture_output=True, check=True)
+    assert module.stdout.decode() == f"consilium {consilium.__version__}\n"

@@ -1,0 +1,120 @@
+"""The group on the compiled path against libsodium: the same bytes, and the same refusals."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+from nacl import bindings
+
+from consilium.client.crypto import group
+from consilium.ledger import compiled
+from consilium.ledger.crypto import NEUTRAL_POINT
+from consilium.ledger.errors import Refused
+from tests.compiled_path import in_python, needs_compiled
+
+pytestmark = needs_compiled
+
+PRIME = 2**255 - 19
+BINDING = bytes(32)
+DRAW = random.Random(84)
+SCALARS = [
+    group.public_scalar(number)
+    for number in (1, 2, 8, 2**128, 2**252, -1, *(DRAW.randrange(1, group.ORDER) for _ in range(6)))
+]
+POINTS = [group.multiply_base(scalar) for scalar in SCALARS]
+
+
+def both(work, *arguments, **options):
+    """What `work` gives or refuses, which is the same on either path."""
+
+    def outcome():
+        try:
+            return work(*arguments, **options)
+        except Refused as refusal:
+            return refusal.code, refusal.detail
+
+    with in_python():
+        expected = outcome()
+    assert outcome() == expected
+    return expected
+
+
+def test_it_takes_the_points_that_libsodium_takes(outsiders: tuple[bytes, ...]) -> None:
+    """Every y that has two encodings, with either sign; and of random bytes one in sixteen is in the group."""
+    draw = random.Random(0)
+    edges = [
+        (y | sign << 255).to_bytes(32, "little")
+        for y in (*range(19), *range(PRIME - 2, 2**255))
+        for sign in (0, 1)
+    ]
+    for point in (*POINTS, *outsiders, *edges, b"", bytes(33), *(draw.randbytes(32) for _ in range(400))):
+        assert (compiled.loops.point(point) is not None) == group.is_point(point), point.hex()
+
+
+@pytest.mark.parametrize("is_public", [False, True])
+def test_products_and_refusals_are_the_same(outsiders: tuple[bytes, ...], is_public: bool) -> None:
+    for point in POINTS[-3:]:
+        for scalar in SCALARS:
+            both(group.multiply, scalar, point, is_public=is_public)
+    for point in outsiders:
+        assert both(group.multiply, SCALARS[2], point, is_public=is_public)[0] == "sealing.bad_point"
+
+
+@pytest.mark.parametrize("base", [None, POINTS[-1]])
+def test_commitments_are_the_same(base: bytes | None) -> None:
+    for challenge in SCALARS:
+        for response in SCALARS[::3]:
+            both(group._commitment, challenge, response, POINTS[-2], base)
+    assert both(group._commitment, SCALARS[-1], SCALARS[-1], base or POINTS[0], base) == NEUTRAL_POINT
+
+
+def test_no_commitment_is_made_of_what_is_outside_the_group(outsiders: tuple[bytes, ...]) -> None:
+    """Also where the scalar, a multiple of eight, would hide a part of small order."""
+    for point in outsiders:
+        for power, base in ((point, None), (point, POINTS[-1]), (POINTS[-1], point)):
+            assert both(group._commitment, SCALARS[2], SCALARS[2], power, base)[0] == "sealing.bad_point"
+
+
+def test_commitments_computed_ahead_are_those_computed_alone(outsiders: tuple[bytes, ...]) -> None:
+    sound = [(POINTS[-1], None), (POINTS[-2], None), (POINTS[-1], POINTS[-2]), (POINTS[-2], POINTS[-1])]
+    unsound = [pair for one in outsiders for pair in ((one, None), (one, POINTS[0]), (POINTS[0], one))]
+    scalars = [(SCALARS[2], SCALARS[2]), (SCALARS[-1], SCALARS[2]), (SCALARS[2], SCALARS[-1])]
+    terms = [(*two, *pair) for pair in (*sound, *unsound) for two in scalars]
+    claims = [group.Claim(challenge + response, *pair) for challenge, response, *pair in terms]
+    alone = [both(group._commitment, *one) for one in terms]
+    assert compiled.loops.commitments(terms) == [one if isinstance(one, bytes) else None for one in alone]
+    with group.computed_ahead([group.Claim(b"", POINTS[0]), group.Claim(bytes(64), POINTS[0]), *claims[1:]]):
+        assert [both(group._commitment, *one) for one in terms] == alone
+    assert group._ahead.get() is None
+
+
+def test_what_is_no_scalar_is_left_to_python() -> None:
+    point = compiled.loops.point(POINTS[-1])
+    for scalar in (b"", b"\x01" * 31, bytes(32), group.ORDER.to_bytes(32, "little"), b"\xff" * 32):
+        assert point.times(scalar) is None
+        assert point.commitment(scalar, SCALARS[0], None) is None
+        assert point.commitment(SCALARS[0], scalar, point) is None
+
+
+def test_a_proof_of_either_path_holds_on_both(monkeypatch: pytest.MonkeyPatch) -> None:
+    secret, key, base = SCALARS[-1], POINTS[-1], POINTS[-2]
+    power = group.multiply(secret, base)
+    monkeypatch.setattr(group, "random", bytes)
+    proof = both(group.prove_equality, secret, key, base, power, BINDING)
+    known = group.prove_knowledge(secret, key, BINDING)
+    assert both(group.verify_equality, key, base, power, BINDING, proof)
+    assert both(group.verify_knowledge, key, BINDING, known)
+    assert not both(group.verify_equality, key, base, POINTS[0], BINDING, proof)
+    assert not both(group.verify_knowledge, base, BINDING, known)
+
+
+def test_libsodium_multiplies_no_sound_point_and_no_partial_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+    secret, key, base = SCALARS[-1], POINTS[-1], POINTS[-2]
+    monkeypatch.delattr(bindings, "crypto_scalarmult_ed25519_noclamp")
+    group._remembered.cache_clear()
+    power = group.multiply(secret, base)
+    proof = group.prove_equality(secret, key, base, power, BINDING)
+    assert group.verify_equality(key, base, power, BINDING, proof)
+    group.multiply(secret, power)
+    assert group._remembered.cache_info().currsize == len({key})

@@ -1,0 +1,63 @@
+"""Serving several nodes of which some are frozen, dead, or refuse."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Any, cast
+
+import pytest
+
+from consilium.client.custody import fanout
+from consilium.client.custody.fanout import Vaults, hand_over
+from consilium.client.rpc import RpcClient
+from consilium.ledger.errors import Refused
+
+FROZEN = "frozen"
+
+
+async def served(nodes: Mapping[bytes, str], enough: int) -> tuple[bytes, ...]:
+    """Hand something to nodes that answer with a code, with nothing, or not at all."""
+
+    async def hand(whom: bytes, _: RpcClient) -> None:
+        if nodes[whom] == FROZEN:
+            await asyncio.Event().wait()
+        if nodes[whom]:
+            raise Refused(nodes[whom])
+
+    to = {whom: cast(RpcClient, None) for whom in nodes}
+    async with asyncio.timeout(5):
+        return await hand_over(to, hand, lambda found: len(found) >= enough)
+
+
+async def test_who_is_silent_is_named_once_enough_are_served(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fanout, "LATE_S", 0.01)
+    assert await served({b"a": "", b"b": ""}, 2) == ()
+    assert await served({b"a": FROZEN, b"b": "", b"c": ""}, 2) == (b"a",)
+    assert await served({b"a": "rpc.unreachable", b"b": "", b"c": FROZEN, b"d": ""}, 2) == (b"a", b"c")
+
+
+async def test_too_few_is_refused_with_the_reason() -> None:
+    with pytest.raises(Refused, match=r"rpc\.unreachable"):
+        await served({b"a": "rpc.unreachable", b"b": ""}, 2)
+    with pytest.raises(Refused, match=r"custodian\.disabled"):
+        await served({b"a": "custodian.disabled", b"b": "", b"c": ""}, 2)
+
+
+async def test_a_frozen_vault_is_waited_for_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fanout, "LATE_S", 0.01)
+
+    class Vault:
+        def __init__(self, *, is_frozen: bool) -> None:
+            self.is_frozen, self.calls = is_frozen, 0
+
+        async def put_envelopes(self, envelopes: Any) -> None:
+            self.calls += 1
+            if self.is_frozen:
+                await asyncio.Event().wait()
+
+    nodes = [Vault(is_frozen=True), Vault(is_frozen=False)]
+    vaults = Vaults(cast(list[RpcClient], nodes))
+    for _ in range(3):
+        await vaults.put([b"envelope"])
+    assert [one.calls for one in nodes] == [1, 3]

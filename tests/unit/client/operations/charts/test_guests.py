@@ -1,0 +1,182 @@
+"""Somebody with a link reads what a patient shared by it, and nobody else does, and not for longer."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from typing import Any
+
+import pytest
+
+from consilium.client.documents import share_link
+from consilium.client.operations.charts import guests
+from consilium.client.operations.consent import consent, representation
+from consilium.client.operations.network.history import accesses_of, consents_of
+from consilium.client.operations.records import erasure
+from consilium.client.rpc.letters import TRIES_MAX
+from consilium.client.wallet import Wallet
+from consilium.contracts.kernel.classes import GENERAL, HIV
+from consilium.contracts.people.guests import GUESTS, door_id
+from consilium.gateway.consent.actors import called
+from tests.unit.client.acting import DAY_MS, code_of, later, network
+from tests.unit.node.care import Ward, note
+
+
+@pytest.fixture
+async def care() -> AsyncIterator[Ward]:
+    async with network() as made:
+        await made.import_notes(2)
+        yield made
+
+
+async def invite(care: Ward, **options: Any) -> guests.Invited:
+    made = await guests.invite(care.patient, "Dr Miller", not_after_ms=later(care), **options)
+    await care.tick()
+    return made
+
+
+async def read(care: Ward, opened: guests.Opened) -> list[bytes]:
+    parts = [part async for part in guests.read(care.south, care.rpc, opened)]
+    return [one.payload for part in parts for one in part.opened]
+
+
+async def test_a_guest_reads_what_was_shared_and_the_patient_sees_it(care: Ward) -> None:
+    link = await invite(care, name="Petra")
+    page = f"https://hospital.example/#/open/{link.token}\n"
+    spoken = f"{link.passcode[:3]} {link.passcode[3:]}"
+    opened = await guests.open_link(care.south, page, spoken)
+    shared = opened.shared
+    assert (shared.patient, shared.label, shared.name) == (care.petra.identity, "Dr Miller", "Petra")
+    assert [one.class_code for one in shared.compartments] == [GENERAL]
+    assert opened.wallet.identity == link.guest
+    assert await called(care.patient, link.guest) == f"RelatedPerson/{link.guest.hex()}"
+    assert sorted(await read(care, opened)) == sorted(note("note", index) for index in range(2))
+    (line,) = await accesses_of(care.rpc, care.petra.identity)
+    assert (line.reader, line.allow, line.purpose) == (link.guest, True, "PATRQT")
+    (known,) = await guests.links(care.patient)
+    assert (known.guest, known.standing, known.opened, known.opened_ms) == (
+        link.guest,
+        "active",
+        1,
+        line.time_ms,
+    )
+    assert known.own == share_link.Own(share_link.secret_in(link.token), link.passcode, "Dr Miller")
+
+
+async def test_a_sensitive_class_is_shared_by_choice_alone(care: Ward) -> None:
+    both = await guests.open_link(
+        care.south, (link := await invite(care, classes=(HIV, GENERAL))).token, link.passcode
+    )
+    assert [one.class_code for one in both.shared.compartments] == [GENERAL, HIV]
+    consents = {one.grantee: one.compartments for one in await consents_of(care.rpc, care.petra.identity)}
+    assert consents[link.guest] == tuple(sorted(one.compartment for one in both.shared.compartments))
+
+
+async def test_wrong_passcodes_run_out(care: Ward) -> None:
+    link = await invite(care, passcode="000000")
+    for number in range(1, TRIES_MAX):
+        assert await code_of(guests.open_link(care.south, link.token, f"{number}")) == "letters.wrong_answer"
+    assert await guests.open_link(care.south, link.token, "000 000")
+    assert await code_of(guests.open_link(care.south, link.token)) == "letters.locked"
+    assert await code_of(guests.open_link(care.south, link.token, "000000")) == "letters.locked"
+    (known,) = await guests.links(care.patient)
+    assert known.own is not None
+
+
+async def test_a_link_without_a_passcode_opens_by_itself(care: Ward) -> None:
+    link = await invite(care, passcode="")
+    assert await guests.open_link(care.south, link.token)
+
+
+async def test_ending_a_link_ends_everything_but_its_name(care: Ward) -> None:
+    link = await invite(care)
+    opened = await guests.open_link(care.south, link.token, link.passcode)
+    await guests.dismiss(care.patient, link.guest)
+    await care.tick()
+    assert await code_of(guests.open_link(care.south, link.token, link.passcode)) == "guest.over"
+    assert await code_of(read(care, opened)) == "identity.key_not_authorised"
+    (known,) = await guests.links(care.patient)
+    assert (known.standing, known.own.label) == ("ended", "Dr Miller")
+    (granted,) = await consents_of(care.rpc, care.petra.identity)
+    assert granted.revoked_ms is not None
+    await guests.dismiss(care.patient, link.guest)
+
+
+async def test_a_link_is_called_over_before_its_end_is_certified(
+    care: Ward, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    link = await invite(care)
+    place = door_id(share_link.door_of(share_link.secret_in(link.token)).public)
+    before = await care.south.state(GUESTS, place)
+    await guests.dismiss(care.patient, link.guest)
+    await care.tick()
+    session = care.south
+    state = session.state
+
+    async def a_block_behind(slot: Any, *parts: bytes) -> Any:
+        return before if slot is GUESTS else await state(slot, *parts)
+
+    monkeypatch.setattr(session, "state", a_block_behind)
+    assert await code_of(guests.open_link(session, link.token, link.passcode)) == "guest.over"
+
+
+async def test_a_link_whose_consent_alone_was_revoked_is_not_called_open(care: Ward) -> None:
+    link = await invite(care)
+    (granted,) = await consents_of(care.rpc, care.petra.identity)
+    await consent.revoke(care.patient, granted.consent)
+    await care.tick()
+    (granted,) = await consents_of(care.rpc, care.petra.identity)
+    (known,) = await guests.links(care.patient)
+    assert (known.guest, known.standing, known.not_after_ms) == (link.guest, "ended", granted.revoked_ms)
+    assert known.made_ms == granted.granted_ms
+
+
+async def test_a_take_over_ends_the_links_from_before(care: Ward) -> None:
+    await invite(care)
+    taken = await representation.take_over(care.patient, Wallet.create("own"), lambda kept: None)
+    await care.tick()
+    before_ms, own = await care.south.tip_ms(), care.session(taken.wallet)
+    await guests.invite(own, "Dr Miller", not_after_ms=later(care))
+    await care.tick()
+    first, second = await guests.links(own)
+    assert (first.standing, second.standing) == ("ended", "active")
+    assert first.made_ms < first.not_after_ms <= before_ms
+
+
+async def test_the_day_ends_a_link(care: Ward) -> None:
+    link = await invite(care)
+    await care.pass_time(DAY_MS)
+    assert await code_of(guests.open_link(care.south, link.token, link.passcode)) == "guest.over"
+    (known,) = await guests.links(care.patient)
+    assert known.standing == "over"
+
+
+async def test_a_link_ends_with_all_else_of_an_erased_patient(care: Ward) -> None:
+    link = await invite(care)
+    await erasure.request(care.patient, "consent-withdrawn")
+    await care.tick()
+    assert await code_of(guests.open_link(care.south, link.token, link.passcode)) == "guest.over"
+    (known,) = await guests.links(care.patient)
+    assert known.standing == "ended"
+
+
+async def test_what_is_no_link_or_of_no_such_network(care: Ward) -> None:
+    for text in ("", "abc", "https://hospital.example/#/open/", "A" * 21 + "B"):
+        assert await code_of(guests.open_link(care.south, text)) == "guest.bad_link"
+    assert await code_of(guests.open_link(care.south, "A" * 22)) == "guest.unknown"
+
+
+async def test_a_text_that_nobody_could_open_is_refused_before_the_ledger_hears_of_it(care: Ward) -> None:
+    assert await code_of(invite(care, name="x" * 101)) == "guest.bad_text"
+    assert await guests.links(care.patient) == []
+
+
+async def test_a_link_whose_letter_no_node_takes_is_ended(care: Ward) -> None:
+    care.service.letters._index.add = _full
+    assert await code_of(invite(care)) == "letters.full"
+    await care.tick()
+    (known,) = await guests.links(care.patient)
+    assert (known.standing, known.own) == ("ended", None)
+
+
+def _full(*_: Any) -> None:
+    raise guests.Refused("letters.full")

@@ -1,0 +1,66 @@
+"""One letter, recorded by two hospitals, is recognised by who reads both, and by nobody else."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from consilium.client.operations.records import copies, records
+from consilium.client.operations.records.copies import said_in
+from consilium.client.operations.records.records import Payload
+from tests.unit.node.care import HEADER, ward
+
+
+def letter(**other: Any) -> bytes:
+    said = {
+        "resourceType": "DocumentReference",
+        "id": "1",
+        "meta": {"versionId": "1"},
+        "text": {"status": "generated", "div": "<div>one</div>"},
+        "subject": {"reference": "Patient/1", "display": "Ada"},
+        "date": "2026-01-01",
+        "size": 1.5,
+    }
+    return json.dumps({**said, **other}).encode()
+
+
+def test_what_systems_call_it_makes_no_difference() -> None:
+    elsewhere = {
+        "id": "another",
+        "meta": {},
+        "text": {"status": "generated", "div": "<div>two</div>"},
+        "subject": {"reference": "Patient/77"},
+    }
+    assert said_in(letter()) == said_in(letter(**elsewhere))
+    for other in (
+        {"date": "2026-01-02"},
+        {"subject": {"identifier": {"value": "7"}}},
+        {"custodian": {"reference": "Organization/1"}},
+        {"text": {"status": "additional", "div": "<div>more</div>"}},
+    ):
+        assert said_in(letter()) != said_in(letter(**other))
+    assert said_in(letter()) != said_in(letter().replace(b"1.5", b"1.50"))
+
+
+def test_what_is_no_resource_is_compared_as_it_is() -> None:
+    for raw in (b"%PDF", b"[1]", b"{}", b"[" * 100_000):
+        assert said_in(raw) == said_in(bytes(raw))
+        assert said_in(raw) != said_in(raw + b" ")
+
+
+async def test_two_hospitals_recorded_one_letter() -> None:
+    async with ward() as care:
+        await care.admit_petra()
+        made = []
+        for by, raw in (
+            (care.north, letter()),
+            (care.north, letter(id="2")),
+            (care.south, letter(id="3")),
+            (care.south, letter(date="2025-01-01")),
+        ):
+            done = await records.import_records(by, care.petra.identity, [Payload(raw, HEADER)])
+            await care.tick()
+            made.append((done.records[0], said_in(raw)))
+        found = await copies.copies(care.patient, dict(made))
+    # What one author has twice stays two; the other hospital's is a copy of the first.
+    assert found == {made[2][0]: made[0][0]}

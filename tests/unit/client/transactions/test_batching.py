@@ -1,0 +1,58 @@
+"""What is handed in at the same time goes as one transaction; what the ledger refuses of it harms nobody else."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from consilium.client.operations.records import records
+from consilium.client.session import RefusedByLedger
+from consilium.client.transactions.batching import Together
+from consilium.client.wallet import Wallet
+from tests.unit.client.acting import network
+
+
+def together(session) -> Together:
+    return Together(session.rpc, session.genesis, session.wallet, clock_ms=lambda: session.clock_ms)
+
+
+def enrolment(session, name: str):
+    return records.enrolment(session, "practitioner", Wallet.create(name, "practitioner"))
+
+
+async def test_acts_of_one_moment_are_one_transaction_and_each_is_told_its_own() -> None:
+    async with network() as care:
+        clinic, kept = together(care.north), []
+
+        async def keep(signed):
+            kept.append(signed.id)
+
+        one, two, three = (enrolment(clinic, name) for name in ("ada", "bob", "eve"))
+        first, second = await asyncio.gather(
+            clinic.submit([one, two], keep=keep), clinic.submit([three], keep=keep)
+        )
+        assert first.id == second.id == kept[0] == kept[1]
+        assert (len(first.leaf.results), len(second.leaf.results)) == (2, 1)
+        alone = await clinic.submit([enrolment(clinic, "kim")])
+        assert alone.id != first.id
+
+
+async def test_what_is_refused_takes_no_others_along() -> None:
+    async with network() as care:
+        clinic = together(care.north)
+        known = enrolment(clinic, "ada")
+        await clinic.submit([known])
+        fine, refused = await asyncio.gather(
+            clinic.submit([enrolment(clinic, "bob")]), clinic.submit([known]), return_exceptions=True
+        )
+        assert len(fine.leaf.results) == 1
+        assert isinstance(refused, RefusedByLedger)
+
+
+async def test_more_than_fits_goes_as_several() -> None:
+    async with network() as care:
+        clinic = together(care.north)
+        one = enrolment(clinic, "ada")
+        with pytest.raises(RefusedByLedger):  # the same newcomer again and again, of which one alone is taken
+            await asyncio.gather(*(clinic.submit([one] * 100) for _ in range(3)))

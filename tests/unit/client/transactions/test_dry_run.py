@@ -1,0 +1,44 @@
+"""What the ledger would refuse is known before anybody hears of it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from consilium.client.certified_state import CertifiedState
+from consilium.client.session import RefusedByLedger
+from consilium.client.transactions.dry_run import rehearse
+from consilium.contracts.registry import operation
+from tests.unit.contracts.samples import slips
+from tests.unit.contracts.samples.nodes import WorldNode
+from tests.unit.contracts.samples.test_samples import REGISTRY, SLIP, claiming, issuing
+from tests.unit.contracts.world import NORTH, SOUTH, WEST, Actor, World
+
+
+async def tried(world: World, who: Actor, *bodies: Any) -> dict[bytes, bytes | None]:
+    names = {slips.Issue: "slips.issue", slips.Claim: "slips.claim", slips.Release: "slips.release"}
+    node = WorldNode(world)
+    operations = [operation(names[type(body)], body) for body in bodies]
+    state = CertifiedState(node)
+    return dict(await rehearse(node.session(who), REGISTRY, operations, state, world.time_ms))
+
+
+async def test_it_says_what_would_change_and_changes_nothing() -> None:
+    world = World(registry=REGISTRY)
+    before = dict(world.state.values)
+    changes = await tried(world, NORTH, issuing())
+    assert world.state.values == before
+    world.ok(NORTH, issuing())
+    assert changes[slips.SLIPS.key(SLIP)] == world.state.values[slips.SLIPS.key(SLIP)]
+
+
+async def test_it_refuses_as_the_ledger_would_and_with_its_code() -> None:
+    world = World(registry=REGISTRY)
+    world.ok(NORTH, issuing())
+    claim = claiming(world, SOUTH)
+    await tried(world, SOUTH, claim, slips.Release(SLIP))
+    for who, bodies in ((WEST, [claim]), (SOUTH, [claim, claim]), (SOUTH, [slips.Release(SLIP)])):
+        with pytest.raises(RefusedByLedger) as refusal:
+            await tried(world, who, *bodies)
+        assert refusal.value.code == world.refused(who, *bodies)

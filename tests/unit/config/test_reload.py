@@ -1,0 +1,50 @@
+"""A running node takes what it can of a changed configuration, and a mistake changes nothing."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+from structlog.testing import capture_logs
+
+from consilium.config import reload
+from consilium.config.loader import Config, load_config
+from consilium.config.reload import Reloads
+from consilium.testkit.cluster import folder as cluster
+from tests.unit.node.harness import until
+
+
+async def test_peers_and_logs_are_taken_and_the_rest_is_named(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    logged: list[tuple[str, str]] = []
+    monkeypatch.setattr(reload, "configure_logging", lambda level, style: logged.append((level, style)))
+    (folder, _) = cluster.create_cluster(tmp_path / "cluster", 2)
+    path = folder.path / "consilium.toml"
+    taken: list[Config] = []
+
+    async def take(fresh: Config) -> None:
+        taken.append(fresh)
+
+    reloads = Reloads(load_config(path, {}))
+    with capture_logs() as lines:
+        task = asyncio.create_task(reloads.run(take))
+        text = path.read_text()
+        path.write_text("[log]\nlevel = 7\n")
+        reloads.wanted.set()
+        await until(lambda: lines)
+        assert (lines[0]["event"], lines[0]["code"]) == ("node.not_reloaded", "config.invalid_value")
+        assert not taken
+        path.write_text(text)
+        monkeypatch.setenv("CONSILIUM_LOG_LEVEL", "debug")
+        monkeypatch.setenv("CONSILIUM_MEMPOOL_TRANSACTIONS_MAX", "77")
+        monkeypatch.setenv("CONSILIUM_RPC_HOSTS", "node.example")
+        monkeypatch.setenv("CONSILIUM_GATEWAY_PORT", "7301")
+        reloads.wanted.set()
+        await until(lambda: len(lines) == 2)
+        task.cancel()
+    assert lines[1]["taken"] == ["rpc.hosts", "log.level"]
+    assert lines[1]["at_next_start"] == ["mempool.transactions_max"]
+    assert logged == [("debug", "auto")]
+    assert len(taken) == 1

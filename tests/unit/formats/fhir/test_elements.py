@@ -1,0 +1,73 @@
+"""Members of resources as systems write them: each reader refuses with its own words."""
+
+from __future__ import annotations
+
+from datetime import date
+from decimal import Decimal
+from typing import Any
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from consilium.contracts.kernel.operation import Refusal
+from consilium.formats.fhir.elements import NAMES_MAX, Member
+from consilium.ledger.errors import Refused
+
+BAD: Refusal = Refusal("bundle.not_json", "", "")
+"""Any code of the catalogue serves."""
+
+
+def resource(value: Any) -> Member:
+    return Member(value, "Claim", BAD)
+
+
+def refused(member: Member, read: str, **options: Any) -> str:
+    with pytest.raises(Refused) as caught:
+        getattr(member, read)(**options)
+    assert caught.value.code == BAD.code
+    return caught.value.detail
+
+
+def test_a_member_knows_where_it_stands_whether_it_is_there_or_not() -> None:
+    claim = resource({"item": [{"net": {"value": 1}}, {"net": {"value": 2}}]})
+    second = list(claim["item"])[1]
+    assert second["net"]["value"].path == "Claim.item[1].net.value"
+    assert second["net"]["value"].number() == 2
+    assert claim["item"]["net"]["value"].number() == 1, "of a list, the first"
+    assert not claim["total"]["value"]
+    assert claim["total"]["value"].path == "Claim.total.value"
+    with pytest.raises(Refused, match=r"Claim\.status: no object"):
+        resource({"status": "active"})["status"]["value"]
+
+
+def test_one_thing_may_stand_without_its_list() -> None:
+    alone, listed = resource({"item": {"a": 1}}), resource({"item": [{"a": 1}]})
+    assert [one["a"].value for one in alone["item"]] == [one["a"].value for one in listed["item"]] == [1]
+    assert list(resource({})["item"]) == []
+
+
+def test_numbers_may_be_text_and_a_comma_that_means_two_things_is_refused() -> None:
+    assert resource({"a": " 2,5 "})["a"].number() == Decimal("2.5")
+    assert resource({"a": "007"})["a"].whole() == 7
+    assert "Claim.a: '1,234' may be 1234 or 1.234" in refused(resource({"a": "1,234"})["a"], "number")
+    assert "no amount" in refused(resource({"a": True})["a"], "number")
+    assert "no whole number up to 9" in refused(resource({"a": 10})["a"], "whole", most=9)
+
+
+def test_a_time_is_a_day_where_it_was_written_or_where_the_clocks_are_somebodys() -> None:
+    late = resource({"a": "2026-03-02T23:30:00-05:00"})["a"]
+    assert late.day() == date(2026, 3, 2)
+    assert late.day(ZoneInfo("Europe/Berlin")) == date(2026, 3, 3)
+    assert resource({"a": "2026-02"})["a"].day(last=True) == date(2026, 2, 28)
+    assert "write 2026-03-30" in refused(resource({"a": "3/2/2026"})["a"], "day")
+    assert "the year must be from" in refused(resource({"a": "0202-03-02"})["a"], "day")
+    assert resource({"a": "9999-12-31"})["a"].day(years=range(1, 10_000)) == date(9999, 12, 31)
+
+
+def test_names_are_those_of_identifiers_and_codings_and_never_cut() -> None:
+    coded = {"coding": [{"system": "s", "code": "c"}, {"code": "d"}, {"system": "s", "code": "x" * 200}]}
+    assert resource({"a": coded})["a"].names() == ("s|c", "|d")
+    assert resource({"a": {"system": "s", "value": "v\x1b[2J"}})["a"].names() == ("s|v[2J",)
+    many = [{"system": "s", "value": str(number)} for number in range(100)]
+    assert len(resource({"a": many})["a"].names()) == NAMES_MAX
+    assert "Claim.a: no object" in refused(resource({"a": ["text"]})["a"], "names")

@@ -1,0 +1,27 @@
+"""Members that come twice in what people sign or rely on."""
+
+from __future__ import annotations
+
+import pytest
+
+from consilium.client.linking.document import read_link
+from consilium.client.operations.identity.attestation import draft_from_json
+from consilium.formats.json_duplicate_keys import refuse_repeated
+from consilium.ledger.errors import Refused
+
+
+@pytest.mark.parametrize("raw", [b'{"a": 1, "a": 1}', b'[{"b": {"a": 1, "b": 2, "\\u0061": 3}}]'])
+def test_a_member_that_comes_twice_is_named(raw: bytes) -> None:
+    with pytest.raises(Refused, match="the paper has the member 'a' twice"):
+        refuse_repeated(raw, "the paper")
+
+
+@pytest.mark.parametrize("raw", [b"", b"{", b"\xff", b"[" * 100_000, b'{"a": {"a": [{"a": 1}]}}'])
+def test_everything_else_is_for_who_reads_it(raw: bytes) -> None:
+    refuse_repeated(raw, "the paper")
+
+
+@pytest.mark.parametrize("read", [draft_from_json, read_link])
+def test_what_people_sign_is_refused_with_one(read) -> None:
+    with pytest.raises(Refused, match="'reason' twice"):
+        read(b'{"format": "x", "reason": "a", "reason": "b"}')

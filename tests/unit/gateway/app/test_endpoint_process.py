@@ -1,0 +1,81 @@
+"""The FHIR endpoint's process: what it says of its configuration before it starts, and that there is one for a node."""
+
+from __future__ import annotations
+
+import pytest
+from structlog.testing import capture_logs
+
+from consilium.config.sections import GatewaySection
+from consilium.gateway.app.endpoint_process import _alone
+from consilium.gateway.app.settings_check import require_sound, warn_of_plain_http
+from consilium.ledger.errors import Refused
+
+
+@pytest.mark.parametrize(
+    "section",
+    [
+        GatewaySection(),
+        GatewaySection(host="127.0.0.1"),
+        GatewaySection(url="https://fhir.st-anna.example/fhir"),
+        GatewaySection(url="http://10.0.0.7:8080/hospital/fhir/"),
+        GatewaySection(origins=["https://app.example", "http://localhost:3000", "*"]),
+    ],
+)
+def test_what_is_sound_is_taken(section: GatewaySection) -> None:
+    require_sound(section, is_tried=False)
+
+
+@pytest.mark.parametrize(
+    ("section", "key"),
+    [
+        (GatewaySection(url="fhir.st-anna.example/fhir"), "url"),
+        (GatewaySection(url="https://fhir.st-anna.example"), "url"),
+        (GatewaySection(url="https://fhir.st-anna.example/fhir?a=b"), "url"),
+        (GatewaySection(url="https://[/fhir"), "url"),
+        (GatewaySection(origins=["app.example"]), "origins"),
+        (GatewaySection(origins=["https://app.example/"]), "origins"),
+        (GatewaySection(host="192.0.2.1"), "host"),
+        (GatewaySection(mllp_port=1, mllp_host="192.0.2.1"), "mllp_host"),
+        (GatewaySection(mllp_port=1, mllp_host="0.0.0.0"), "mllp_senders"),
+        (GatewaySection(mllp_port=1, mllp_senders=["laboratory"]), "mllp_senders"),
+        (GatewaySection(mllp_port=1, mllp_clients="senders.pem"), "mllp_clients"),
+    ],
+)
+def test_a_slip_is_named_before_the_start(section: GatewaySection, key: str) -> None:
+    with pytest.raises(Refused, match=rf"\[gateway\] {key}: ") as refused:
+        require_sound(section, is_tried=False)
+    assert refused.value.code == "config.invalid_value"
+
+
+def test_a_token_to_try_things_out_is_for_this_machine_alone() -> None:
+    with pytest.raises(Refused, match="--try"):
+        require_sound(GatewaySection(host="0.0.0.0"), is_tried=True)
+
+
+@pytest.mark.parametrize(
+    ("section", "is_told"),
+    [
+        (GatewaySection(), False),
+        (GatewaySection(host="0.0.0.0"), True),
+        (GatewaySection(host="0.0.0.0", tls_certificate="chain.pem"), False),
+    ],
+)
+def test_the_log_says_that_records_cross_the_network_in_the_clear(section, is_told) -> None:
+    with capture_logs() as said:
+        warn_of_plain_http(section)
+    assert [one["event"] for one in said] == ["gateway.plain_http"] * is_told
+
+
+def test_the_log_says_that_messages_do_too() -> None:
+    with capture_logs() as said:
+        warn_of_plain_http(GatewaySection(mllp_port=2575, mllp_host="0.0.0.0", mllp_senders=["10.2.0.7"]))
+    assert [one["event"] for one in said] == ["gateway.plain_mllp"]
+
+
+def test_a_node_has_one_endpoint(tmp_path) -> None:
+    with _alone(tmp_path):
+        with pytest.raises(Refused) as refused, _alone(tmp_path):
+            pass
+        assert refused.value.code == "store.locked"
+    with _alone(tmp_path):
+        pass

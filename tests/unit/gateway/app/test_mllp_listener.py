@@ -1,0 +1,60 @@
+"""The port for HL7 v2 messages beside a node: TLS, senders that show their own certificate, and what its operator is
+told of merged patients."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ssl
+from types import SimpleNamespace
+
+from structlog.testing import capture_logs
+
+from consilium.client.wallet import Wallet
+from consilium.config.loader import load_config
+from consilium.gateway.app.mllp_listener import open_to_messages
+from tests.certificates import self_signed
+from tests.unit.gateway.mllp.road import FakeRoad
+from tests.unit.ingest.readers.hl7v2.messages import message, result
+
+INSTITUTION = SimpleNamespace(wallet=Wallet.of_root(bytes(32)), clock_ms=1_750_000_000_000)
+
+
+def configured(folder, keys: str = ""):
+    (folder / "consilium.toml").write_text(f"[gateway]\n{keys}\n")
+    (folder / "data").mkdir()
+    return load_config(folder / "consilium.toml", {})
+
+
+async def answer(port: int, text: str, tls: ssl.SSLContext | None = None) -> bytes:
+    reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=tls)
+    try:
+        writer.write(b"\x0b" + text.encode() + b"\x1c\r")
+        return await reader.read(4_096)
+    finally:
+        writer.close()
+
+
+async def test_senders_show_their_certificate(tmp_path):
+    chain, key = self_signed(tmp_path)
+    keys = f'tls_certificate = "{chain}"\ntls_key = "{key}"\nmllp_clients = "{chain}"'
+    stranger = ssl.create_default_context(cafile=chain)
+    known = ssl.create_default_context(cafile=chain)
+    known.load_cert_chain(chain, key)
+    road = FakeRoad()
+    async with open_to_messages(configured(tmp_path, keys), INSTITUTION, road) as listener:
+        with contextlib.suppress(OSError):
+            assert await answer(listener.port, result(), stranger) == b""
+        assert not road.deliveries
+        assert b"MSA|AA|1" in await answer(listener.port, result(), known)
+    assert road.one("Observation")
+
+
+async def test_a_merge_is_told_to_the_operator(tmp_path):
+    merge = message("ADT^A40^ADT_A39", "MRG|4712^^^KH&1.2.276.0.99999.1&ISO^MR")
+    with capture_logs() as said:
+        async with open_to_messages(configured(tmp_path), INSTITUTION, FakeRoad()) as listener:
+            assert b"MSA|AA|1" in await answer(listener.port, merge)
+    (told,) = [one for one in said if one["event"] == "mllp.two_patients"]
+    assert told["says"] == "says that two patients are one"
+    assert told["remedy"].startswith("No account here has their numbers")

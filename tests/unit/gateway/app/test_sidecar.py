@@ -1,0 +1,67 @@
+"""What the endpoint and the process that follows another server share: how they record, and when they end."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from consilium.config.institution_wallet import InstitutionWallet
+from consilium.config.loader import load_config
+from consilium.gateway.app.sidecar import Beside, joined
+from consilium.ingest.queue.inbox import Inbox
+from consilium.runtime.threads import PartedThreads
+from tests.unit.node.care import Ward, ward
+
+WITHIN_S = 20.0
+
+
+@dataclass
+class Called:
+    """A node whose client was called so often, and has left again."""
+
+    care: Ward
+    url: str = "http://own"
+    opened: int = 0
+    closed: int = 0
+
+    def client(self) -> Any:
+        @asynccontextmanager
+        async def opened() -> AsyncIterator[Any]:
+            self.opened += 1
+            yield self.care.north.rpc
+            self.closed += 1
+
+        return opened()
+
+
+async def test_records_are_recorded_in_threads_that_no_request_waits_for(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "consilium.toml").write_text("")
+    config = load_config(tmp_path / "consilium.toml", {})
+    config.data_dir.mkdir()
+    looked: asyncio.Queue[str] = asyncio.Queue(1_000)
+    loop = asyncio.get_running_loop()
+    loop.set_default_executor(PartedThreads())
+
+    def waiting(self: Inbox, busy: set[bytes], room: int) -> list[bytes]:
+        loop.call_soon_threadsafe(looked.put_nowait, threading.current_thread().name)
+        return []
+
+    monkeypatch.setattr(Inbox, "waiting", waiting)
+    async with asyncio.timeout(WITHIN_S), ward() as care:
+        own, other = Called(care), Called(care, "http://other")
+        wallet = InstitutionWallet(config, care.north.wallet, [])
+        async with joined(Beside(config, care.north.genesis, wallet, own, [own, other])) as at_node:
+            assert (await looked.get()).startswith("recording")
+            assert len(at_node.custodians) == 2
+            assert (own.opened, other.opened) == (1, 1)
+        assert all(task.cancelled() for task in at_node.running)
+        assert (own.closed, other.closed) == (1, 1)

@@ -1,0 +1,330 @@
+"""`Group/[id]/$export`: what may be copied, for how long, and how it goes."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import stat
+from types import SimpleNamespace
+
+import pytest
+
+from consilium.contracts.access import access
+from consilium.contracts.access.consent import CONSENTS
+from consilium.gateway.bulk.export import jobs, writing
+from consilium.gateway.bulk.export.copies import COPY_MS
+from consilium.gateway.bulk.export.jobs import KEPT_MS, Exports
+from consilium.gateway.bulk.export.tables import DELETE_BY
+from consilium.gateway.bulk.routes import exporting, of_wards
+from consilium.gateway.bulk.wards.kept import KeptLists
+from consilium.gateway.core import partial_results
+from tests.unit.gateway.bulk.some_charts import (
+    ADA,
+    BEN,
+    CAI,
+    RECORDED_MS,
+    WEST,
+    FakeAskers,
+    FakeCharts,
+    FakeSession,
+    Only,
+    a_chart,
+    an_entry,
+)
+
+EXPORT = "/fhir/Group/ward-3/$export"
+ASYNC = {"Prefer": "respond-async"}
+NOW_MS = 1_750_000_000_000
+CONSENT_ENDS_MS = NOW_MS + 5_000
+GRANTED_MS = NOW_MS - 60_000
+DECISION = (b"T" * 32, 0)
+CONSENT = b"C" * 16
+
+
+def a_result(number: int, **more) -> dict:
+    return {
+        "resourceType": "Observation",
+        "id": f"o{number}",
+        "status": "final",
+        "code": {"coding": [{"system": "http://loinc.org", "code": "2951-2"}], "text": "Sodium"},
+        "effectiveDateTime": "2024-05-01",
+        "valueQuantity": {"value": 140.5, "unit": "mmol/L"},
+        **more,
+    }
+
+
+OTHERS = an_entry(a_result(2), author=WEST, decision=DECISION)
+
+
+class Ledger(FakeSession):
+    """A session that knows a decision on West's record, and the consent behind it."""
+
+    def __init__(self, basis: str = "consent") -> None:
+        self.basis = basis
+
+    async def state(self, slot, *parts):
+        if slot is access.DECISIONS:
+            assert parts == (DECISION[0], b"\0\0")
+            verdict = SimpleNamespace(allow=True, basis=self.basis, ground=CONSENT, records=[OTHERS.record])
+            return SimpleNamespace(verdicts=[verdict])
+        assert (slot, parts) == (CONSENTS, (CONSENT,))
+        return SimpleNamespace(granted_ms=GRANTED_MS, not_after=CONSENT_ENDS_MS)
+
+
+class Clock:
+    now_ms = NOW_MS
+
+    def __call__(self) -> int:
+        return self.now_ms
+
+
+@pytest.fixture
+def exports_of(serve, tmp_path):
+    """Serves a ward with three patients, and its exports."""
+    made = SimpleNamespace(clock=Clock(), folder=tmp_path / "exports")
+
+    async def start(charts, *, basis="consent", **more):
+        askers = FakeAskers(**more)
+        askers.one = type(askers.one)(Ledger(basis), **more)
+        lists = KeptLists(tmp_path / "lists")
+        members = [{"entity": {"reference": f"Patient/{one.hex()}"}} for one in (ADA, BEN, CAI)]
+        lists.write("Group", "ward-3", {"resourceType": "Group", "member": members})
+
+        def routes(parts):
+            made.exports = Exports(made.folder, charts, made.clock)
+            return [*exporting.routes(parts, lists, made.exports), *of_wards.routes(parts, lists)]
+
+        made.askers = askers
+        made.client = await serve(charts, routes, askers=askers)
+        return made
+
+    return start
+
+
+async def exported(made, **asked) -> tuple[str, dict]:
+    async with made.client.get(EXPORT, params=asked, headers=ASYNC) as answer:
+        assert answer.status == 202, await answer.text()
+        address = answer.headers["Content-Location"].removeprefix("https://north.example")
+    for _ in range(1_000):
+        async with made.client.get(address) as answer:
+            if answer.status == 200:
+                return address, await answer.json()
+            assert (answer.status, "Retry-After" in answer.headers) == (202, True), await answer.text()
+        await asyncio.sleep(0.005)
+    raise AssertionError("the export does not end")
+
+
+async def fetched(made, manifest: dict, name: str) -> list[dict]:
+    (url,) = [one["url"] for one in manifest["output"] if one["url"].endswith(f"/{name}")]
+    async with made.client.get(url.removeprefix("https://north.example")) as answer:
+        assert answer.status == 200
+        assert answer.content_type == "application/fhir+ndjson"
+        return [json.loads(line) for line in (await answer.text()).splitlines()]
+
+
+async def notes(made, manifest: dict) -> list[dict]:
+    async with made.client.get(manifest["error"][0]["url"].removeprefix("https://north.example")) as answer:
+        return [json.loads(line) for line in (await answer.text()).splitlines()]
+
+
+def names(manifest: dict) -> dict[str, int]:
+    return {one["url"].rpartition("/")[2]: one["count"] for one in manifest["output"]}
+
+
+async def test_charts_go_out_as_files_and_are_deleted(exports_of):
+    charts = FakeCharts(a_chart(a_result(1), patient=ADA), a_chart(patient=BEN))
+    made = await exports_of(charts)
+    address, manifest = await exported(made)
+    assert charts.asked == [ADA, BEN, CAI]
+    assert names(manifest) == {"Observation.ndjson": 1, "Patient.ndjson": 2}
+    assert manifest["requiresAccessToken"] is True
+    assert [one["id"] for one in await fetched(made, manifest, "Patient.ndjson")] == [ADA.hex(), BEN.hex()]
+    (folder,) = made.folder.iterdir()
+    assert {stat.S_IMODE(one.stat().st_mode) for one in folder.iterdir()} == {0o600}
+    async with made.client.delete(address) as answer:
+        assert answer.status == 202
+    async with made.client.get(address) as answer:
+        assert answer.status == 404
+    assert list(made.folder.iterdir()) == []
+
+
+async def test_a_long_file_comes_whole_and_in_parts(exports_of, caplog):
+    many = [a_result(number, note=[{"text": "x" * 10_000}]) for number in range(400)]
+    made = await exports_of(FakeCharts(a_chart(*many)))
+    address, manifest = await exported(made)
+    for _ in range(2):  # over one connection
+        assert len(await fetched(made, manifest, "Observation.ndjson")) == len(many)
+    part = {"Range": "bytes=0-9"}
+    async with made.client.get(f"{address}/Observation.ndjson", headers=part) as answer:
+        assert (answer.status, len(await answer.read())) == (206, 10)
+    assert not caplog.records
+
+
+async def test_of_others_goes_what_a_consent_lets_go_with_its_end(exports_of):
+    made = await exports_of(FakeCharts(a_chart(a_result(1), OTHERS)))
+    _, manifest = await exported(made)
+    assert names(manifest) == {"Observation.ndjson": 1, "Observation.others.ndjson": 1, "Patient.ndjson": 1}
+    (others,) = await fetched(made, manifest, "Observation.others.ndjson")
+    (until,) = others["meta"]["extension"]
+    assert until == {"url": DELETE_BY, "valueInstant": "2025-06-15T15:06:45.000Z"}
+    assert manifest["output"][1]["extension"] == {"deleteBy": until["valueInstant"]}
+    assert CONSENT_ENDS_MS < NOW_MS + COPY_MS
+
+
+@pytest.mark.parametrize(
+    "more", [{"basis": "policy"}, {"basis": "break-glass"}, {"purpose": "BTG"}, {"purpose": "HMARKT"}]
+)
+async def test_what_was_opened_to_be_read_is_not_copied(exports_of, more):
+    made = await exports_of(FakeCharts(a_chart(a_result(1), OTHERS), a_chart(OTHERS, patient=BEN)), **more)
+    _, manifest = await exported(made)
+    assert "Observation.others.ndjson" not in names(manifest)
+    assert await notes(made, manifest) == [partial_results.outcome()]
+
+
+async def test_it_is_the_same_whether_somebody_denies_or_is_nobody(exports_of):
+    made = await exports_of(FakeCharts(a_chart(patient=ADA)))
+    _, denied = await exported(made)
+    _, again = await exported(made, patient=ADA.hex())
+    assert names(denied) == names(again) == {"Patient.ndjson": 1}
+
+
+async def test_types_times_and_scopes_choose(exports_of):
+    charts = FakeCharts(a_chart(a_result(1)))
+    made = await exports_of(charts, scopes=Only("Group", "Observation", "Patient"))
+    assert names((await exported(made, _type="Observation"))[1]) == {"Observation.ndjson": 1}
+    assert names((await exported(made, _since="2023-01-01"))[1]) == {
+        "Observation.ndjson": 1,
+        "Patient.ndjson": 1,
+    }
+    assert names((await exported(made, _since="2024-01-01T00:00:00Z"))[1]) == {}
+    assert RECORDED_MS < NOW_MS
+
+
+async def test_what_a_consent_opens_is_new_since_then(exports_of):
+    made = await exports_of(FakeCharts(a_chart(a_result(1), OTHERS)))
+    assert RECORDED_MS < GRANTED_MS
+    _, manifest = await exported(made, _since="2025-06-15T15:00:00Z")
+    assert names(manifest) == {"Observation.others.ndjson": 1}
+    assert names((await exported(made, _since="2025-06-15T15:06:00Z"))[1]) == {}
+
+
+async def test_parquet_is_read_by_others(exports_of):
+    duckdb = pytest.importorskip("duckdb")
+    pytest.importorskip("pyarrow")
+    made = await exports_of(FakeCharts(a_chart(a_result(1), OTHERS)))
+    _, manifest = await exported(made, _outputFormat="parquet")
+    assert names(manifest)["Observation.parquet"] == 1
+    (folder,) = made.folder.iterdir()
+    columns = "id, code, value, unit, delete_by is null, starts::date::text"
+    status = "json_extract_string(resource, '$.status')"
+    files = f"read_parquet('{folder}/Observation*.parquet')"
+    rows = duckdb.sql(f"select {columns}, {status} from {files} order by id").fetchall()
+    assert rows == [
+        ("o1", "2951-2", 140.5, "mmol/L", True, "2024-05-01", "final"),
+        ("o2", "2951-2", 140.5, "mmol/L", False, "2024-05-01", "final"),
+    ]
+
+
+async def test_files_go_after_an_hour(exports_of):
+    made = await exports_of(FakeCharts(a_chart()))
+    address, _ = await exported(made)
+    made.clock.now_ms += KEPT_MS
+    async with made.client.get(address) as answer:
+        assert answer.status == 404
+    await made.exports.close()
+    assert list(made.folder.iterdir()) == []
+
+
+async def test_others_records_go_when_a_decision_may_have_ended(exports_of):
+    made = await exports_of(FakeCharts(a_chart(a_result(1), OTHERS)))
+    address, manifest = await exported(made)
+    gone = f"{address}/Observation.others.ndjson"
+    made.exports.close_of(BEN)
+    async with made.client.get(gone) as answer:
+        assert answer.status == 200
+    made.exports.close_of(ADA)
+    async with made.client.get(gone) as answer:
+        assert answer.status == 404
+    async with made.client.get(address) as answer:
+        manifest = await answer.json()
+    assert names(manifest) == {"Observation.ndjson": 1, "Patient.ndjson": 1}
+    assert "Export again" in str(await notes(made, manifest))
+    await made.exports.close()
+
+
+async def test_a_permission_that_ends_meanwhile_counts(exports_of, monkeypatch):
+    charts = FakeCharts(a_chart(OTHERS, patient=ADA), a_chart(a_result(1), patient=CAI))
+    monkeypatch.setattr("consilium.gateway.bulk.wards.together.OPENED_AT_ONCE", 1)
+    made = await exports_of(charts)
+    asked = charts.open_many
+
+    async def open_many(asker, patients):
+        if patients == [BEN]:
+            made.exports.close_of(ADA)
+        return await asked(asker, patients)
+
+    charts.open_many = open_many
+    _, manifest = await exported(made)
+    assert names(manifest) == {"Observation.ndjson": 1, "Patient.ndjson": 2}
+    assert len(await notes(made, manifest)) == 2
+
+
+async def test_no_copy_outlives_an_erasure(exports_of):
+    made = await exports_of(FakeCharts(a_chart(a_result(1))))
+    address, _ = await exported(made)
+    made.exports.close_of(ADA, erased=True)
+    async with made.client.get(address) as answer:
+        assert answer.status == 404
+    await made.exports.close()
+    assert list(made.folder.iterdir()) == []
+
+
+async def test_nobody_reads_anothers_export(exports_of):
+    made = await exports_of(FakeCharts(a_chart()))
+    address, _ = await exported(made)
+    session = Ledger()
+    session.identity = b"E" * 16
+    made.askers.one = type(made.askers.one)(session)
+    for path in (address, f"{address}/Patient.ndjson"):
+        async with made.client.get(path) as answer:
+            assert answer.status == 404
+
+
+async def test_an_export_that_fails_says_why(exports_of, monkeypatch):
+    monkeypatch.setattr(writing, "EXPORT_BYTES_MAX", 10)
+    made = await exports_of(FakeCharts(a_chart()))
+    export = None
+    monkeypatch.setattr(jobs, "Files", lambda folder, form: writing.Files(folder, form, 10))
+    async with made.client.get(EXPORT, headers=ASYNC) as answer:
+        address = answer.headers["Content-Location"].removeprefix("https://north.example")
+        export = made.exports.find(made.askers.one, address.rpartition("/")[2])
+    await asyncio.wait([export.task])
+    async with made.client.get(address) as answer:
+        assert answer.status == 500
+        assert (await answer.json())["issue"][0]["details"]["coding"][0]["code"] == "gateway.too_costly"
+    await made.exports.close()
+    assert list(made.folder.iterdir()) == []
+
+
+@pytest.mark.parametrize(
+    ("asked", "headers", "status"),
+    [
+        ({}, {}, 400),
+        ({"_outputFormat": "text/csv"}, ASYNC, 406),
+        ({"_typeFilter": "Observation?code=1"}, ASYNC, 400),
+        ({"_since": "lately"}, ASYNC, 400),
+        ({"patient": "me"}, ASYNC, 403),
+    ],
+)
+async def test_what_is_not_understood_is_refused(exports_of, asked, headers, status):
+    made = await exports_of(FakeCharts())
+    async with made.client.get(EXPORT, params=asked, headers=headers) as answer:
+        assert answer.status == status
+
+
+async def test_there_is_an_end_of_exports(exports_of, monkeypatch):
+    monkeypatch.setattr(jobs, "EXPORTS_MAX", 1)
+    made = await exports_of(FakeCharts())
+    await exported(made)
+    async with made.client.get(EXPORT, headers=ASYNC) as answer:
+        assert answer.status == 429

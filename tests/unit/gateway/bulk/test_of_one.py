@@ -1,0 +1,109 @@
+"""`Patient/[id]/$summary` and `DocumentReference/$docref` over HTTP."""
+
+from __future__ import annotations
+
+import pytest
+
+from consilium.gateway.bulk.routes import of_one
+from tests.unit.gateway.bulk.some_charts import ADA, BEN, FakeAskers, FakeCharts, Only, a_chart
+
+SUMMARY = f"/fhir/Patient/{ADA.hex()}/$summary"
+DOCREF = "/fhir/DocumentReference/$docref"
+LETTER = {
+    "resourceType": "DocumentReference",
+    "id": "letter",
+    "status": "current",
+    "type": {"coding": [{"system": "http://loinc.org", "code": "18842-5"}]},
+    "date": "2024-05-01T10:00:00Z",
+    "context": {"period": {"start": "2024-04-20", "end": "2024-04-28"}},
+    "content": [{"attachment": {"url": "Binary/1"}}],
+}
+
+
+def types_in(bundle: dict) -> list[str]:
+    return [one["resource"]["resourceType"] for one in bundle["entry"]]
+
+
+async def test_a_summary_is_a_document(serve):
+    client = await serve(FakeCharts(a_chart()), of_one.routes)
+    for asked in (client.get(SUMMARY), client.post(SUMMARY)):
+        async with asked as answer:
+            assert answer.status == 200
+            summary = await answer.json()
+            assert (summary["type"], types_in(summary)) == ("document", ["Composition", "Patient"])
+
+
+async def test_a_denial_says_the_same_of_everybody(serve):
+    client = await serve(FakeCharts(a_chart()), of_one.routes)
+    said = set()
+    for patient in (BEN.hex(), "f" * 32, "nobody"):
+        async with client.get(f"/fhir/Patient/{patient}/$summary") as answer:
+            said.add((answer.status, await answer.text()))
+    ((status, _),) = said
+    assert status == 403
+
+
+@pytest.mark.parametrize(
+    ("asked", "found"),
+    [
+        ({}, 2),
+        ({"type": "18842-5"}, 1),
+        ({"type": "http://loinc.org|18842-5"}, 1),
+        ({"type": "http://loinc.org|18842-5,60591-5"}, 2),
+        ({"type": "34133-9"}, 0),
+        ({"start": "2024-04-28"}, 2),
+        ({"start": "2024-04-29"}, 1),
+        ({"end": "2024-04-19"}, 1),
+        ({"end": "2024-04"}, 2),
+        ({"on-demand": "true"}, 1),
+        ({"on-demand": "false"}, 1),
+    ],
+)
+async def test_documents_are_found_by_type_and_time(serve, asked, found):
+    client = await serve(FakeCharts(a_chart(LETTER)), of_one.routes)
+    async with client.get(DOCREF, params={"patient": ADA.hex(), **asked}) as answer:
+        bundle = await answer.json()
+        assert (answer.status, bundle["total"]) == (200, found)
+        assert types_in(bundle)[-1] == "OperationOutcome"
+    values = [{"name": "patient", "valueId": ADA.hex()}]
+    values += [{"name": name, "valueString": value} for name, value in asked.items()]
+    body = {"resourceType": "Parameters", "parameter": values}
+    async with client.post(DOCREF, json=body) as answer:
+        assert (await answer.json())["total"] == found
+
+
+@pytest.mark.parametrize(
+    "asked",
+    [
+        {},
+        {"start": "yesterday"},
+        {"on-demand": "1"},
+        {"colour": "red"},
+        {"type": [str(one) for one in range(201)]},
+    ],
+)
+async def test_what_is_not_understood_is_refused(serve, asked):
+    client = await serve(FakeCharts(a_chart()), of_one.routes)
+    patient = {"patient": ADA.hex()} if asked else {}
+    async with client.get(DOCREF, params={**patient, **asked}) as answer:
+        assert answer.status == 400
+        assert (await answer.json())["resourceType"] == "OperationOutcome"
+
+
+async def test_a_lenient_client_has_it_ignored(serve):
+    client = await serve(FakeCharts(a_chart()), of_one.routes)
+    asked = client.get(
+        DOCREF, params={"patient": ADA.hex(), "colour": "red"}, headers={"Prefer": "handling=lenient"}
+    )
+    async with asked as answer:
+        assert answer.status == 200
+
+
+async def test_an_application_reads_what_it_was_let_read(serve):
+    client = await serve(
+        FakeCharts(a_chart(LETTER)), of_one.routes, askers=FakeAskers(scopes=Only("DocumentReference"))
+    )
+    async with client.get(SUMMARY) as answer:
+        assert answer.status == 403
+    async with client.get(DOCREF, params={"patient": ADA.hex()}) as answer:
+        assert (await answer.json())["total"] == 1

@@ -1,0 +1,59 @@
+"""Who is on a hospital's lists, by name, without a chart being opened."""
+
+from __future__ import annotations
+
+import pytest
+
+from consilium.gateway.bulk.routes import of_people, of_wards
+from consilium.gateway.bulk.wards.kept import KeptLists
+from tests.unit.gateway.bulk.some_charts import ADA, BEN, CAI, FakeAskers, FakeCharts, a_chart
+
+MEMBERS = [
+    {"entity": {"reference": f"Patient/{ADA.hex()}", "display": "Ada E."}},
+    {"entity": {"reference": f"Patient/{BEN.hex()}", "display": "Ben Olsen"}},
+    {"entity": {"reference": f"Patient/{CAI.hex()}"}},
+]
+WARD = {"resourceType": "Group", "type": "person", "actual": True, "name": "Ward 3", "member": MEMBERS}
+
+
+@pytest.fixture
+def people(serve, tmp_path):
+    lists = KeptLists(tmp_path / "lists")
+
+    def routes(parts):
+        return [*of_people.routes(parts, lists), *of_wards.routes(parts, lists)]
+
+    async def start(charts: FakeCharts, **more):
+        assert lists.all() == []
+        lists.write("Group", "ward-3", {**WARD, "id": "ward-3"})
+        return await serve(charts, routes, **more)
+
+    return start
+
+
+async def entries(client, path: str) -> list[dict]:
+    async with client.get(path) as answer:
+        assert answer.status == 200, await answer.text()
+        found = (await answer.json())["entry"]
+    return [one["resource"] for one in found if one["search"]["mode"] == "match"]
+
+
+async def test_names_are_the_lists_own_and_those_of_open_charts(people):
+    charts = FakeCharts(a_chart(patient=ADA), a_chart(patient=BEN))
+    client = await people(charts)
+    (ward,) = await entries(client, "/fhir/$lists")
+    assert (ward["id"], ward["name"], "member" in ward) == ("ward-3", "Ward 3", False)
+    found = await entries(client, "/fhir/Group/ward-3/$members")
+    assert [one["id"] for one in found] == [ADA.hex(), BEN.hex(), CAI.hex()]
+    assert [one.get("name") for one in found] == [[{"text": "Ada E."}], [{"text": "Ben Olsen"}], None]
+    assert charts.asked == []
+    charts.asked.append(ADA)
+    found = await entries(client, "/fhir/Group/ward-3/$members")
+    assert found[0]["name"] == [{"family": "Ek"}]
+
+
+async def test_an_application_for_one_patient_reads_no_list(people):
+    client = await people(FakeCharts(), askers=FakeAskers(patient=BEN))
+    for path in ("/fhir/$lists", "/fhir/Group/ward-3/$members"):
+        async with client.get(path) as answer:
+            assert answer.status == 403

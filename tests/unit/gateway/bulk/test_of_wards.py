@@ -1,0 +1,164 @@
+"""A hospital's lists: who is on one, and their charts in one answer."""
+
+from __future__ import annotations
+
+import stat
+from functools import partial
+
+import pytest
+
+from consilium.client.wallet.did_document import IDENTITY_SYSTEM
+from consilium.gateway.bulk.routes import of_wards
+from consilium.gateway.bulk.wards import together
+from consilium.gateway.bulk.wards.kept import KeptLists
+from consilium.gateway.bulk.wards.members import MEMBERS_MAX
+from consilium.gateway.smart import scopes
+from consilium.ingest.validation.patient_identifiers import says_who
+from tests.unit.gateway.bulk.some_charts import ADA, BEN, CAI, FakeAskers, FakeCharts, Known, a_chart
+
+WARD = "/fhir/Group/ward-3"
+EVERYTHING = f"{WARD}/$everything"
+
+
+def a_ward(*members: dict | bytes, **more: object) -> dict:
+    named = [
+        {"entity": {"reference": f"Patient/{one.hex()}"}} if isinstance(one, bytes) else one
+        for one in members
+    ]
+    return {"resourceType": "Group", "type": "person", "actual": True, "member": named, **more}
+
+
+@pytest.fixture
+def lists(tmp_path) -> KeptLists:
+    return KeptLists(tmp_path / "lists")
+
+
+@pytest.fixture
+def ward(serve, lists):
+    """Serves charts, and has a ward with these members."""
+
+    async def start(charts: FakeCharts, *members: dict | bytes, **more):
+        client = await serve(charts, partial(of_wards.routes, lists=lists), **more)
+        async with client.put(WARD, json=a_ward(*members)) as answer:
+            assert answer.status == 201, await answer.text()
+        return client
+
+    return start
+
+
+async def test_an_application_for_one_patient_does_not_learn_who_else_is_there(ward):
+    client = await ward(FakeCharts(a_chart(patient=BEN)), ADA, BEN, askers=FakeAskers(patient=BEN))
+    for path in (WARD, "/fhir/Group/no-such-ward"):
+        async with client.get(path) as answer:
+            assert answer.status == 403
+            assert ADA.hex() not in await answer.text()
+
+
+async def test_a_list_is_written_read_and_deleted(ward, lists, tmp_path):
+    client = await ward(FakeCharts(), ADA)
+    (kept,) = (tmp_path / "lists").iterdir()
+    assert stat.S_IMODE(kept.stat().st_mode) == 0o600
+    async with client.put(WARD, json=a_ward(BEN)) as answer:
+        assert answer.status == 200
+    async with client.get(WARD) as answer:
+        assert (await answer.json())["member"] == a_ward(BEN)["member"]
+    async with client.delete(WARD) as answer:
+        assert answer.status == 204
+    async with client.get(WARD) as answer:
+        assert answer.status == 404
+
+
+async def test_a_ward_comes_as_one_answer_and_each_is_asked_for(ward):
+    charts = FakeCharts(a_chart(patient=ADA), a_chart(patient=BEN))
+    client = await ward(charts, ADA, BEN)
+    async with client.get(EVERYTHING) as answer:
+        bundle = await answer.json()
+    assert bundle["total"] == 2
+    assert charts.asked == [ADA, BEN]
+    assert bundle["entry"][-1]["search"] == {"mode": "outcome"}
+
+
+async def test_who_denies_leaves_no_trace(ward, lists):
+    client = await ward(FakeCharts(a_chart(patient=ADA)), ADA, BEN, CAI)
+    async with client.get(EVERYTHING) as answer:
+        denied = await answer.read()
+    async with client.put(WARD, json=a_ward(ADA)) as answer:
+        assert answer.status == 200
+    async with client.get(EVERYTHING) as answer:
+        assert await answer.read() == denied
+
+
+async def test_a_token_for_one_patient_opens_that_one(ward):
+    charts = FakeCharts(a_chart(patient=ADA), a_chart(patient=BEN))
+    client = await ward(charts, ADA, BEN, askers=FakeAskers(patient=BEN))
+    async with client.get(EVERYTHING) as answer:
+        assert (await answer.json())["total"] == 1
+    assert charts.asked == [BEN]
+
+
+async def test_a_patient_is_named_by_record_number_too(ward):
+    said = says_who({"identifier": [{"system": "urn:mrn", "value": "A-12"}]}, systems=["urn:mrn"])
+    by_number = {"entity": {"identifier": {"system": "urn:mrn", "value": "a-12"}}}
+    by_identity = {"entity": {"identifier": {"system": IDENTITY_SYSTEM, "value": BEN.hex()}}}
+    unknown = {"entity": {"identifier": {"system": "urn:mrn", "value": "A-13"}}}
+    gone = {"entity": {"reference": f"Patient/{CAI.hex()}"}, "period": {"end": "2020-01-01"}}
+    charts = FakeCharts(*(a_chart(patient=one) for one in (ADA, BEN, CAI)))
+    client = await ward(
+        charts,
+        *(by_number, by_identity, unknown, gone),
+        known=Known({said.keys[0]: [ADA]}),
+        systems=("urn:mrn",),
+    )
+    async with client.get(EVERYTHING, params={"_type": "Patient"}) as answer:
+        assert (await answer.json())["total"] == 2
+    assert charts.asked == [ADA, BEN]
+
+
+async def test_an_application_writes_lists_if_it_was_let(serve, lists):
+    asked = scopes.read("system/*.cruds")
+    for allowed, status in (("system/*.rs", 403), ("system/*.rs system/Group.ud", 201)):
+        granted = scopes.grant(asked, scopes.read(allowed))
+        client = await serve(
+            FakeCharts(), partial(of_wards.routes, lists=lists), askers=FakeAskers(scopes=granted)
+        )
+        async with client.put(WARD, json=a_ward(ADA)) as answer:
+            assert answer.status == status
+
+
+async def test_a_list_of_fhir_is_a_list(serve, lists):
+    client = await serve(FakeCharts(a_chart()), partial(of_wards.routes, lists=lists))
+    entries = [
+        {"item": {"reference": f"Patient/{ADA.hex()}"}},
+        {"item": {"reference": f"Patient/{BEN.hex()}"}, "deleted": True},
+    ]
+    told = {"resourceType": "List", "status": "current", "mode": "working", "entry": entries}
+    async with client.put("/fhir/List/round", json=told) as answer:
+        assert answer.status == 201
+    async with client.get("/fhir/List/round/$everything") as answer:
+        assert (await answer.json())["total"] == 1
+
+
+@pytest.mark.parametrize(
+    "told",
+    [
+        [],
+        {"resourceType": "Patient"},
+        a_ward(type="animal"),
+        a_ward(actual=False),
+        a_ward(id="another"),
+        a_ward(colour="red"),
+        a_ward(*[ADA] * (MEMBERS_MAX + 1)),
+    ],
+)
+async def test_what_is_no_list_of_persons_is_refused(serve, lists, told):
+    client = await serve(FakeCharts(), partial(of_wards.routes, lists=lists))
+    async with client.put(WARD, json=told) as answer:
+        assert answer.status == 400, await answer.text()
+
+
+async def test_more_than_an_answer_holds_is_refused(ward, monkeypatch):
+    monkeypatch.setattr(together, "ENTRIES_MAX", 1)
+    client = await ward(FakeCharts(a_chart(patient=ADA), a_chart(patient=BEN)), ADA, BEN)
+    async with client.get(EVERYTHING) as answer:
+        assert answer.status == 400
+        assert (await answer.json())["issue"][0]["code"] == "too-costly"

@@ -1,0 +1,202 @@
+"""A summary says what authors wrote, and never more."""
+
+from __future__ import annotations
+
+import json
+import xml.etree.ElementTree as ET
+from typing import Any
+
+import msgspec
+import pytest
+
+from consilium.gateway.bulk.summary.document import summarize
+from consilium.gateway.bulk.summary.sections import SHOWN_MAX
+from consilium.gateway.bulk.summary.words import WORDS_CHARS_MAX
+from consilium.gateway.core import partial_results
+from consilium.ingest.validation.structure import check_resource
+from tests.unit.gateway.bulk.some_charts import ADA, NORTH, WEST, a_chart, an_entry
+
+BASE = "https://north.example/fhir"
+ALLERGIES, MEDICINES, PROBLEMS, RESULTS = "48765-2", "10160-0", "11450-4", "30954-2"
+ABOUT_ADA = {"reference": f"Patient/{ADA.hex()}"}
+NO_KNOWN_ALLERGY = {"system": "http://snomed.info/sct", "code": "716186003", "display": "No known allergy"}
+
+
+def an_allergy(text: str = "Penicillin", **more: Any) -> dict[str, Any]:
+    return {"resourceType": "AllergyIntolerance", "patient": ABOUT_ADA, "code": {"text": text}, **more}
+
+
+def a_summary(*entries: Any, **options: Any) -> Any:
+    made = summarize(a_chart(*entries), base=BASE, made_ms=1_750_000_000_000, **options)
+    return json.loads(msgspec.json.encode(made))
+
+
+def section(summary: dict[str, Any], code: str) -> Any:
+    sections = summary["entry"][0]["resource"]["section"]
+    return next((one for one in sections if one["code"]["coding"][0]["code"] == code), None)
+
+
+def words(one: dict[str, Any]) -> str:
+    return " ".join(ET.fromstring(one["text"]["div"]).itertext())
+
+
+def test_an_empty_list_is_no_information():
+    summary = a_summary()
+    for code in (ALLERGIES, MEDICINES, PROBLEMS):
+        found = section(summary, code)
+        assert found["emptyReason"]["coding"][0]["code"] == "unavailable"
+        assert "entry" not in found
+    assert "known" not in json.dumps(summary).lower()
+    assert partial_results.TEXT in words(section(summary, "silence"))
+
+
+def test_that_there_is_none_stands_there_with_name_and_date():
+    told = an_allergy(
+        code={"coding": [NO_KNOWN_ALLERGY]}, recordedDate="2024-03-01", recorder={"display": "Dr. Lind"}
+    )
+    summary = a_summary(told, names={NORTH: "St. Anna"})
+    found = section(summary, ALLERGIES)
+    assert "emptyReason" not in found
+    for said in ("No known allergy", "2024-03-01", "Dr. Lind, St. Anna"):
+        assert said in words(found)
+
+
+def test_what_somebody_knows_counts_more_than_that_there_is_none():
+    summary = a_summary(an_allergy(code={"coding": [NO_KNOWN_ALLERGY]}), an_allergy("Latex"))
+    found = section(summary, ALLERGIES)
+    assert "Latex" in words(found)
+    assert "No known" not in words(found)
+
+
+def test_that_an_author_had_no_information_is_none():
+    nothing = {"system": "http://snomed.info/sct", "code": "1287211007"}
+    assert "emptyReason" in section(a_summary(an_allergy(code={"coding": [nothing]})), ALLERGIES)
+
+
+def test_what_nobody_confirmed_stands_apart():
+    drug = {
+        "resourceType": "MedicationRequest",
+        "status": "active",
+        "intent": "order",
+        "subject": ABOUT_ADA,
+        "medicationCodeableConcept": {"text": "Warfarin"},
+    }
+    entries = [an_entry(one, author=WEST, confirmed=False) for one in (an_allergy(), drug)]
+    summary = a_summary(*entries)
+    assert "emptyReason" in section(summary, ALLERGIES)
+    assert "emptyReason" in section(summary, MEDICINES)
+    apart = section(summary, "unconfirmed")
+    assert "Penicillin" in words(apart)
+    assert "Warfarin" in words(apart)
+
+
+@pytest.mark.parametrize("state", ["entered-in-error", "refuted"])
+def test_what_was_wrong_is_nowhere(state: str):
+    summary = a_summary(an_allergy(verificationStatus={"coding": [{"code": state}]}))
+    assert "emptyReason" in section(summary, ALLERGIES)
+
+
+def test_what_must_not_be_given_is_no_medicine():
+    told = {
+        "resourceType": "MedicationRequest",
+        "status": "active",
+        "intent": "order",
+        "doNotPerform": True,
+        "subject": ABOUT_ADA,
+        "medicationCodeableConcept": {"text": "Ibuprofen"},
+    }
+    summary = a_summary(told)
+    assert "emptyReason" in section(summary, MEDICINES)
+    assert "Ibuprofen" in words(section(summary, "104605-1"))
+
+
+def test_an_implant_is_a_device():
+    told = {"resourceType": "Device", "status": "active", "patient": ABOUT_ADA, "type": {"text": "Pacemaker"}}
+    assert "Pacemaker" in words(section(a_summary(told), "46264-8"))
+
+
+def test_of_results_the_newest_of_each_kind_is_there():
+    def a_result(name: str, day: int) -> dict[str, Any]:
+        return {
+            "resourceType": "Observation",
+            "status": "final",
+            "category": [{"coding": [{"code": "laboratory"}]}],
+            "code": {"text": name},
+            "subject": ABOUT_ADA,
+            "effectiveDateTime": f"2024-01-{day:02}",
+            "valueQuantity": {"value": day, "unit": "mmol/L"},
+        }
+
+    many = [a_result(f"kind {number}", 1) for number in range(SHOWN_MAX + 5)]
+    found = section(a_summary(a_result("Sodium", 2), a_result("Sodium", 9), *many), RESULTS)
+    assert "9 mmol/L" in words(found)
+    assert "2 mmol/L" not in words(found)
+    assert len(found["entry"]) == SHOWN_MAX
+    assert "6 more" in words(found)
+
+
+def test_all_that_is_named_comes_along_and_is_valid():
+    drug = {"resourceType": "Medication", "id": "m1", "code": {"text": "Aspirin"}}
+    order = {
+        "resourceType": "MedicationStatement",
+        "id": "s1",
+        "status": "active",
+        "subject": ABOUT_ADA,
+        "medicationReference": {"reference": "Medication/m1"},
+    }
+    summary = a_summary(drug, order, an_allergy())
+    addresses = {one["fullUrl"] for one in summary["entry"]}
+    assert f"{BASE}/Medication/m1" in addresses
+    assert "Aspirin" in words(section(summary, MEDICINES))
+    for one in summary["entry"][0]["resource"]["section"]:
+        assert {entry["reference"] for entry in one.get("entry", [])} <= addresses
+    assert check_resource(summary).faults == []
+
+
+def test_text_stays_text():
+    said = "</td><script>alert(1)</script>\x0b" + "x" * 1_000
+    found = section(a_summary(an_allergy(said)), ALLERGIES)
+    assert "<script" not in found["text"]["div"]
+    assert "<script>alert(1)</script>" in words(found)
+    assert len(words(found)) < WORDS_CHARS_MAX + 200
+
+
+@pytest.mark.parametrize("odd", [None, 7, "x", [], [3], {}, {"coding": 5}, [{"coding": ["x"]}]])
+def test_odd_elements_say_nothing(odd: Any):
+    names = ("code", "status", "clinicalStatus", "recorder", "onsetDateTime", "name", "category", "patient")
+    for kind in ("AllergyIntolerance", "Condition", "Observation", "MedicationRequest", "Practitioner"):
+        summary = a_summary({"resourceType": kind, "id": "1", **dict.fromkeys(names, odd)}, an_allergy())
+        assert "Penicillin" in words(section(summary, ALLERGIES))
+
+
+def test_what_the_token_may_not_read_is_left_out():
+    summary = a_summary(an_allergy(), may_read=lambda kind: kind != "AllergyIntolerance")
+    assert "emptyReason" in section(summary, ALLERGIES)
+    assert "Penicillin" not in json.dumps(summary)
+
+
+def test_the_same_chart_gives_the_same_bytes():
+    assert a_summary(an_allergy()) == a_summary(an_allergy())
+
+
+@pytest.mark.parametrize(
+    ("value", "expected"),
+    [
+        ({"valueBoolean": True}, "yes"),
+        ({"valueBoolean": False}, "no"),
+        ({"valueInteger": 0}, "0"),
+        ({"valueQuantity": {"value": 0.044, "comparator": "<", "unit": "ng/mL"}}, "<0.044 ng/mL"),
+        ({"valueRange": {"low": {"value": 2}, "high": {"value": 5}}}, "2 to 5"),
+        ({"valueRange": {"high": {"value": 5}}}, "at most 5"),
+        ({"valueRatio": {"numerator": {"value": 1}, "denominator": {"value": 64}}}, "1 / 64"),
+    ],
+)
+def test_a_result_shows_its_value(value: dict[str, Any], expected: str):
+    result = {
+        "resourceType": "Observation",
+        "status": "final",
+        "category": [{"coding": [{"code": "laboratory"}]}],
+        "code": {"text": "Test"},
+        "subject": ABOUT_ADA,
+    }
+    assert f"Test: {expected}" in words(section(a_summary(result | value), RESULTS))

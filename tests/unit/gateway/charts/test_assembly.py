@@ -1,0 +1,142 @@
+"""Authors' ids and references become the chart's own; everything else stays as it was written."""
+
+from __future__ import annotations
+
+import json
+from decimal import Decimal
+
+from consilium.gateway.charts.assembly import ORIGIN, Written, arrange
+from consilium.testkit.synthetic.patients import generate_bundle
+from tests.unit.gateway.endpoints import CHAIN, CLINIC, DECISION, HOSPITAL, PATIENT, chart_of, record_id
+
+WHO = f"Patient/{PATIENT.hex()}"
+
+
+def written(raw: str, name: str = "", author: bytes = HOSPITAL, **given: object) -> Written:
+    kind = json.loads(raw).get("resourceType", "") if raw.startswith("{") else "Binary"
+    return Written(record_id(author, name or raw), author, 1_000, raw.encode(), kind, **given)  # type: ignore[arg-type]
+
+
+def arranged(*found: Written) -> list[dict]:
+    return [json.loads(one.body) for one in arrange(CHAIN, PATIENT, CLINIC, found).entries]
+
+
+def test_two_hospitals_that_use_the_same_ids_are_not_confused() -> None:
+    found = [
+        written(raw, author=author)
+        for author in (HOSPITAL, CLINIC)
+        for raw in (
+            '{"resourceType":"Patient","id":"1"}',
+            '{"resourceType":"Encounter","id":"1","status":"finished","subject":{"reference":"Patient/1"}}',
+            '{"resourceType":"Observation","id":"1","subject":{"reference":"Patient/1"},'
+            '"encounter":{"reference":"Encounter/1"}}',
+        )
+    ]
+    resources = arranged(*found)
+    assert resources[3]["id"] == PATIENT.hex()  # the own institution's word comes first
+    encounters = [one for one in resources if one["resourceType"] == "Encounter"]
+    observations = [one for one in resources if one["resourceType"] == "Observation"]
+    for encounter, observation in zip(encounters, observations, strict=True):
+        assert encounter["subject"] == observation["subject"] == {"reference": WHO}
+        assert observation["encounter"] == {"reference": f"Encounter/{encounter['id']}"}
+
+
+def test_references_of_every_form_lead_to_the_chart() -> None:
+    forms = {
+        "Practitioner/7": "Practitioner/7",
+        "https://ehr.example/fhir/Practitioner/7": "https://ehr.example/fhir/Practitioner/7",
+        "versioned": "Practitioner/7/_history/3",
+        "identifier": "Practitioner?identifier=urn:npi|99",
+        "urn": "urn:uuid:0b0e5c1e-3f0a-4c57-9a5e-0d5c3a1f7c01",
+    }
+    doctor = written(
+        '{"resourceType":"Practitioner","id":"7","identifier":[{"system":"urn:npi","value":"99"}]}',
+        full_url="urn:uuid:0b0e5c1e-3f0a-4c57-9a5e-0d5c3a1f7c01",
+    )
+    notes = [
+        written(json.dumps({"resourceType": "Observation", "performer": [{"reference": reference}]}), name)
+        for name, reference in forms.items()
+    ]
+    for note in arranged(doctor, *notes)[2:]:
+        assert note["performer"] == [{"reference": f"Practitioner/{doctor.record.hex()}"}]
+
+
+def test_what_leads_elsewhere_stays_and_who_it_is_about_does_not() -> None:
+    raw = (
+        '{"resourceType":"Observation","contained":[{"resourceType":"Device","id":"d"}],"device":{"reference":"#d"},'
+        '"subject":{"reference":"Patient/lab-9"},"performer":[{"reference":"Practitioner/gone"}],'
+        '"note":[{"text":"he wrote \\"reference\\": \\"Patient/lab-9\\""}]}'
+    )
+    person, note = arranged(written(raw))
+    assert person["id"] == PATIENT.hex()
+    assert note["subject"] == {"reference": WHO}
+    before = json.loads(raw)
+    assert {name: note[name] for name in ("contained", "device", "performer", "note")} == {
+        name: before[name] for name in ("contained", "device", "performer", "note")
+    }
+
+
+def test_digits_escapes_and_white_space_stay() -> None:
+    members = '"valueQuantity":{ "value" : 1.10,"unit":"\\u006dg" },"note":[{"text":"Å\\/B"}]'
+    (_, entry) = arrange(
+        CHAIN, PATIENT, CLINIC, [written('{"id":"x","resourceType":"Observation",' + members + "}")]
+    ).entries
+    assert entry.body.endswith(members.encode() + b"}")
+    assert entry.resource["valueQuantity"]["value"] == Decimal("1.10")
+
+
+def test_a_correction_keeps_the_id_and_the_version_before() -> None:
+    old = written('{"resourceType":"Condition","id":"c"}', "old", standing=False)
+    new = written('{"resourceType":"Condition","id":"c"}', "new", first=old.record, number=2)
+    note = written('{"resourceType":"Observation","focus":[{"reference":"Condition/c"}]}')
+    found = arrange(CHAIN, PATIENT, CLINIC, [old, new, note])
+    (_, condition, observation) = found.entries
+    assert (condition.id, condition.version, condition.record) == (old.record.hex(), "2", new.record)
+    assert [one.record for one in found.older["Condition", condition.id]] == [old.record]
+    assert observation.resource["focus"] == [{"reference": f"Condition/{old.record.hex()}"}]
+
+
+def test_what_is_not_confirmed_stands_beside_what_it_would_correct() -> None:
+    old = written('{"resourceType":"Condition","id":"c"}', "old")
+    new = written('{"resourceType":"Condition","id":"c"}', "new", first=old.record, number=2, confirmed=False)
+    (_, first, second) = arrange(CHAIN, PATIENT, CLINIC, [old, new]).entries
+    assert (first.id, second.id) == (old.record.hex(), new.record.hex())
+    assert "tag" not in first.resource["meta"]
+    assert second.resource["meta"]["tag"][0]["code"] == "unconfirmed"
+
+
+def test_each_resource_says_where_it_is_from() -> None:
+    profile = '{"resourceType":"Condition","meta":{"versionId":"77","profile":["urn:p"]}}'
+    own, foreign = written(profile, author=CLINIC), written(profile, decision=DECISION, notice="42 CFR")
+    for one, resource in zip((own, foreign), arranged(own, foreign)[1:], strict=True):
+        meta = resource["meta"]
+        assert (meta["versionId"], meta["profile"]) == ("1", ["urn:p"])
+        assert meta["source"].endswith(one.author.hex())
+        (origin,) = meta["extension"]
+        assert origin["url"] == ORIGIN
+        names = [part["url"] for part in origin["extension"]]
+        assert ("decision" in names) == ("notice" in names) == (one is foreign)
+
+
+def test_what_is_no_fhir_is_a_binary() -> None:
+    (_, found) = arranged(written("%PDF-1.7", media_type="application/pdf"))
+    assert (found["resourceType"], found["contentType"], found["data"]) == (
+        "Binary",
+        "application/pdf",
+        "JVBERi0xLjc=",
+    )
+
+
+def test_every_reference_of_a_whole_chart_leads_somewhere() -> None:
+    chart = chart_of(generate_bundle(11, 120))
+    for entry in chart:
+        for reference in _references(entry.resource):
+            if not reference.startswith(("#", "http")):
+                assert chart.find(*reference.split("/")) is not None, reference
+
+
+def _references(value: object) -> list[str]:
+    if isinstance(value, dict):
+        own = [value["reference"]] if isinstance(value.get("reference"), str) else []
+        return [*own, *(one for item in value.values() for one in _references(item))]
+    return [one for item in value for one in _references(item)] if isinstance(value, list) else []

@@ -1,0 +1,235 @@
+"""Charts are opened by decisions, one for whoever asks at the same time, and end with them."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from consilium.client.operations.consent import consent
+from consilium.client.operations.records import corrections, records
+from consilium.client.operations.records.records import HeaderFields, Payload
+from consilium.client.wallet import Wallet
+from consilium.contracts.kernel.classes import GENERAL, SUBSTANCE_USE
+from consilium.gateway.charts.cache import OpenCharts
+from consilium.gateway.charts.records import CHART_BYTES_MIN
+from consilium.gateway.core.requester import Asker
+from consilium.ledger.errors import Refused
+from tests.unit.client.acting import code_of, later, network, staff
+from tests.unit.node.care import Ward
+
+MINUTE_MS = 60_000
+
+
+@pytest.fixture
+async def care() -> AsyncIterator[Ward]:
+    async with network() as made:
+        yield made
+
+
+def charts_of(care: Ward, memory_bytes_max: int = 10**9) -> OpenCharts:
+    return OpenCharts([care.rpc], memory_bytes_max=memory_bytes_max, clock_ms=care.node.clock.now_ms)  # type: ignore[list-item]
+
+
+async def record(care: Ward, patient: Wallet, kind: str = "Condition", of_class: int = GENERAL) -> bytes:
+    raw = json.dumps({"resourceType": kind, "id": "1", "subject": {"reference": "Patient/1"}}).encode()
+    known = await records.class_map_from(care.session(patient), patient)
+    payload = Payload(raw, HeaderFields(kind, "1", "application/fhir+json"), (of_class,))
+    done = await records.import_records(care.north, patient.identity, [payload], class_map=known)
+    for transaction in done.transactions:
+        await care.service.wait(transaction, 20, certified=True)
+    return done.records[0]
+
+
+async def permit(care: Ward, patient: Wallet, **given: object) -> bytes:
+    until_ms = later(care)
+    found, _ = await consent.grant(
+        care.session(patient),
+        care.south.identity,
+        ["TREAT"],
+        not_after_ms=until_ms,
+        **given,  # type: ignore[arg-type]
+    )
+    await care.tick()
+    return found
+
+
+async def another(care: Ward, name: str) -> Wallet:
+    """One more patient of north."""
+    wallet = Wallet.create(name, "patient")
+    await records.enrol(care.north, "patient", wallet)
+    return await records.open_compartments(
+        care.session(wallet), wallet, care.north.identity, lambda wallet: None
+    )
+
+
+async def test_whoever_asks_at_the_same_time_shares_a_decision(care: Ward) -> None:
+    await record(care, care.petra)
+    await permit(care, care.petra)
+    charts, asker = charts_of(care), Asker(care.south)
+    care.rpc.calls.clear()
+    found = await asyncio.gather(*(charts.open(asker, care.petra.identity) for _ in range(50)))
+    assert len({id(one) for one in found}) == 1
+    assert care.rpc.calls.count("submit") == 1
+    assert [one.type for one in found[0]] == ["Patient", "Condition"]
+    assert charts.opened(asker) == [found[0]]
+    assert charts.opened(replace(asker, purpose="ETREAT")) == []
+
+    # being read does not make it last longer
+    await care.pass_time(10 * MINUTE_MS)
+    assert await charts.open(asker, care.petra.identity) is found[0]
+    await care.pass_time(6 * MINUTE_MS)
+    charts.close_ended()
+    assert len(charts) == 0
+
+
+async def test_a_denial_does_not_tell_what_is_behind_it(care: Ward) -> None:
+    """Nobody permitted anything: whether there are records, or a patient at all, makes no difference."""
+    await record(care, care.petra)
+    empty, charts, asker = await another(care, "empty"), charts_of(care), Asker(care.south)
+    told = []
+    for patient in (care.petra.identity, empty.identity, bytes(16)):
+        with pytest.raises(Refused, match="denied") as caught:
+            await charts.open(asker, patient)
+        told.append((str(caught.value), caught.value.detail))
+    assert len(set(told)) == 1
+    assert await charts.open_many(asker, [care.petra.identity, empty.identity]) == []
+
+
+async def test_a_chart_with_hidden_records_alone_is_as_one_without_any(care: Ward) -> None:
+    await record(care, care.petra, of_class=SUBSTANCE_USE)
+    empty, charts, asker = await another(care, "empty"), charts_of(care), Asker(care.south)
+    for patient in (care.petra, empty):
+        await permit(care, patient)
+    hidden, none = [await charts.open(asker, one.identity) for one in (care.petra, empty)]
+    assert [one.type for one in hidden] == [one.type for one in none] == ["Patient"]
+
+
+async def test_versions_are_counted_as_far_as_they_may_be_read(care: Ward) -> None:
+    """Whether something hidden stood there before, or stands there now, neither ids nor numbers tell."""
+    hidden, shown = [await record(care, care.petra, of_class=one) for one in (SUBSTANCE_USE, GENERAL)]
+    old, new = await record(care, care.petra, "Observation"), await record(care, care.petra, "Observation")
+    gone, later = [await record(care, care.petra, "Goal", one) for one in (GENERAL, SUBSTANCE_USE)]
+    await corrections.correct(care.north, {shown: hidden, new: old, later: gone})
+    await care.tick()
+    await permit(care, care.petra)
+    chart = await charts_of(care).open(Asker(care.south), care.petra.identity)
+    assert [(one.type, one.id, one.version) for one in chart][1:] == [
+        ("Condition", shown.hex(), "1"),
+        ("Observation", old.hex(), "2"),
+    ]
+    assert {place: [one.version for one in found] for place, found in chart.older.items()} == {
+        ("Observation", old.hex()): ["1"]
+    }
+
+
+async def test_what_ends_a_decision_closes_the_chart(care: Ward) -> None:
+    await record(care, care.petra)
+    given = await permit(care, care.petra)
+    charts, asker = charts_of(care), Asker(care.south)
+    await charts.open(asker, care.petra.identity)
+    await consent.revoke(care.patient, given)
+    await care.tick()
+    charts.close_of(care.petra.identity)
+    assert charts.opened(asker) == []
+    assert await code_of(charts.open(asker, care.petra.identity)) == "gateway.denied"
+
+
+async def test_what_ends_a_decision_while_the_chart_opens_counts(care: Ward) -> None:
+    await record(care, care.petra)
+    given = await permit(care, care.petra)
+    charts, asker = charts_of(care), Asker(care.south)
+    release, is_asked, is_revoked = care.rpc.release, asyncio.Event(), asyncio.Event()
+
+    async def slow(*given: Any, **named: Any) -> Any:
+        is_asked.set()
+        await is_revoked.wait()
+        return await release(*given, **named)
+
+    care.rpc.release = slow  # type: ignore[method-assign]
+    opening = asyncio.create_task(charts.open(asker, care.petra.identity))
+    await is_asked.wait()
+    await consent.revoke(care.patient, given)
+    charts.close_of(care.petra.identity)
+    await care.tick()
+    is_revoked.set()
+    assert await code_of(opening) == "gateway.denied"
+
+
+async def test_what_was_not_used_for_longest_goes_first(care: Ward) -> None:
+    patients = [await another(care, f"patient {number}") for number in range(3)]
+    for one in patients:
+        await permit(care, one)
+    charts, asker = charts_of(care, memory_bytes_max=2 * CHART_BYTES_MIN), Asker(care.south)
+    first, second, third = (one.identity for one in patients)
+    for one in (first, second, first, third):
+        await charts.open(asker, one)
+    assert [one.patient for one in charts.opened(asker)] == [third, first]
+    assert charts.memory_bytes <= 2 * CHART_BYTES_MIN
+
+
+async def test_who_opens_many_closes_nobody_elses(care: Ward) -> None:
+    patients = [await another(care, f"patient {number}") for number in range(4)]
+    for one in patients:
+        await permit(care, one)
+    charts = charts_of(care, memory_bytes_max=3 * CHART_BYTES_MIN)
+    doctor, export = Asker(care.south), Asker(care.south, purpose="ETREAT")
+    first, *others = (one.identity for one in patients)
+    await charts.open(doctor, first)
+    for one in others:
+        await charts.open(export, one)
+    assert [one.patient for one in charts.opened(doctor)] == [first]
+    assert [one.patient for one in charts.opened(export)] == others[:0:-1]
+    await record(care, patients[0])
+    charts.note_news(first)
+    assert charts.opened(doctor) != [await charts.open(doctor, first)] == charts.opened(doctor)
+
+
+async def test_nothing_is_kept_of_a_chart_that_did_not_open_or_gave_way(care: Ward) -> None:
+    charts, asker = charts_of(care, memory_bytes_max=CHART_BYTES_MIN), Asker(care.south)
+    for number in range(3):
+        assert await code_of(charts.open(asker, bytes([number] * 16))) == "gateway.denied"
+    for one in (care.petra, await another(care, "another")):
+        await permit(care, one)
+        await charts.open(asker, one.identity)
+    assert len(charts) == len(charts._polls._open) == 1
+
+
+async def test_news_come_by_a_decision_of_their_own(care: Ward) -> None:
+    await record(care, care.petra)
+    await permit(care, care.petra)
+    charts, asker = charts_of(care), Asker(care.south)
+    before = await charts.open(asker, care.petra.identity)
+    await care.pass_time(5 * MINUTE_MS)
+    await record(care, care.petra, "Observation")
+    charts.note_news(care.petra.identity)
+    after = await charts.open(asker, care.petra.identity)
+    assert [one.type for one in after] == ["Patient", "Condition", "Observation"]
+    assert after.until_ms == before.until_ms
+    assert len({one.decision for one in after if one.record}) == 2
+
+
+async def test_a_token_for_one_patient_opens_no_other(care: Ward) -> None:
+    await permit(care, care.petra)
+    charts, asker = charts_of(care), Asker(care.south, patient=bytes(16))
+    assert await code_of(charts.open(asker, care.petra.identity)) == "gateway.denied"
+    assert "submit" not in care.rpc.calls[-1:]
+
+
+async def test_without_anybody_who_tells_nothing_of_others_opens(care: Ward) -> None:
+    await permit(care, care.petra)
+    charts, asker = charts_of(care), Asker(care.south)
+    charts.is_told = False
+    assert await code_of(charts.open(asker, care.petra.identity)) == "gateway.unreachable"
+
+
+async def test_a_practitioner_asks_for_the_employer(care: Ward) -> None:
+    await record(care, care.petra)
+    await permit(care, care.petra)
+    dora = await staff(care.south, "dora")
+    chart = await charts_of(care).open(Asker(care.session(dora)), care.petra.identity)
+    assert len(chart.entries) == 2

@@ -1,0 +1,116 @@
+"""Charts are closed by events, by their silence, and where no quorum says that none is missing."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from typing import Any
+
+import pytest
+
+from consilium.client.rpc import Cursor
+from consilium.contracts.access import consent
+from consilium.contracts.kernel import settings
+from consilium.contracts.records import records
+from consilium.gateway.charts import watcher
+from consilium.gateway.charts.watcher import Watch
+from consilium.ledger.errors import Refused
+
+PATIENT, CLINIC = b"P" * 16, b"C" * 16
+
+
+class Event:
+    def __init__(self, kind: str) -> None:
+        self.event = self
+        self.kind, self.subjects = kind, (PATIENT, CLINIC)
+
+
+class Node:
+    """What `Watch` asks of a node: `events` are given to the next subscriber, None loses the connection."""
+
+    def __init__(self) -> None:
+        self.events: asyncio.Queue[Event | None] = asyncio.Queue()
+        self.after: list[Cursor] = []
+        self.has_quorum = True
+
+    async def status(self) -> dict[str, Any]:
+        return {"height": 7, "validators": []}
+
+    async def subscribe(
+        self, after: Cursor, kinds: Sequence[str], *, give_up_s: float
+    ) -> AsyncIterator[Event]:
+        self.after.append(after)
+        while (event := await self.events.get()) is not None:
+            assert event.kind in kinds
+            yield event
+        raise Refused("rpc.unreachable", "gone")
+
+
+class Charts:
+    """Notes what it is told."""
+
+    def __init__(self) -> None:
+        self.is_told = True
+        self.has_others = True
+        self.told: asyncio.Queue[tuple[str, object]] = asyncio.Queue()
+
+    def __getattr__(self, name: str) -> Any:
+        return lambda *given, **_: self.told.put_nowait((name, *given))
+
+
+@pytest.fixture
+async def watched(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tuple[Node, Charts]]:
+    monkeypatch.setattr(watcher, "LOST_S", 0.01)
+    monkeypatch.setattr(watcher, "ASKED_EVERY_S", 0.01)
+    monkeypatch.setattr(watcher, "CONFIRMED_S", 0.1)
+    node, charts = Node(), Charts()
+    watch = Watch(node, bytes(32), charts)  # type: ignore[arg-type]
+
+    async def has_every_block() -> bool:
+        return node.has_quorum
+
+    monkeypatch.setattr(watch, "_has_every_block", has_every_block)
+    running = asyncio.create_task(watch.run())
+    await asyncio.wait_for(watch.told.wait(), 10)
+    while not charts.told.empty():
+        charts.told.get_nowait()
+    yield node, charts
+    running.cancel()
+    await asyncio.gather(running, return_exceptions=True)
+
+
+async def heard(charts: Charts) -> tuple[str, object]:
+    return await asyncio.wait_for(charts.told.get(), 10)
+
+
+async def test_events_close_what_they_concern(watched: tuple[Node, Charts]) -> None:
+    node, charts = watched
+    assert node.after == [Cursor(8, -1)]
+    for kind, told in (
+        (consent.REVOKED, ("close_of", PATIENT)),
+        (records.COMPLETED, ("note_news", PATIENT)),
+        (settings.CHANGED, ("close_all",)),
+    ):
+        node.events.put_nowait(Event(kind.name))
+        assert await heard(charts) == told
+
+
+async def test_who_hears_no_events_keeps_nothing_of_others(watched: tuple[Node, Charts]) -> None:
+    node, charts = watched
+    node.events.put_nowait(None)
+    assert await heard(charts) == ("close_others",)
+    async with asyncio.timeout(10):
+        while not charts.is_told:  # noqa: ASYNC110 - it connects again by itself
+            await asyncio.sleep(0.01)
+    assert len(node.after) == 2
+
+
+async def test_without_a_quorums_word_nothing_of_others_is_kept(watched: tuple[Node, Charts]) -> None:
+    node, charts = watched
+    node.has_quorum = False
+    assert await heard(charts) == ("close_others",)
+    assert not charts.is_told
+    node.has_quorum = True
+    async with asyncio.timeout(10):
+        while not charts.is_told:  # noqa: ASYNC110 - it asks again by itself
+            await asyncio.sleep(0.01)

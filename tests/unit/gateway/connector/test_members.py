@@ -1,0 +1,147 @@
+"""The connector honours an opt-out however the list names the patient, or it stops."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from aiohttp import web
+
+from consilium.gateway.connector.source import Source
+from consilium.ledger.errors import Refused
+from tests.unit.gateway.connector.conftest import allergy, patient
+
+NUMBER = {"system": "urn:mrn", "value": "a-1"}
+CONTAINED = [{"resourceType": "Patient", "id": "inside", "identifier": [NUMBER]}]
+MEMBERS = {
+    "relative": {"reference": "Patient/1"},
+    "versioned": {"reference": "Patient/1/_history/3"},
+    "slashes": {"reference": "/Patient/1/"},
+    "base path": {"reference": "/fhir/Patient/1"},
+    "absolute": {"reference": "http://HOST/Patient/1"},
+    "other scheme": {"reference": "HTTPS://HOST/Patient/1/_history/3"},
+    "search": {"reference": "Patient?identifier=urn:mrn|a-1"},
+    "encoded search": {"reference": "http://HOST/Patient?identifier=urn%3Amrn%7Ca-1"},
+    "contained": {"reference": "#inside"},
+    "identifier": {"identifier": NUMBER},
+    "identifier in capitals": {"type": "Patient", "identifier": {"system": "URN:MRN", "value": " A-1"}},
+    "identifier beside a UUID": {"reference": "urn:uuid:0a", "identifier": NUMBER},
+}
+WITHOUT_SYSTEM = {"identifier": {"value": "a-1"}}
+FIRST, SECOND = ["Condition/c1", "Patient/1"], ["Condition/c2", "Patient/2"]
+
+
+@pytest.fixture(autouse=True)
+def two_patients(hospital) -> None:
+    hospital.put(patient("1", identifier=[NUMBER]))
+    hospital.put(patient("2", identifier=[{"system": "urn:mrn", "value": "a-2"}]))
+    hospital.put(allergy("c1", "1"))
+    hospital.put(allergy("c2", "2"))
+
+
+def put_list(hospital, *members, kind="Group", **more) -> str:
+    field, element = ("member", "entity") if kind == "Group" else ("entry", "item")
+    text = json.dumps([{element: member} for member in members])
+    entries = json.loads(text.replace("HOST", hospital.base.removeprefix("http://")))
+    hospital.put({"resourceType": kind, "id": "list", "contained": CONTAINED, field: entries, **more})
+    return f"{kind}/list"
+
+
+@pytest.mark.parametrize(("kind", "can_export"), [("Group", False), ("List", True)])
+@pytest.mark.parametrize("member", [*MEMBERS.values(), WITHOUT_SYSTEM], ids=[*MEMBERS, "no system"])
+async def test_an_opt_out_holds_until_it_is_withdrawn(hospital, road, follow, member, kind, can_export):
+    hospital.can_export = can_export
+    async with follow(opted_out=(put_list(hospital, member, kind=kind),)) as rounds:
+        await rounds.once()
+        assert sorted(road.came) == SECOND
+        put_list(hospital, kind=kind)
+        await rounds.once()
+    assert sorted(road.came) == sorted(FIRST + SECOND)
+
+
+@pytest.mark.parametrize(
+    "member",
+    [
+        None,
+        "Patient/1",
+        {"display": "Nora Harlow"},
+        {"reference": "Group/nested"},
+        {"reference": "Group/nested", "identifier": NUMBER},
+        {"type": "Group", "identifier": NUMBER},
+        {"reference": "RelatedPerson/1"},
+        {"reference": "patient/1"},
+        {"reference": "1"},
+        {"reference": "urn:uuid:0a"},
+        {"reference": "#missing"},
+        {"reference": "https://other.example/fhir/Patient/1"},
+        {"reference": "http://HOST/../other/Patient/1"},
+        {"reference": "http://[/Patient/1"},
+        {"reference": "Patient?name=Harlow"},
+        {"reference": "Patient?identifier=a-1,a-2"},
+        {"identifier": {"system": "urn:mrn"}},
+    ],
+    ids=str,
+)
+async def test_a_member_that_cannot_be_interpreted_stops_the_cycle(hospital, road, follow, member):
+    async with follow(opted_out=(put_list(hospital, MEMBERS["relative"], member),)) as rounds:
+        with pytest.raises(Refused, match=r"following\.bad_list.*Group/list: member\[1\]") as refused:
+            await rounds.once()
+    assert "Harlow" not in str(refused.value)
+    assert road.came == []
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"resourceType": "Group", "actual": False},
+        {"resourceType": "Group", "characteristic": [{"code": {"text": "opted out"}}]},
+        {"resourceType": "Group", "quantity": 2},
+        {"resourceType": "Group", "member": {"entity": MEMBERS["relative"]}},
+        {"resourceType": "Group", "meta": {"tag": [{"code": "SUBSETTED"}]}},
+        {"resourceType": "List", "emptyReason": {"coding": [{"code": "withheld"}]}},
+    ],
+    ids=str,
+)
+async def test_an_incomplete_list_stops_the_cycle(hospital, road, follow, fields):
+    hospital.faults.append(lambda request: web.json_response(fields) if "/list" in request.path else None)
+    async with follow(opted_out=(f"{fields['resourceType']}/list",)) as rounds:
+        with pytest.raises(Refused, match=r"following\.bad_list"):
+            await rounds.once()
+    assert road.came == []
+
+
+async def test_the_same_value_in_another_system_is_another_patient(hospital, road, follow):
+    member = {"identifier": {"system": "urn:other", "value": "a-1"}}
+    async with follow(opted_out=(put_list(hospital, member),)) as rounds:
+        await rounds.once()
+    assert sorted(road.came) == sorted(FIRST + SECOND)
+
+
+async def test_an_opt_out_survives_a_merge(hospital, road, follow):
+    hospital.put(patient("1", link=[{"type": "replaces", "other": {"reference": "Patient/old"}}]))
+    async with follow(opted_out=(put_list(hospital, {"reference": "Patient/old"}),)) as rounds:
+        await rounds.once()
+    assert sorted(road.came) == SECOND
+
+
+async def test_a_record_that_cannot_be_checked_is_not_imported(hospital, road, follow):
+    hospital.put(allergy("by-number", subject={"identifier": NUMBER}))
+    hospital.put(allergy("of-hidden", "hidden"))
+    road.stands["Patient/hidden"] = {}
+    async with follow(opted_out=(put_list(hospital, MEMBERS["identifier"]),)) as rounds:
+        await rounds.once()
+        assert list(rounds._parts.handing.told.left_out) == ["Condition/by-number"]
+    assert sorted(road.came) == SECOND
+
+
+@pytest.mark.parametrize("member", MEMBERS.values(), ids=MEMBERS)
+async def test_a_followed_group_names_its_members_in_the_same_ways(hospital, road, follow, member):
+    others = ({"reference": "Practitioner/2"}, {"identifier": {"value": "a-2"}})
+    async with follow(group=put_list(hospital, member, *others)) as rounds:
+        await rounds.once()
+    assert sorted(road.came) == FIRST
+
+
+def test_an_empty_list_name_is_rejected():
+    with pytest.raises(Refused, match=r"following\.bad_source"):
+        Source(url="https://ehr.example/fhir", opted_out=("",))

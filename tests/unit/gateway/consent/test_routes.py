@@ -1,0 +1,251 @@
+"""Consents, accountings and emergencies as an application sees them: HTTP in, a network in memory behind."""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import AsyncIterator
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from aiohttp.test_utils import TestClient, TestServer
+
+from consilium.appkit.cli.output import Report
+from consilium.cli.consent import fhir_files
+from consilium.client.operations.charts import access, disclosures
+from consilium.client.operations.consent import consent
+from consilium.client.operations.identity import attestation, sessions
+from consilium.client.operations.network import credentials
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.contracts.records.records import PATIENTS
+from consilium.gateway.consent.accounting import Accountings
+from consilium.gateway.consent.drafts import DRAFTS_PER_PATIENT_MAX, Drafts
+from consilium.gateway.consent.routes import routes
+from consilium.gateway.core.requester import Asker
+from consilium.gateway.rest.app import application
+from consilium.ledger.errors import Refused
+from consilium.ledger.receipt import verify_receipt
+from tests.unit.client.acting import later, network, staff
+from tests.unit.node.care import Ward
+
+TERMS = "http://terminology.hl7.org/CodeSystem/"
+
+
+@dataclass
+class Endpoint:
+    """`dora` works for south, and asks with the key of her shift; `sam` works there too. West licensed both."""
+
+    care: Ward
+    http: TestClient[Any, Any]
+    askers: dict[str, Asker]
+    dora: Wallet
+    sam: Wallet
+    accountings: Accountings = field(default_factory=Accountings)
+
+    async def asker(self, token: str) -> Asker:
+        if token not in self.askers:
+            raise Refused("gateway.unauthorised")
+        return self.askers[token]
+
+    async def ask(self, method: str, path: str, status: int = 200, token: str = "dora", **given: Any) -> Any:
+        headers = {"Authorization": f"Bearer {token}", **given.pop("headers", {})}
+        async with self.http.request(method, f"/fhir/{path}", headers=headers, **given) as answer:
+            raw = await answer.read()
+            assert answer.status == status, raw
+            is_file = "attachment" in answer.headers.get("Content-Disposition", "")
+            return raw if is_file or not raw else json.loads(raw)
+
+
+@pytest.fixture
+async def endpoint(tmp_path: Path) -> AsyncIterator[Endpoint]:
+    async with network() as care:
+        dora, sam = await staff(care.south, "dora"), await staff(care.south, "sam")
+        for one in (dora, sam):
+            await credentials.issue(care.west, one.identity, "licence", later(care), holder=one)
+        shift = Wallet.create("shift")
+        await sessions.begin(care.south, dora.identity, shift, later(care, 3_600_000))
+        on_shift = Session(
+            care.rpc,  # type: ignore[arg-type]
+            care.harness.genesis,
+            shift,
+            clock_ms=care.node.clock.now_ms,
+            sender=dora.identity,
+        )
+        made = Endpoint(care, None, {"dora": Asker(on_shift), "petra": Asker(care.patient)}, dora, sam)  # type: ignore[arg-type]
+        app = application(routes(made, Drafts(tmp_path / "consents"), made.accountings))
+        async with TestClient(TestServer(app)) as made.http:
+            yield made
+
+
+def proposal(endpoint: Endpoint, **given: Any) -> dict[str, Any]:
+    """South asks to read what is general, for treatment."""
+    role = {"coding": [{"system": f"{TERMS}v3-ParticipationType", "code": "IRCP"}]}
+    actor = {"role": role, "reference": {"reference": f"Organization/{endpoint.care.south.identity.hex()}"}}
+    return {
+        "resourceType": "Consent",
+        "status": "proposed",
+        "scope": {"coding": [{"system": f"{TERMS}consentscope", "code": "patient-privacy"}]},
+        "category": [{"coding": [{"system": "http://loinc.org", "code": "59284-0"}]}],
+        "patient": {"reference": f"Patient/{endpoint.care.petra.identity.hex()}"},
+        "policyRule": {"coding": [{"system": f"{TERMS}v3-ActCode", "code": "OPTIN"}]},
+        "provision": {
+            "type": "permit",
+            "period": {"end": "2100-01-01"},
+            "actor": [actor],
+            "purpose": [{"system": f"{TERMS}v3-ActReason", "code": "TREAT"}],
+            "securityLabel": [{"system": "urn:consilium:record-class", "code": "general"}],
+        },
+        **given,
+    }
+
+
+def posted(resource: Any) -> dict[str, Any]:
+    return {"data": json.dumps(resource), "headers": {"Content-Type": "application/fhir+json"}}
+
+
+def matches(bundle: dict[str, Any]) -> list[dict[str, Any]]:
+    return [one["resource"] for one in bundle["entry"] if one["search"]["mode"] == "match"]
+
+
+async def test_a_proposal_waits_for_the_patient_whose_wallet_grants_it(
+    endpoint: Endpoint, tmp_path: Path
+) -> None:
+    care, patient = endpoint.care, endpoint.care.petra.identity.hex()
+    notes = await care.import_notes(1)
+    made = await endpoint.ask("POST", "Consent", 201, **posted(proposal(endpoint)))
+    assert made["status"] == "proposed"
+    assert f"{care.south.identity.hex()} may read your general records" in made["text"]["div"]
+    assert not (await access.request(care.south, "TREAT", record_ids=notes.records)).allowed
+    assert matches(await endpoint.ask("GET", f"Consent?patient={patient}")) == [made]
+
+    file = tmp_path / "consent.json"
+    file.write_bytes(await endpoint.ask("GET", f"Consent/{made['id']}/$to-sign"))
+    grant = fhir_files.import_.__wrapped__  # type: ignore[attr-defined]
+    answer = await grant(care.patient, Report(True), file, chosen=object())
+    await care.tick()
+    assert (await access.request(care.south, "TREAT", record_ids=notes.records)).allowed
+
+    await endpoint.ask("DELETE", f"Consent/{made['id']}", 204)
+    (held,) = matches(await endpoint.ask("GET", f"Consent?patient=Patient/{patient}&status=active"))
+    assert held["id"] == f"granted-{answer.value['consent']}"
+    assert held["provision"]["actor"] == proposal(endpoint)["provision"]["actor"]
+    assert await endpoint.ask("GET", f"Consent/{held['id']}") == held
+
+
+async def test_what_the_ledger_cannot_hold_is_refused_before_anybody_signs(endpoint: Endpoint) -> None:
+    for change in (
+        {"status": "rejected"},
+        {"patient": {"reference": "Patient/7"}},
+        {"policy": [{"uri": "https://example.org/policy"}]},
+        {"provision": {"type": "permit", "period": {"end": "2001-01-01"}}},
+    ):
+        told = await endpoint.ask("POST", "Consent", 400, **posted(proposal(endpoint, **change)))
+        assert told["issue"][0]["details"]["text"].startswith("Consent.")
+    for _ in range(DRAFTS_PER_PATIENT_MAX):
+        await endpoint.ask("POST", "Consent", 201, **posted(proposal(endpoint)))
+    told = await endpoint.ask("POST", "Consent", 400, **posted(proposal(endpoint)))
+    assert told["issue"][0]["details"]["coding"][0]["code"] == "gateway.drafts_full"
+
+
+async def test_only_what_lets_the_asker_read_is_shown(endpoint: Endpoint) -> None:
+    care, patient = endpoint.care, endpoint.care.petra.identity.hex()
+    end_ms = later(care)
+    await consent.grant(care.patient, care.west.identity, ["TREAT"], not_after_ms=end_ms)
+    await consent.grant(care.patient, care.south.identity, ["TREAT"], not_after_ms=end_ms, effect="deny")
+    await care.tick()
+    nobody = await endpoint.ask("GET", f"Consent?patient={bytes(16).hex()}")
+    silent = await endpoint.ask("GET", f"Consent?patient={patient}")
+    assert silent["entry"] == nobody["entry"]
+    opened = await care.patient.state(PATIENTS, care.petra.identity)
+    assert opened is not None
+    for places in ("everything", opened.compartments[:4]):
+        await consent.grant(
+            care.patient, care.south.identity, ["TREAT"], not_after_ms=end_ms, compartments=places
+        )
+    await care.tick()
+    whole, outline = matches(await endpoint.ask("GET", f"Consent?patient={patient}"))
+    assert whole["provision"] == outline["provision"]
+    # which classes those are, only the patient knows
+    assert "modifierExtension" in outline.keys() - whole.keys()
+    assert len(matches(await endpoint.ask("GET", f"Consent?patient={patient}", token="petra"))) == 4
+
+
+async def test_the_accounting_is_for_the_patient_and_for_auditors(endpoint: Endpoint) -> None:
+    care, patient = endpoint.care, endpoint.care.petra.identity.hex()
+    notes = await care.import_notes(1)
+    denied = await endpoint.ask("GET", f"AuditEvent?patient={patient}", 403)
+    assert denied == await endpoint.ask("GET", f"AuditEvent?patient={bytes(16).hex()}", 403)
+    await access.request(care.south, "TREAT", record_ids=notes.records)
+
+    found = await endpoint.ask("GET", f"AuditEvent?patient={patient}&_count=1&_sort=-date", token="petra")
+    (newest,) = matches(found)
+    assert (found["total"], newest["outcome"]) == (3, "0")  # the patient's own question is the last line
+    following = next(one["url"] for one in found["link"] if one["relation"] == "next")
+    (second,) = matches(await endpoint.ask("GET", following.partition("/fhir/")[2], token="petra"))
+    assert second["purposeOfEvent"][0]["coding"][0]["code"] == "TREAT"
+    assert await endpoint.ask("GET", f"AuditEvent/{second['id']}", token="petra") == second
+    await endpoint.ask("GET", f"AuditEvent/{second['id']}", 404)
+
+    only = f"AuditEvent?patient={patient}&outcome=8&agent:identifier={care.south.identity.hex()}&date=ge1970-01-01"
+    assert matches(await endpoint.ask("GET", only, token="petra")) == [second]
+    raw = await endpoint.ask("GET", f"AuditEvent/$proof?patient={patient}", token="petra")
+    assert len(disclosures.verify(raw, care.harness.genesis).entries) == 3  # one question for all of these
+    (place,) = [one["valueString"] for one in second["entity"][0]["detail"] if one["type"] == "receipt"]
+    proved = verify_receipt(await endpoint.ask("GET", place, token="petra"), care.harness.genesis)
+    assert proved.kind == "verdict"
+
+    await credentials.issue(care.west, endpoint.dora.identity, "auditor", later(care))
+    await care.tick()
+    assert matches(await endpoint.ask("GET", f"AuditEvent?patient={patient}&_count=2"))
+
+    # who has lost a right is told nothing from memory
+    await endpoint.ask("GET", f"AuditEvent/{second['id']}")
+    endpoint.accountings.close_of(endpoint.dora.identity)
+    await endpoint.ask("GET", f"AuditEvent/{second['id']}", 404)
+    await endpoint.ask("GET", f"AuditEvent/{second['id']}", token="petra")
+
+
+async def test_two_persons_break_the_glass_and_a_header_says_so(endpoint: Endpoint) -> None:
+    care, patient = endpoint.care, endpoint.care.petra.identity
+    notes = await care.import_notes(1)
+    given = [
+        {"name": "reason", "valueCode": "danger-to-life"},
+        {"name": "second", "valueReference": {"reference": f"Practitioner/{endpoint.sam.identity.hex()}"}},
+    ]
+    asked = posted({"resourceType": "Parameters", "parameter": given})
+    told = await endpoint.ask("POST", f"Patient/{patient.hex()}/$break-the-glass", **asked)
+    (file,) = [one["resource"] for one in told["parameter"] if one["name"] == "draft"]
+    draft = attestation.draft_from_json(base64.b64decode(file["data"]))
+    await attestation.submit_draft(care.session(endpoint.dora), attestation.sign_draft(draft, endpoint.sam))
+    await care.tick()
+    asker = endpoint.askers["dora"]
+    assert not (await access.request(asker.session, "TREAT", record_ids=notes.records)).allowed
+    assert (await access.request(asker.session, "BTG", record_ids=notes.records)).allowed
+
+    wrong = {"headers": {"Purpose-Of-Use": "HMARKT"}}
+    await endpoint.ask("GET", f"Consent?patient={patient.hex()}", 400, **wrong)
+    await endpoint.ask("GET", f"Consent?patient={patient.hex()}", headers={"Purpose-Of-Use": "BTG"})
+
+
+async def test_a_token_for_one_patient_opens_nothing_of_another(endpoint: Endpoint) -> None:
+    endpoint.askers["dora"] = replace(endpoint.askers["dora"], patient=bytes(16))
+    patient = endpoint.care.petra.identity.hex()
+    for method, path, given in (
+        ("GET", f"Consent?patient={patient}", {}),
+        ("GET", f"AuditEvent?patient={patient}", {}),
+        ("POST", "Consent", posted(proposal(endpoint))),
+        ("POST", f"Patient/{patient}/$break-the-glass", posted({})),
+    ):
+        await endpoint.ask(method, path, 403, **given)
+
+
+async def test_a_parameter_that_is_not_known_is_named(endpoint: Endpoint) -> None:
+    path = f"Consent?patient={endpoint.care.petra.identity.hex()}&colour=blue"
+    told = await endpoint.ask("GET", path, 400)
+    assert "colour" in told["issue"][0]["details"]["text"]
+    await endpoint.ask("GET", path, headers={"Prefer": "handling=lenient"})
+    await endpoint.ask("GET", "Consent", 400)
+    await endpoint.ask("GET", "Consent", 401, token="nobody")

@@ -1,0 +1,76 @@
+"""Nobody learns from a denial whether there is something behind it: two patients, of whom one has records."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from aiohttp.test_utils import TestClient, TestServer
+
+from consilium.client.operations.consent import consent
+from consilium.client.operations.records import records
+from consilium.client.wallet import Wallet
+from consilium.gateway.app.server import routes_of
+from consilium.gateway.charts.cache import OpenCharts
+from consilium.gateway.consent.accounting import Accountings
+from consilium.gateway.consent.drafts import Drafts
+from consilium.gateway.consent.routes import routes
+from consilium.gateway.core.requester import Asker
+from consilium.gateway.rest.app import application
+from tests.unit.client.acting import later, network, staff
+
+ASKED = (
+    "Patient/{id}",
+    "Patient/{id}/$everything",
+    "Patient/{id}/_history",
+    "Patient?_id={id}",
+    "Observation?patient={id}",
+    "Observation?patient={id}&_summary=count",
+    "Condition?patient={id}&_include=Condition:encounter",
+    "Consent?patient={id}",
+    "Consent?patient={id}&status=active",
+    "AuditEvent?patient={id}",
+    "AuditEvent/$proof?patient={id}",
+)
+
+
+class One:
+    """Whoever asks is the same practitioner."""
+
+    def __init__(self, asker: Asker) -> None:
+        self.one = asker
+
+    async def asker(self, token: str) -> Asker:
+        return self.one
+
+
+@pytest.mark.parametrize("purpose", ["TREAT", "BTG"])
+async def test_hidden_records_change_no_byte(tmp_path: Any, purpose: str) -> None:
+    async with network() as care:
+        await care.import_notes(3)
+        await consent.grant(
+            care.patient, care.south.identity, ["TREAT"], not_after_ms=later(care), effect="deny"
+        )
+        await consent.grant(care.patient, care.west.identity, ["TREAT"], not_after_ms=later(care))
+        nora = Wallet.create("nora", "patient")
+        await records.enrol(care.north, "patient", nora)
+        await records.open_compartments(care.session(nora), nora, care.north.identity, lambda kept: None)
+        await care.tick()
+        dora = One(Asker(care.session(await staff(care.south, "dora"))))
+        charts = OpenCharts([care.rpc], clock_ms=care.node.clock.now_ms)  # type: ignore[list-item]
+
+        async def health() -> dict[str, Any]:
+            return {"healthy": True}
+
+        deciding = routes(dora, Drafts(tmp_path), Accountings())
+        app = application(routes_of(dora, charts, health, deciding), base="https://clinic.example/fhir")
+        async with TestClient(TestServer(app)) as http:
+            for path in ASKED:
+                told = set()
+                for patient in (care.petra.identity, nora.identity, b"\x5a" * 16):
+                    headers = {"Authorization": "Bearer dora", "Purpose-Of-Use": purpose}
+                    async with http.get(f"/fhir/{path.format(id=patient.hex())}", headers=headers) as answer:
+                        raw = (await answer.read()).replace(patient.hex().encode(), b"ID")
+                        named = {name: value for name, value in answer.headers.items() if name != "Date"}
+                        told.add((answer.status, raw, str(named)))
+                assert len(told) == 1, (path, told)

@@ -1,0 +1,43 @@
+"""Who asks: what a header may have in place of a token."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from consilium.gateway.app.dev_auth import OneAsker
+from consilium.gateway.core.purpose import for_purpose
+from consilium.gateway.rest.authentication import TOKEN_CHARS_MAX, who_asks
+from consilium.ledger.errors import Refused
+from tests.unit.gateway.endpoints import TOKEN, FakeAskers
+
+
+@pytest.mark.parametrize(
+    "header",
+    [
+        "",
+        "Bearer",
+        "Bearer  ",
+        f"Basic {TOKEN}",
+        "Bearer wrong",
+        "Bearer t\xf6ken",
+        "Bearer t\udcf6ken",  # a byte that is no UTF-8, as aiohttp hands it on
+        "Bearer " + "a" * (TOKEN_CHARS_MAX + 1),
+    ],
+)
+async def test_whoever_has_no_token_logs_in_again(header):
+    askers = OneAsker(FakeAskers().one, TOKEN)
+    with pytest.raises(Refused) as refused:
+        await who_asks(SimpleNamespace(headers={"Authorization": header}), askers)
+    assert refused.value.code == "gateway.unauthorised"
+
+
+def test_a_request_states_a_purpose_of_its_application_or_an_emergency():
+    asker = replace(FakeAskers().one, purposes=("TREAT", "HPAYMT"))
+    for stated, purpose in ((None, "TREAT"), ("HPAYMT", "HPAYMT"), (" BTG ", "BTG")):
+        assert for_purpose(asker, stated).purpose == purpose
+    with pytest.raises(Refused) as refused:
+        for_purpose(asker, "HMARKT")
+    assert "may state TREAT, HPAYMT, BTG" in refused.value.detail

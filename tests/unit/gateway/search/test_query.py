@@ -1,0 +1,99 @@
+"""Which queries are understood, which are refused, and with what."""
+
+from __future__ import annotations
+
+import pytest
+
+from consilium.gateway.search import query
+from consilium.gateway.search.query import parse
+from consilium.ledger.errors import Refused
+
+PERSON = "0" * 32
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "code"),
+    [
+        ("colour", "red", "search.unknown_parameter"),
+        ("_content", "asthma", "search.unknown_parameter"),
+        ("code.text", "x", "search.unknown_parameter"),
+        ("subject:Practitioner.name", "x", "search.unknown_parameter"),
+        ("subject:Patient.colour", "red", "search.unknown_parameter"),
+        ("_has:Observation:patient", "x", "search.unknown_parameter"),
+        ("_has:Patient:link:name", "x", "search.unknown_parameter"),
+        ("_include", "Observation:colour", "search.unknown_parameter"),
+        ("_include:again", "Observation:subject", "search.unknown_parameter"),
+        ("_sort", "colour", "search.unknown_parameter"),
+        ("_count:exact", "1", "search.unknown_parameter"),
+        ("code:in", "http://example.org/codes", "search.unsupported"),
+        ("code:below", "1", "search.unsupported"),
+        ("subject:Organization", "1", "search.unsupported"),
+        ("date", "yesterday", "search.bad_value"),
+        ("status:missing", "perhaps", "search.bad_value"),
+        ("subject:Patient", "Group/1", "search.bad_value"),
+        ("code-value-quantity", "2339-0", "search.bad_value"),
+        ("_sort", "code-value-quantity", "search.bad_value"),
+        ("_include", "Observation:code", "search.bad_value"),
+        ("_count", "-1", "search.bad_value"),
+        ("_count", "²", "search.bad_value"),
+        ("_summary", "some", "search.bad_value"),
+        ("_total", "all", "search.bad_value"),
+        ("subject:Patient.organization.name", "x", "search.over_limit"),
+        ("_has:Observation:has-member:encounter.status", "x", "search.over_limit"),
+        ("code", ",".join("x" * (query.VALUES_MAX + 1)), "search.over_limit"),
+        ("code", "x" * query.QUERY_BYTES_MAX, "search.over_limit"),
+        ("code", "é" * (query.QUERY_BYTES_MAX // 2), "search.over_limit"),
+    ],
+)
+def test_what_cannot_be_obeyed_is_refused(name, value, code):
+    with pytest.raises(Refused) as refused:
+        parse("Observation", [(name, value)])
+    assert refused.value.code == code
+
+
+def test_too_many_parameters_are_refused_by_their_limit():
+    with pytest.raises(Refused, match=str(query.PARAMETERS_MAX)):
+        parse("Observation", [("code", "x")] * (query.PARAMETERS_MAX + 1))
+
+
+def test_who_is_lenient_has_what_is_unknown_ignored_and_nothing_else():
+    read = parse("Observation", [("colour", "red"), ("code:in", "x"), ("code", "y")], lenient=True)
+    assert read.ignored == ["colour", "code:in"]
+    assert read.given == [("code", "y")]
+    with pytest.raises(Refused, match=r"search\.bad_value"):
+        parse("Observation", [("date", "yesterday")], lenient=True)
+
+
+def test_a_parameter_without_a_value_asks_for_nothing():
+    read = parse("Observation", [("code", ""), ("status", "final")])
+    assert (len(read.criteria), read.ignored) == (1, ["code"])
+
+
+def test_a_count_has_a_limit_and_none_asks_for_the_total():
+    assert parse("Observation", [("_count", "999999999999")]).count == query.COUNT_MAX
+    assert parse("Observation", [("_count", "0")]).summary == "count"
+
+
+@pytest.mark.parametrize(
+    ("kind", "name", "value", "named"),
+    [
+        ("Observation", "patient", PERSON, 1),
+        ("Observation", "patient", f"Patient/{PERSON}", 1),
+        ("Observation", "subject", f"Patient/{PERSON}", 1),
+        ("Observation", "subject:Patient", f"{PERSON},{'1' * 32}", 2),
+        ("Observation", "subject", "Group/1", 0),
+        ("Observation", "encounter", PERSON, 0),
+        ("Patient", "_id", f"{PERSON},{PERSON}", 1),
+        ("Patient", "organization", PERSON, 0),
+        ("Organization", "_id", PERSON, 0),
+    ],
+)
+def test_a_query_names_its_patients(kind, name, value, named):
+    assert len(query.patients_of(parse(kind, [(name, value)]))) == named
+
+
+def test_what_a_chain_looks_at_is_told():
+    read = parse(
+        "Observation", [("subject:Patient.name", "a"), ("_has:Provenance:target:recorded", "ge2020")]
+    )
+    assert query.types_of(read) == {"Observation", "Patient", "Provenance"}

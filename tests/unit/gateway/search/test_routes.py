@@ -1,0 +1,182 @@
+"""Searches over HTTP, as a client sends them."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from urllib.parse import quote
+
+import pytest
+
+from consilium.gateway.core.requester import Asker
+from tests.unit.gateway.endpoints import PATIENT, FakeSession
+
+PERSON = PATIENT.hex()
+OF_PATIENT = f"Observation?patient={PERSON}"
+
+
+def matched(bundle):
+    return [one["resource"] for one in bundle["entry"] if one["search"]["mode"] == "match"]
+
+
+def code_of(outcome):
+    return outcome["issue"][0]["details"]["coding"][0]["code"]
+
+
+async def test_a_search_answers_with_matches_and_what_may_be_missing(fhir_endpoint):
+    bundle = await fhir_endpoint.get(f"{OF_PATIENT}&status=final")
+    found = matched(bundle)
+    assert bundle["total"] == len(found) > 0
+    assert {one["status"] for one in found} == {"final"}
+    assert bundle["entry"][-1]["resource"]["id"] == "silence"
+
+
+async def test_a_form_finds_the_same(fhir_endpoint):
+    by_address = await fhir_endpoint.get(f"{OF_PATIENT}&status=final")
+    answer, raw = await fhir_endpoint.ask(
+        "POST", "Observation/_search", data={"patient": PERSON, "status": "final"}
+    )
+    assert answer.status == 200
+    assert matched(by_address) == matched(json.loads(raw))
+
+
+async def test_pages_have_every_match_once(fhir_endpoint):
+    everything = matched(await fhir_endpoint.get(f"{OF_PATIENT}&_count=1000&_sort=-date"))
+    address, found = f"{OF_PATIENT}&_count=4&_sort=-date", []
+    while address:
+        bundle = await fhir_endpoint.get(address)
+        found += matched(bundle)
+        following = [one["url"] for one in bundle["link"] if one["relation"] == "next"]
+        address = following[0].partition("/fhir/")[2] if following else None
+        assert PERSON not in (address or "")
+    assert found == everything
+
+
+async def test_somebody_else_cannot_go_on_with_a_search(fhir_endpoint):
+    bundle = await fhir_endpoint.get(f"{OF_PATIENT}&_count=4")
+    address = bundle["link"][1]["url"].partition("/fhir/")[2]
+
+    class Another(FakeSession):
+        identity = b"Q" * 16
+
+    fhir_endpoint.askers.one = replace(fhir_endpoint.askers.one, session=Another())
+    assert code_of(await fhir_endpoint.get(address, 400)) == "search.bad_cursor"
+
+
+async def test_an_unknown_parameter_is_refused_unless_it_may_be_ignored(fhir_endpoint):
+    assert code_of(await fhir_endpoint.get(f"{OF_PATIENT}&colour=red", 400)) == "search.unknown_parameter"
+    bundle = await fhir_endpoint.get(f"{OF_PATIENT}&colour=red", Prefer="handling=lenient")
+    assert matched(bundle)
+    assert "colour" in bundle["entry"][-2]["resource"]["issue"][0]["details"]["text"]
+    assert "colour" not in bundle["link"][0]["url"]
+
+
+async def test_a_search_without_a_patient_looks_into_open_charts(fhir_endpoint):
+    assert code_of(await fhir_endpoint.get("Condition", 400)) == "search.no_patient"
+    await fhir_endpoint.get(f"Patient?_id={PERSON}")
+    assert matched(await fhir_endpoint.get("Condition"))
+
+
+async def test_the_chart_of_a_launch_is_searched(fhir_endpoint):
+    fhir_endpoint.askers.one = Asker(FakeSession(), patient=PATIENT)
+    assert matched(await fhir_endpoint.get("Condition"))
+
+
+async def test_a_patient_who_may_not_be_read_is_denied_like_one_who_does_not_exist(fhir_endpoint):
+    for other in ("f" * 32, "nobody"):
+        assert code_of(await fhir_endpoint.get(f"Observation?patient={other}", 403)) == "gateway.denied"
+
+
+async def test_a_patients_compartment_is_searched_by_its_address(fhir_endpoint):
+    by_name = matched(await fhir_endpoint.get(f"{OF_PATIENT}&_count=1000"))
+    assert matched(await fhir_endpoint.get(f"Patient/{PERSON}/Observation?_count=1000")) == by_name
+
+
+async def test_a_chain_needs_the_scope_of_what_it_looks_at(fhir_endpoint):
+    class Observations:
+        def may(self, interaction, resource_type):
+            return resource_type == "Observation"
+
+    fhir_endpoint.askers.one = replace(fhir_endpoint.askers.one, scopes=Observations())
+    assert matched(await fhir_endpoint.get(f"{OF_PATIENT}&_include=Observation:subject"))
+    chained = f"{OF_PATIENT}&{quote('subject:Patient.gender')}=female"
+    assert code_of(await fhir_endpoint.get(chained, 403)) == "gateway.out_of_scope"
+
+
+async def test_a_form_of_another_type_is_not_read(fhir_endpoint):
+    answer, _ = await fhir_endpoint.ask(
+        "POST", "Observation/_search", headers={"Content-Type": "application/json"}, data=b"{}"
+    )
+    assert answer.status == 415
+
+
+@pytest.mark.parametrize("charset", ["utf-16", "klingon"])
+async def test_a_form_in_another_charset_is_refused_and_never_read_as_another_question(
+    fhir_endpoint, charset
+):
+    await fhir_endpoint.get(f"Patient?_id={PERSON}")
+    headers = {"Content-Type": f"application/x-www-form-urlencoded; charset={charset}"}
+    answer, raw = await fhir_endpoint.ask("POST", "Observation/_search", headers, b"status=final")
+    assert (answer.status, code_of(json.loads(raw))) == (415, "gateway.unsupported_media")
+
+
+@pytest.mark.parametrize("charset", ["UTF-8", "ISO-8859-1"])
+async def test_forms_name_the_charset_of_their_escapes(fhir_endpoint, charset):
+    headers = {"Content-Type": f"application/x-www-form-urlencoded; charset={charset}"}
+    body = b"name=" + quote("Zo\xeb", encoding=charset).encode()
+    answer, raw = await fhir_endpoint.ask("POST", f"Patient/_search?_id={PERSON}", headers, body)
+    assert answer.status == 200
+    assert "name=Zo%C3%AB" in json.loads(raw)["link"][0]["url"]
+
+
+async def test_a_form_with_bytes_that_are_no_text_breaks_nothing(fhir_endpoint):
+    headers = {"Content-Type": "application/x-www-form-urlencoded"}
+    for body in (b"code=\xff", b"code=%FF", b"\xff\xfe=", b"&&&"):
+        answer, raw = await fhir_endpoint.ask(
+            "POST", f"{OF_PATIENT.replace('?', '/_search?')}", headers, body
+        )
+        assert answer.status in (200, 400), (body, raw)
+
+
+async def test_a_form_with_too_many_parameters_names_the_limit(fhir_endpoint):
+    answer, raw = await fhir_endpoint.ask(
+        "POST", "Observation/_search", data=[("code", str(one)) for one in range(2_000)]
+    )
+    assert (answer.status, code_of(json.loads(raw))) == (400, "search.over_limit")
+
+
+async def test_a_search_by_post_may_have_all_in_its_address(fhir_endpoint):
+    answer, raw = await fhir_endpoint.ask("POST", f"Observation/_search?patient={PERSON}")
+    assert answer.status == 200
+    assert matched(json.loads(raw))
+
+
+async def test_a_type_that_fhir_does_not_know_is_not_found(fhir_endpoint):
+    assert code_of(await fhir_endpoint.get("Hat?colour=red", 404)) == "gateway.not_found"
+
+
+async def test_odd_addresses_are_refused_and_nothing_breaks(fhir_endpoint):
+    for query in (
+        "%FF=%FF",
+        "code=%ED%A0%80",
+        "=",
+        "&&&",
+        "code=%00",
+        "_cursor=",
+        "_cursor=%F0%9F%98%80",
+        "code=" + "," * 199,
+    ):
+        answer, raw = await fhir_endpoint.ask("GET", f"{OF_PATIENT}&{query}")
+        assert answer.status in (200, 400), (query, raw)
+
+
+async def test_what_is_said_to_be_served_is_served(fhir_endpoint):
+    statement = await fhir_endpoint.get("metadata")
+    by_type = {one["type"]: one for one in statement["rest"][0]["resource"]}
+    await fhir_endpoint.get(f"Patient?_id={PERSON}")
+    for kind in ("Observation", "Condition", "Patient", "Practitioner"):
+        for parameter in by_type[kind]["searchParam"]:
+            await fhir_endpoint.get(f"{kind}?{parameter['name']}:missing=true")
+        for included in by_type[kind]["searchInclude"]:
+            await fhir_endpoint.get(f"{kind}?_include={included}")
+    assert {"_id", "patient", "status"} < {one["name"] for one in by_type["Consent"]["searchParam"]}

@@ -1,0 +1,13 @@
+"""A hospital with an endpoint, its login and one application."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.unit.gateway.smart.hospital import hospital
+
+
+@pytest.fixture
+async def north(tmp_path):
+    async with hospital(tmp_path / "gateway") as made:
+        yield made

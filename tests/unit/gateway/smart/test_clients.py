@@ -1,0 +1,107 @@
+"""Applications are registered once, soundly, and for a running endpoint too."""
+
+from __future__ import annotations
+
+import pytest
+from joserfc.jwk import ECKey, OctKey
+
+from consilium.gateway.smart.clients import Client, Clients, is_safe
+from consilium.gateway.smart.keysets import key_set
+from consilium.ledger.errors import Refused
+
+BACK = ("https://growth.example/back",)
+KEYS = {"keys": [ECKey.generate_key("P-384", auto_kid=True).as_dict(private=False)]}
+ADA = "9f" * 16
+
+
+def code_of(call, *given) -> str:
+    with pytest.raises(Refused) as caught:
+        call(*given)
+    return caught.value.code
+
+
+def test_what_one_registers_another_finds(tmp_path) -> None:
+    running, command = Clients(tmp_path / "gateway"), Clients(tmp_path / "gateway")
+    assert running.all() == {}
+    command.add(Client("growth", "Growth chart", BACK))
+    assert running.find("growth") == Client("growth", "Growth chart", BACK)
+    assert code_of(command.add, Client("growth", "Another", BACK)) == "smart.client_exists"
+    command.remove("growth")
+    assert running.find("growth") is None
+    assert code_of(command.remove, "growth") == "smart.unknown_client"
+    assert (tmp_path / "gateway" / "clients.json").stat().st_mode & 0o777 == 0o600
+
+
+def test_a_file_that_somebody_broke_is_named(tmp_path) -> None:
+    (tmp_path / "clients.json").write_text('{"clients": [{"id": "a"}]}')
+    assert code_of(Clients(tmp_path).all) == "config.malformed"
+
+
+@pytest.mark.parametrize(
+    "client",
+    [
+        Client("a b", "A", BACK),
+        Client("a", "", BACK),
+        Client("a", "A" * 200, BACK),
+        Client("a", "A"),
+        Client("a", "A", ("http://growth.example/back",)),
+        Client("a", "A", ("https://growth.example/back#x",)),
+        Client("a", "A", ("https://growth.example@elsewhere.example/",)),
+        Client("a", "A", ("javascript:alert(1)",)),
+        Client("a", "A", BACK, answers=ADA, jwks=KEYS),
+        Client("a", "A", answers=ADA),
+        Client("a", "A", answers="ada", jwks=KEYS),
+        Client("a", "A", BACK, jwks=KEYS, jwks_url="https://growth.example/jwks"),
+        Client("a", "A", BACK, starts=True),
+        Client("a", "A", BACK, scope="patient/*.reads"),
+    ],
+)
+def test_what_cannot_work_is_not_registered(tmp_path, client) -> None:
+    assert code_of(Clients(tmp_path).add, client) == "smart.bad_client"
+    assert not (tmp_path / "clients.json").exists()
+
+
+@pytest.mark.parametrize(
+    ("address", "safe"),
+    [
+        ("https://a.example", True),
+        ("http://127.0.0.1:9/a", True),
+        ("http://[::1]/a", True),
+        ("http://localhost/a", True),
+        ("http://localhost.example/a", False),
+        ("http://a.example", False),
+        ("https://", False),
+        ("https://[", False),
+        ("", False),
+    ],
+)
+def test_addresses_are_safe_by_https_or_here(address: str, safe: bool) -> None:
+    assert is_safe(address) is safe
+
+
+@pytest.mark.parametrize(
+    "found",
+    [
+        {},
+        {"keys": []},
+        {"keys": ["a"]},
+        {"keys": [{}]},
+        {"keys": [{"kty": "EC"}]},
+        {"keys": KEYS["keys"] * 17},
+        {"keys": [OctKey.generate_key(256).as_dict(private=True)]},
+        {"keys": [ECKey.generate_key("P-384").as_dict(private=True)]},
+    ],
+    # not by what they are: keys are made anew in each process that runs tests
+    ids=(
+        "nothing",
+        "no keys",
+        "a text",
+        "an empty key",
+        "half a key",
+        "too many",
+        "a shared secret",
+        "a private key",
+    ),
+)
+def test_keys_are_public_ones(found) -> None:
+    assert code_of(key_set, found, "here") == "smart.bad_keys"

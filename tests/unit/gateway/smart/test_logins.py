@@ -1,0 +1,277 @@
+"""A person logs in at the hospital, and the ledger names them; what is wrong on the way is said to whom it concerns."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+
+import pytest
+from joserfc import jwt
+from joserfc.jwk import KeySet, OctKey, RSAKey
+
+from consilium.client.operations.charts import access
+from consilium.client.operations.identity import sessions
+from consilium.client.operations.records import records
+from consilium.contracts.people import identity
+from consilium.gateway.smart.logins import LOGIN_S
+from consilium.gateway.smart.shifts import SHIFT_MS
+from tests.unit.gateway.smart.hospital import BACK, RSA, back, hospital, signed
+from tests.unit.node.harness import wallet_of
+
+
+async def test_a_login_becomes_a_person_whom_the_ledger_names(north) -> None:
+    tokens = await north.login()
+    asker = await north.smart.askers.asker(tokens["access_token"])
+    known = await north.care.north.identity_of(asker.session.identity)
+    assert (known.kind, known.sponsor) == ("practitioner", north.care.north.identity)
+    assert (asker.purpose, asker.patient, asker.automated) == ("TREAT", None, False)
+    assert asker.scopes.may("r", "Observation")
+    assert not asker.scopes.may("c", "Observation")
+    asked = await access.request(asker.session, asker.purpose, record_ids=[bytes(16)])
+    assert asked.decision.reader == asker.session.identity
+
+
+async def test_the_same_person_is_the_same_practitioner_in_the_same_session(north) -> None:
+    tokens = [await north.login() for _ in range(10)]  # the ledger has room for eight sessions
+    askers = [await north.smart.askers.asker(one["access_token"]) for one in tokens]
+    assert len({id(one.session) for one in askers}) == 1
+    north.provider.subject = "alan"
+    other = await north.smart.askers.asker((await north.login())["access_token"])
+    assert other.session.identity != askers[0].session.identity
+
+
+async def test_who_logs_out_of_the_last_application_has_no_key_on_the_ledger(north) -> None:
+    first, second = await north.login(), await north.login()
+    key = (await north.smart.askers.asker(first["access_token"])).session.wallet.signing.public
+
+    async def is_over() -> bool:
+        entry = await north.care.north.state(identity.KEYS, key)
+        return entry.revoked_ms is not None
+
+    assert await north.post("revoke", token=first["access_token"], client_id="app") == (200, {})
+    assert await north.code_of(first["access_token"]) == "gateway.unauthorised"
+    assert await north.code_of(second["access_token"]) == "ok"
+    assert not await is_over()
+    await north.post("revoke", token=second["access_token"], client_id="app")
+    await north.care.tick()
+    assert await is_over()
+
+
+def left(north, **changed):
+    now_s = int(time.time())
+    claims = {"iss": north.provider.issuer, "aud": "consilium", "sub": "grace", "iat": now_s, "jti": "j-1"}
+    claims["events"] = {"http://schemas.openid.net/event/backchannel-logout": {}}
+    return north.post("logout", logout_token=signed({**claims, **changed}, RSA, "RS256"))
+
+
+async def test_who_leaves_the_hospitals_login_has_left_here(north) -> None:
+    north.provider.claims = {"sid": "ward-3"}
+    there = await north.login()
+    north.provider.claims = {"sid": "ward-4"}
+    here = await north.login()
+    north.provider.subject = "alan"
+    other = await north.login()
+    assert (await left(north, sid="ward-3"))[0] == 200
+    assert await north.code_of(there["access_token"]) == "gateway.unauthorised"
+    assert await north.code_of(here["access_token"]) == "ok"
+    assert (await left(north, jti="j-2"))[0] == 200
+    assert await north.code_of(here["access_token"]) == "gateway.unauthorised"
+    assert await north.code_of(other["access_token"]) == "ok"
+
+
+@pytest.mark.parametrize(
+    "changed",
+    [
+        {"events": {}},
+        {"nonce": "n"},
+        {"sub": None},
+        {"aud": "another"},
+        {"iat": 1},
+        {"iat": "now"},
+        {"jti": None},
+        {"iss": "https://elsewhere.example"},
+    ],
+)
+async def test_nobody_else_says_who_has_left(north, changed) -> None:
+    tokens = await north.login()
+    status, told = await left(north, **changed)
+    assert (status, told["error"]) == (400, "invalid_request")
+    assert await north.code_of(tokens["access_token"]) == "ok"
+
+
+async def test_an_application_learns_who_logged_in(north) -> None:
+    tokens = await north.login(scope="openid fhirUser user/*.rs", nonce="n-1")
+    async with north.http.get(f"{north.url}/smart/keys") as answer:
+        keys = KeySet.import_key_set(await answer.json())
+    claims = jwt.decode(tokens["id_token"], keys, algorithms=["RS256"]).claims
+    practitioner = (await north.smart.askers.asker(tokens["access_token"])).session.identity.hex()
+    assert claims["fhirUser"] == f"{north.fhir}/Practitioner/{practitioner}"
+    assert (claims["iss"], claims["aud"], claims["nonce"]) == (f"{north.url}/smart", "app", "n-1")
+
+
+async def test_a_standalone_application_asks_which_patient_is_meant(north) -> None:
+    petra = wallet_of("petra")
+    await records.enrol(north.care.north, "patient", petra)
+    await north.care.tick()
+    asked = await north.authorize(scope="launch/patient patient/*.rs")
+    assert "A growth chart opens the chart of one patient" in asked.page
+
+    async def choose(patient: str):
+        choice = asked.page.partition('name="choice" value="')[2].partition('"')[0]
+        data = {"choice": choice, "patient": patient}
+        async with north.http.post(f"{north.url}/smart/patient", data=data, allow_redirects=False) as answer:
+            return answer.headers.get("Location"), await answer.text()
+
+    _, asked.page = await choose("00" * 16)
+    assert "Nobody here has this number" in asked.page
+    _, asked.page = await choose("<script>")
+    assert "<script>" not in asked.page
+    location, _ = await choose(" 12")
+    found = back(location, asked.verifier)
+    _, tokens = await north.exchange(found)
+    assert tokens["patient"] == petra.identity.hex()
+    assert (await north.smart.askers.asker(tokens["access_token"])).patient == petra.identity
+
+
+@pytest.mark.parametrize(
+    ("changed", "error", "told"),
+    [
+        ({"code_challenge": None}, "invalid_request", "S256"),
+        ({"code_challenge_method": "plain"}, "invalid_request", "S256"),
+        ({"aud": "https://elsewhere.example/fhir"}, "invalid_request", "expected http"),
+        ({"aud": None}, "invalid_request", "aud is missing"),
+        ({"response_type": "token"}, "unsupported_response_type", "token"),
+        ({"scope": "patient/Observation.rs?code=1"}, "invalid_scope", "Ask for patient/Observation.rs"),
+        ({"scope": "user/Observation.rs?category=laboratory"}, "invalid_scope", "?category=laboratory"),
+        ({"scope": "system/*.rs"}, "invalid_scope", "system/*.rs"),
+        ({"scope": "user/*.rs purpose_of_use=HRESCH"}, "invalid_scope", "HRESCH"),
+        ({"launch": "unknown"}, "invalid_request", "launch"),
+    ],
+)
+async def test_an_application_is_told_what_is_wrong(north, changed, error, told) -> None:
+    found = await north.authorize(**changed)
+    assert (found.error, found.state) == (error, "s-1")
+    assert told in found.error_description
+
+
+@pytest.mark.parametrize(
+    "changed",
+    [
+        {"redirect_uri": "https://elsewhere.example/back"},
+        {"redirect_uri": f"{BACK}/"},
+        {"redirect_uri": f'{BACK}"'},
+        {"redirect_uri": f"{BACK}é"},
+        {"client_id": "unknown"},
+        {"client_id": None},
+        {"redirect_uri": "https://elsewhere.example/back", "response_type": "token"},
+    ],
+)
+async def test_nobody_is_sent_to_an_address_that_is_not_registered(north, changed) -> None:
+    found = await north.authorize(**changed)
+    assert found.status == 400
+    assert "This login cannot go on" in found.page
+
+
+async def test_the_same_parameter_twice_is_refused(north) -> None:
+    found = await north.follow(f"{north.url}/smart/authorize?client_id=app&client_id=other")
+    assert found.status == 400
+
+
+@pytest.mark.parametrize(
+    "changed",
+    [
+        {"claims": {"nonce": "another"}},
+        {"claims": {"iss": "https://elsewhere.example"}},
+        {"claims": {"aud": "another"}},
+        {"claims": {"exp": 1}},
+        {"claims": {"sub": None}},
+        {"alg": "none", "key": None},
+        {"alg": "HS256", "key": OctKey.import_key("a secret that is long enough to be one")},
+        {"key": RSAKey.generate_key(2048)},
+    ],
+)
+async def test_what_the_login_does_not_prove_lets_nobody_in(north, changed) -> None:
+    for name, value in changed.items():
+        setattr(north.provider, name, value)
+    found = await north.authorize()
+    assert (found.error, found.code) == ("access_denied", None)
+    assert "id token" in found.error_description
+
+
+async def test_a_login_belongs_to_the_browser_that_began_it(north) -> None:
+    verifier = "v" * 43
+    data = {"client_id": "app", "redirect_uri": BACK, "response_type": "code", "scope": "user/*.rs"}
+    data |= {"aud": north.fhir, "code_challenge": verifier, "code_challenge_method": "S256"}
+    async with north.http.get(f"{north.url}/smart/authorize", params=data, allow_redirects=False) as answer:
+        to_login = answer.headers["Location"]
+    async with north.http.get(to_login, allow_redirects=False) as answer:
+        returning = answer.headers["Location"]
+    north.http.cookie_jar.clear()
+    found = await north.follow(returning)
+    assert "Another browser began this login" in found.page
+
+
+async def test_a_login_takes_minutes_and_not_hours(north) -> None:
+    data = {"client_id": "app", "redirect_uri": BACK, "response_type": "code", "scope": "user/*.rs"}
+    data |= {"aud": north.fhir, "code_challenge": "v" * 43, "code_challenge_method": "S256"}
+    async with north.http.get(f"{north.url}/smart/authorize", params=data, allow_redirects=False) as answer:
+        to_login = answer.headers["Location"]
+    north.care.node.clock.wall_ms += LOGIN_S * 1_000
+    found = await north.follow(to_login)
+    assert "unknown, or has taken more than 10 minutes" in found.page
+
+
+async def test_somebody_unknown_is_enrolled_only_where_that_is_allowed(tmp_path) -> None:
+    async with hospital(tmp_path / "gateway", enrols_staff=False) as north:
+        found = await north.authorize()
+        assert found.error == "access_denied"
+        assert "consilium gateway staff add" in found.error_description
+
+
+async def test_who_logs_in_for_the_first_time_twice_is_enrolled_once(north) -> None:
+    found = await asyncio.gather(*(north.smart.staff.find("ada", "Ada") for _ in range(3)))
+    assert len({one.practitioner for one in found}) == 1
+    assert north.named == [(found[0].practitioner, "Ada")]
+
+
+async def test_a_session_ends_after_half_a_day(north) -> None:
+    tokens = await north.login(scope="online_access user/*.rs")
+    await north.forward(SHIFT_MS / 1_000)
+    assert await north.code_of(tokens["access_token"]) == "gateway.unauthorised"
+    status, told = await north.token(
+        grant_type="refresh_token", refresh_token=tokens["refresh_token"], client_id="app"
+    )
+    assert (status, told["error"]) == (400, "invalid_grant")
+
+
+async def test_who_was_logged_out_on_the_ledger_logs_in_again(north) -> None:
+    before = (await north.smart.askers.asker((await north.login())["access_token"])).session
+    await sessions.end(north.care.north, before.identity, before.wallet.signing.public)
+    await north.care.tick()
+    after = (await north.smart.askers.asker((await north.login())["access_token"])).session
+    assert after.identity == before.identity
+    assert after.wallet.signing.public != before.wallet.signing.public
+
+
+async def test_a_restart_logs_nobody_out(tmp_path) -> None:
+    async with hospital(tmp_path / "gateway") as north:
+        tokens = await north.login()
+        before = await north.smart.askers.asker(tokens["access_token"])
+        async with north.again() as smart:
+            after = await smart.askers.asker(tokens["access_token"])
+            assert after.session.identity == before.session.identity
+            assert after.session.wallet.signing.public == before.session.wallet.signing.public
+
+
+async def test_the_demo_asks_for_no_password_and_is_for_this_computer_alone(tmp_path) -> None:
+    async with hospital(tmp_path / "gateway", demo=True) as north:
+        await north.smart.staff.find("grace", "Grace")
+        asked = await north.authorize()
+        assert "it asks for no password" in asked.page
+        state = asked.page.partition('name="state" value="')[2].partition('"')[0]
+        found = await north.follow(
+            f"{north.url}/smart/callback", {"state": state, "subject": "grace"}, asked.verifier
+        )
+        assert (await north.exchange(found))[0] == 200
+        async with north.http.get(f"{north.url}/smart/demo", headers={"Host": "elsewhere.example"}) as answer:
+            assert "elsewhere.example is not this computer" in await answer.text()

@@ -1,0 +1,33 @@
+"""Whom a token stands for, and where."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from consilium.gateway.smart.clients import PORTAL, Client, Clients
+from consilium.gateway.smart.requesters import TokenAskers
+from consilium.gateway.smart.store import ACCESS, Grant, Store
+from consilium.ledger.errors import Refused
+
+LEE = b"L" * 16
+
+
+class FakeShifts:
+    async def session(self, practitioner: bytes) -> SimpleNamespace:
+        return SimpleNamespace(identity=practitioner)
+
+
+async def test_no_other_application_does_what_the_portal_does(tmp_path: Path) -> None:
+    clients, store = Clients(tmp_path, ["https://portal.example/"]), Store(tmp_path, lambda: 0)
+    clients.add(Client("app", "App", redirects=("https://app.example/back",)))
+    for client in (PORTAL, "app"):
+        grant = Grant(client.encode(), client, LEE, "user/*.cruds", None, 1_000, subject="lee")
+        store.add_tokens(grant, {ACCESS: (client, grant.scope, 1_000)}, None)
+    anywhere, at_portal = (TokenAskers(clients, store, FakeShifts(), only) for only in (None, PORTAL))  # type: ignore[arg-type]
+    for askers, token in ((anywhere, "app"), (anywhere, PORTAL), (at_portal, PORTAL)):
+        assert (await askers.asker(token)).session.identity == LEE
+    with pytest.raises(Refused, match="out_of_scope"):
+        await at_portal.asker("app")

@@ -1,0 +1,272 @@
+"""What an application gets for a code, a refresh token or a signature; and what it gets for a bad one."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+import pytest
+from aiohttp import web
+from joserfc.jwk import ECKey, OctKey
+
+from consilium.client.operations.records import records
+from consilium.gateway.smart.clients import Client
+from consilium.gateway.smart.grants import ACCESS_S, CODE_S
+from consilium.gateway.smart.server import SERVICE_ACCESS_S
+from tests.unit.client.acting import staff
+from tests.unit.gateway.smart.hospital import BACK, EC, MRN, RSA, proof, serving
+from tests.unit.node.harness import wallet_of
+
+
+def jwks(*keys):
+    return {"keys": [one.as_dict(private=False) for one in keys]}
+
+
+@pytest.fixture
+async def service(north):
+    """A service, in whose place `ada` answers."""
+    ada = await staff(north.care.north, "ada")
+    north.clients.add(
+        Client(
+            "nightly", "Nightly report", answers=ada.identity.hex(), jwks=jwks(EC, RSA), scope="system/*.rs"
+        )
+    )
+    return ada
+
+
+def ask(north, **proved):
+    return north.token(grant_type="client_credentials", scope="system/*.rs", **proved)
+
+
+# --- codes ---
+
+
+@pytest.mark.parametrize(
+    ("changed", "error"),
+    [
+        ({"code_verifier": "w" * 43}, "invalid_grant"),
+        ({"code_verifier": ""}, "invalid_request"),
+        ({"redirect_uri": f"{BACK}/other"}, "invalid_grant"),
+        ({"redirect_uri": ""}, "invalid_grant"),
+        ({"client_id": "other"}, "invalid_grant"),
+        ({"client_id": "unknown"}, "invalid_client"),
+        ({"code": "unknown"}, "invalid_grant"),
+        ({"grant_type": "password"}, "unsupported_grant_type"),
+    ],
+)
+async def test_a_code_is_good_for_whom_it_was_made(north, changed, error) -> None:
+    north.clients.add(Client("other", "Another", (BACK,)))
+    status, told = await north.exchange(await north.authorize(), **changed)
+    assert (status, told["error"]) == (400, error)
+    assert told["error_description"]
+
+
+async def test_a_code_is_tried_once(north) -> None:
+    found = await north.authorize()
+    assert (await north.exchange(found, code_verifier="w" * 43))[1]["error"] == "invalid_grant"
+    assert (await north.exchange(found))[1]["error"] == "invalid_grant"
+
+
+async def test_a_code_that_comes_twice_ends_what_came_of_it(north) -> None:
+    found = await north.authorize()
+    _, tokens = await north.exchange(found)
+    assert await north.code_of(tokens["access_token"]) == "ok"
+    assert (await north.exchange(found))[1]["error"] == "invalid_grant"
+    assert await north.code_of(tokens["access_token"]) == "gateway.unauthorised"
+
+
+async def test_of_two_who_bring_a_code_at_once_one_gets_tokens_and_they_end(north) -> None:
+    found = await north.authorize()
+    answers = await asyncio.gather(*(north.exchange(found) for _ in range(4)))
+    given = [told for status, told in answers if status == 200]
+    assert len(given) == 1
+    assert await north.code_of(given[0]["access_token"]) == "gateway.unauthorised"
+
+
+async def test_a_code_ends_after_a_minute(north) -> None:
+    found = await north.authorize()
+    north.care.node.clock.wall_ms += CODE_S * 1_000
+    assert (await north.exchange(found))[1]["error"] == "invalid_grant"
+
+
+async def test_a_token_ends(north) -> None:
+    tokens = await north.login()
+    assert "refresh_token" not in tokens
+    north.care.node.clock.wall_ms += ACCESS_S * 1_000
+    assert await north.code_of(tokens["access_token"]) == "gateway.unauthorised"
+
+
+async def test_a_token_of_an_application_that_was_removed_is_worth_nothing(north) -> None:
+    tokens = await north.login()
+    north.clients.remove("app")
+    assert await north.code_of(tokens["access_token"]) == "gateway.unauthorised"
+
+
+# --- refresh tokens ---
+
+
+def refresh(north, tokens, **more):
+    return north.token(
+        grant_type="refresh_token", refresh_token=tokens["refresh_token"], client_id="app", **more
+    )
+
+
+async def test_a_refresh_token_is_good_once(north) -> None:
+    first = await north.login(scope="offline_access user/*.rs")
+    assert "online_access" in first["scope"].split()
+    status, second = await refresh(north, first)
+    assert status == 200
+    assert second["refresh_token"] != first["refresh_token"]
+    assert await north.code_of(first["access_token"]) == "ok"
+    assert await north.code_of(second["refresh_token"]) == "gateway.unauthorised"
+    assert (await refresh(north, first))[1]["error"] == "invalid_grant"
+    for ended in (first, second):
+        assert await north.code_of(ended["access_token"]) == "gateway.unauthorised"
+    assert (await refresh(north, second))[1]["error"] == "invalid_grant"
+
+
+async def test_a_refreshed_token_may_be_narrower_and_never_wider(north) -> None:
+    first = await north.login(scope="online_access user/Observation.rs user/Condition.rs")
+    assert (await refresh(north, first, scope="user/*.rs"))[1]["error"] == "invalid_scope"
+    _, second = await refresh(north, first, scope="user/Condition.rs")
+    asker = await north.smart.askers.asker(second["access_token"])
+    assert asker.scopes.may("r", "Condition")
+    assert not asker.scopes.may("r", "Observation")
+
+
+# --- services ---
+
+
+@pytest.mark.parametrize(("key", "alg"), [(EC, "ES384"), (RSA, "RS384")])
+async def test_a_service_reads_in_the_name_of_who_answers_for_it(north, service, key, alg) -> None:
+    status, tokens = await ask(north, **north.assertion("nightly", key, alg))
+    assert (status, tokens["expires_in"]) == (200, SERVICE_ACCESS_S)
+    assert "refresh_token" not in tokens
+    asker = await north.smart.askers.asker(tokens["access_token"])
+    assert (asker.session.identity, asker.automated) == (service.identity, True)
+    assert asker.scopes.may("s", "Observation")
+
+
+async def test_an_assertion_is_good_once(north, service) -> None:
+    proved = north.assertion("nightly")
+    assert (await ask(north, **proved))[0] == 200
+    status, told = await ask(north, **proved)
+    assert (status, told["error"]) == (400, "invalid_client")
+    assert "used before" in told["error_description"]
+
+
+@pytest.mark.parametrize(
+    "changed",
+    [
+        {"aud": "https://elsewhere.example/token"},
+        {"exp": 1},
+        {"exp": 99_999_999_999},
+        {"exp": None},
+        {"exp": "soon"},
+        {"jti": None},
+        {"jti": ["a"]},
+        {"jti": ""},
+        {"iss": "another"},
+        {"sub": "another"},
+        {"sub": 'an"other'},
+        {"sub": 7},
+        {"alg": "RS256", "key": RSA},
+        {"key": ECKey.generate_key("P-384", auto_kid=True)},
+        {"alg": "HS256", "key": OctKey.import_key(json.dumps(EC.as_dict(private=False)))},
+        {"alg": "none", "key": OctKey.import_key("unused but long enough for a key")},
+    ],
+)
+async def test_an_assertion_holds_or_is_refused(north, service, changed) -> None:
+    status, told = await ask(north, **north.assertion("nightly", **changed))
+    assert (status, told["error"]) == (400, "invalid_client")
+    assert told["error_description"]
+
+
+@pytest.mark.parametrize(
+    "assertion", ["", "a", "a.b.c", "é", "e30.e30.", "eyJhbGciOiJub25lIn0.W10.", "." * 9_000]
+)
+async def test_what_is_no_assertion_is_refused(north, service, assertion) -> None:
+    status, told = await ask(north, **proof(assertion))
+    assert status == 400
+    assert told["error"] in ("invalid_client", "invalid_request")
+
+
+async def test_keys_at_an_address_are_fetched_and_may_change(north) -> None:
+    kept, fetched = [EC], []
+
+    async def keys(request):
+        fetched.append(request.path)
+        return web.json_response(jwks(*kept))
+
+    async with serving([web.get("/jwks", keys)]) as url:
+        ada = await staff(north.care.north, "ada")
+        north.clients.add(
+            Client("robot", "Robot", answers=ada.identity.hex(), jwks_url=f"{url}/jwks", scope="system/*.rs")
+        )
+        assert (await ask(north, **north.assertion("robot")))[0] == 200
+        assert (await ask(north, **north.assertion("robot")))[0] == 200
+        assert len(fetched) == 1
+        # a key that nobody knows is looked for once within half a minute
+        stranger = ECKey.generate_key("P-384", auto_kid=True)
+        for _ in range(3):
+            assert (await ask(north, **north.assertion("robot", stranger)))[1]["error"] == "invalid_client"
+        assert len(fetched) == 1
+    north.clients.remove("robot")
+    north.clients.add(
+        Client("robot", "Robot", answers=ada.identity.hex(), jwks_url=f"{url}/gone", scope="system/*.rs")
+    )
+    _, told = await ask(north, **north.assertion("robot"))
+    assert "/gone" in told["error_description"]
+
+
+async def test_a_person_is_no_service_and_a_service_no_person(north, service) -> None:
+    status, told = await north.token(grant_type="client_credentials", client_id="app")
+    assert (status, told["error"]) == (400, "invalid_client")
+    found = await north.authorize(client_id="nightly")
+    assert found.status == 400
+
+
+# --- who may ask about tokens ---
+
+
+async def test_a_token_is_told_about_to_whom_it_belongs(north, service) -> None:
+    tokens = await north.login(scope="openid fhirUser user/*.rs")
+    _, told = await north.post("introspect", token=tokens["access_token"], client_id="app")
+    assert (told["active"], told["client_id"], told["scope"]) == (True, "app", tokens["scope"])
+    _, told = await north.post("introspect", token=tokens["access_token"], **north.assertion("nightly"))
+    assert told == {"active": False}
+    _, told = await north.post("introspect", token="unknown", client_id="app")
+    assert told == {"active": False}
+    north.clients.add(Client("proxy", "Proxy", (BACK,), jwks=jwks(EC), checks=True))
+    _, told = await north.post("introspect", token=tokens["access_token"], **north.assertion("proxy"))
+    assert told["active"]
+
+
+async def test_nobody_ends_the_tokens_of_others(north, service) -> None:
+    tokens = await north.login()
+    status, told = await north.post("revoke", token=tokens["access_token"], **north.assertion("nightly"))
+    assert (status, told["error"]) == (400, "invalid_grant")
+    assert await north.code_of(tokens["access_token"]) == "ok"
+
+
+@pytest.mark.parametrize("name", ["12", f"{MRN}|12", wallet_of("petra").identity.hex()])
+async def test_an_ehr_opens_an_application_for_a_patient(north, name) -> None:
+    petra = wallet_of("petra")
+    await records.enrol(north.care.north, "patient", petra)
+    north.clients.add(Client("ehr", "EHR", (BACK,), jwks=jwks(EC), starts=True))
+    status, opened = await north.post("launch", app="app", patient=name, **north.assertion("ehr"))
+    assert (status, opened["url"].partition("?")[0]) == (200, "http://127.0.0.1/launch")
+    tokens = await north.login(scope="launch patient/*.rs", launch=opened["launch"])
+    assert tokens["patient"] == petra.identity.hex()
+    for data in ({"app": "ehr"}, {"patient": "petra"}, {"patient": f"{MRN}|13"}, {"patient": "00" * 16}):
+        given = {"app": "app", "patient": petra.identity.hex(), **data}
+        assert (await north.post("launch", **given, **north.assertion("ehr")))[1][
+            "error"
+        ] == "invalid_request"
+
+
+async def test_who_asks_too_often_waits(north) -> None:
+    answers = [await north.token(grant_type="refresh_token", client_id="app") for _ in range(301)]
+    assert answers[0][0] == 400
+    assert (answers[-1][0], answers[-1][1]["error"]) == (429, "temporarily_unavailable")
+    assert (await north.token(grant_type="refresh_token", client_id="other"))[0] == 400

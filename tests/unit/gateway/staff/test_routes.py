@@ -1,0 +1,212 @@
+"""What staff leave at their institution: for whom it is, what ends, and what no other window undoes."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from aiohttp.test_utils import TestClient, TestServer
+
+from consilium.client.operations.consent import emergency
+from consilium.client.operations.identity import attestation
+from consilium.client.operations.network import credentials
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.contracts.access.emergency import Declare
+from consilium.gateway.core.requester import Asker
+from consilium.gateway.rest.app import application
+from consilium.gateway.staff import draft_store, erasure, unfinished
+from consilium.gateway.staff.patients import Patients
+from consilium.gateway.staff.routes import Staffroom
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from tests.unit.client.acting import later, network, staff
+from tests.unit.node.care import Ward
+
+PATIENT = "ab" * 16
+
+
+@dataclass
+class Room:
+    """`dora` and `sam` work for south, `eve` elsewhere."""
+
+    care: Ward
+    dora: Wallet
+    sam: Wallet
+    folder: Path
+    http: TestClient[Any, Any] = field(init=False)
+
+    def session(self, who: Wallet) -> Session:
+        rpc, genesis = self.care.rpc, self.care.harness.genesis
+        return Session(rpc, genesis, who, clock_ms=self.care.node.clock.now_ms)  # type: ignore[arg-type]
+
+    async def asker(self, token: str) -> Asker:
+        if token not in ("dora", "sam"):
+            raise Refused("gateway.unauthorised")
+        return Asker(self.session(getattr(self, token)), name=token)
+
+    async def ask(
+        self, method: str, path: str, body: Any = None, status: int = 200, token: str = "dora"
+    ) -> Any:
+        headers = {"Authorization": f"Bearer {token}"} if token else {}
+        async with self.http.request(method, f"/staff/{path}", headers=headers, json=body) as answer:
+            raw = await answer.read()
+            assert answer.status == status, raw
+            return json.loads(raw)
+
+
+@pytest.fixture
+async def room(tmp_path: Path) -> AsyncIterator[Room]:
+    async with network() as care:
+        made = Room(care, await staff(care.south, "dora"), await staff(care.south, "sam"), tmp_path)
+        people = [(made.dora.identity, "Dora"), (made.sam.identity, "Sam")]
+        routes = Staffroom(made, care.south, tmp_path, lambda: people).routes()
+        async with TestClient(TestServer(application(routes))) as made.http:
+            yield made
+
+
+def code_of(refusal: Any) -> str:
+    return str(refusal["issue"][0]["details"]["coding"][0]["code"])
+
+
+async def test_the_second_person_signs_what_waits_under_a_code(room: Room) -> None:
+    west = room.care.west
+    licences = []
+    for one in (room.dora, room.sam):
+        licence, _ = await credentials.issue(west, one.identity, "licence", later(room.care), holder=one)
+        licences.append(licence)
+    until_ms = later(room.care, 600_000)
+    body = emergency.declaration(room.care.patient.identity, "danger-to-life", licences[0], until_ms, None)
+    made = await room.ask("POST", "declarations", {"body": codec.encode(body).hex()}, 201)
+    waiting = await room.ask("GET", f"declarations/{made['code'].lower()}", token="")
+    assert waiting["name"] == "dora"
+    assert waiting["second"] is None
+
+    whole = codec.decode(bytes.fromhex(waiting["body"]), Declare, 1_024)
+    signed_body = msgspec.structs.replace(whole, second_credential=licences[1])
+    first = room.session(room.dora)
+    signed = attestation.attest(first.chain_id, first.identity, "emergency.declare", signed_body, room.sam)
+    second = {
+        "credential": licences[1].hex(),
+        "identity": signed.identity.hex(),
+        "key": signed.key.hex(),
+        "signature": signed.signature.hex(),
+    }
+    other = {**second, "credential": licences[0].hex()}
+    refused = await room.ask("POST", f"declarations/{made['code']}", other, 400, token="")
+    assert code_of(refused) == "attestation.bad_signature"
+    await room.ask("POST", f"declarations/{made['code']}", second, 201, token="")
+    assert (await room.ask("GET", f"declarations/{made['code']}"))["second"] == second
+
+
+async def test_a_code_that_nobody_gave_out_says_so(room: Room) -> None:
+    assert code_of(await room.ask("GET", "declarations/BBBBBBBB", status=404)) == "staffroom.unknown_code"
+
+
+async def test_what_was_written_is_there_again_for_its_writer_alone(room: Room) -> None:
+    assert await room.ask("GET", f"unfinished/{PATIENT}") is None
+    first = await room.ask("POST", f"unfinished/{PATIENT}", {"text": "Slept well.", "after": 0})
+    assert await room.ask("GET", "unfinished") == [PATIENT]
+    assert await room.ask("GET", f"unfinished/{PATIENT}") == first
+    assert await room.ask("GET", f"unfinished/{PATIENT}", token="sam") is None
+    files = list((room.folder / unfinished.FOLDER).iterdir())
+    assert len(files) == 1
+    assert b"Slept" not in files[0].read_bytes()
+    assert files[0].stat().st_mode & 0o777 == 0o600
+    await room.ask("DELETE", f"unfinished/{PATIENT}?after=1")
+    assert await room.ask("GET", f"unfinished/{PATIENT}") is None
+
+
+async def test_a_second_window_does_not_undo_the_first(room: Room) -> None:
+    one = await room.ask("POST", f"unfinished/{PATIENT}", {"text": "one", "after": 0})
+    refused = await room.ask("POST", f"unfinished/{PATIENT}", {"text": "two", "after": 0}, 409)
+    assert code_of(refused) == "staffroom.changed_elsewhere"
+    two = await room.ask("POST", f"unfinished/{PATIENT}", {"text": "one, two", "after": one["version"]})
+    assert two["id"] == one["id"]
+    refused = await room.ask("DELETE", f"unfinished/{PATIENT}?after=1", status=409)
+    assert code_of(refused) == "staffroom.changed_elsewhere", "what the other window added is there"
+    for odd in ("", "?after=", "?after=-1", "?after=²", f"?after={'1' * 5_000}"):
+        await room.ask("DELETE", f"unfinished/{PATIENT}{odd}", status=400)
+    for _ in range(2):  # who heard no answer asks again
+        await room.ask("DELETE", f"unfinished/{PATIENT}?after=2")
+
+
+async def test_the_next_one_finds_what_was_handed_over_and_confirms(room: Room) -> None:
+    (sam,) = await room.ask("GET", "people")
+    assert sam == {"id": room.sam.identity.hex(), "name": "Sam"}
+    lines = [{"patient": PATIENT, "name": "Ada", "text": "Blood count at six."}]
+    given = await room.ask("POST", "handovers", {"to": sam["id"], "lines": lines}, 201)
+    again = await room.ask("POST", "handovers", {"to": sam["id"], "lines": lines}, 201)
+    assert again == given, "whoever heard no answer asks again"
+    assert await room.ask("GET", "handovers", token="sam") == [given]
+    await room.ask("POST", f"handovers/{given['id']}/confirmed", status=404)
+    confirmed = await room.ask("POST", f"handovers/{given['id']}/confirmed", token="sam")
+    assert confirmed["confirmed_ms"] >= given["given_ms"]
+    assert await room.ask("GET", "handovers") == [confirmed]
+    assert await room.ask("GET", "patients", token="sam") == [{"id": PATIENT, "name": "Ada", "purpose": ""}]
+
+
+async def test_a_full_list_keeps_nobody_from_taking_over(room: Room, monkeypatch: pytest.MonkeyPatch) -> None:
+    lines = [{"patient": PATIENT, "name": "Ada", "text": "Blood count at six."}]
+    given = await room.ask("POST", "handovers", {"to": room.sam.identity.hex(), "lines": lines}, 201)
+    monkeypatch.setattr(Patients, "attend", full)
+    confirmed = await room.ask("POST", f"handovers/{given['id']}/confirmed", token="sam")
+    assert confirmed["confirmed_ms"]
+
+
+def full(*_: object) -> None:
+    raise Refused("staffroom.full")
+
+
+async def test_whom_one_had_to_do_with_is_listed_once(room: Room) -> None:
+    for name in ("", "Ada"):
+        await room.ask("POST", "patients", {"id": PATIENT, "name": name}, 201)
+    assert await room.ask("GET", "patients") == [{"id": PATIENT, "name": "Ada", "purpose": ""}]
+    assert await room.ask("GET", "patients", token="sam") == []
+
+
+async def test_nobody_hands_over_to_a_stranger(room: Room) -> None:
+    lines = [{"patient": PATIENT, "name": "", "text": "x"}]
+    await room.ask("POST", "handovers", {"to": "cd" * 16, "lines": lines}, 400)
+    await room.ask("POST", "handovers", {"to": room.dora.identity.hex(), "lines": lines}, 400)
+
+
+async def test_what_is_about_an_erased_patient_is_gone(room: Room) -> None:
+    other, sam = "cd" * 16, room.sam.identity.hex()
+    lines = [{"patient": one, "name": "", "text": "x"} for one in (PATIENT, other)]
+    for patient in (PATIENT, other):
+        await room.ask("POST", "patients", {"id": patient, "name": "Petra"}, 201)
+        await room.ask("POST", f"unfinished/{patient}", {"text": "Afebrile", "after": 0})
+    await room.ask("POST", "unfinished/handover", {"text": json.dumps(lines), "after": 0})
+    await room.ask("POST", "handovers", {"to": sam, "lines": lines}, 201)
+    await room.ask("POST", "handovers", {"to": sam, "lines": lines[:1]}, 201)
+    erasure.clear_erased(room.folder, room.care.south.wallet, lambda one: one.hex() == PATIENT)
+    assert [one["id"] for one in await room.ask("GET", "patients")] == [other]
+    assert await room.ask("GET", "unfinished") == [other]
+    (handover,) = await room.ask("GET", "handovers", token="sam")
+    assert [one["patient"] for one in handover["lines"]] == [other]
+
+
+async def test_what_is_kept_ends_and_is_bounded(room: Room) -> None:
+    now_s = [0.0]
+    kept = draft_store.Shelf(
+        room.folder / "small",
+        room.care.south.wallet,
+        draft_store.Limits(life_s=60, bytes_max=8, own_max=1, files_max=2),
+        lambda: now_s[0],
+    )
+    kept.put(("a", "1"), b"one")
+    for names, value in ((("a", "2"), b"two"), (("b", "1"), b"far too long")):
+        with pytest.raises(Refused, match=r"staffroom\.full"):
+            kept.put(names, value)
+    written_s = (room.folder / "small" / "a.1.sealed").stat().st_mtime
+    now_s[0] = written_s + 59
+    assert kept.find(("a", "1")) == b"one"
+    now_s[0] = written_s + 61
+    assert kept.find(("a", "1")) is None
+    assert kept.names() == set()

@@ -1,0 +1,371 @@
+"""News reaches the hook of who may read it: once, in order, and whatever is killed."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import random
+from pathlib import Path
+
+import pytest
+
+from consilium.gateway.charts.chart import Entry, OpenChart
+from consilium.gateway.consent.consents import Consents
+from consilium.gateway.consent.drafts import PREFIX
+from consilium.gateway.subscriptions import sender, topics
+from consilium.gateway.subscriptions.store import Store
+from tests.unit.gateway.endpoints import CLINIC, PATIENT, chart_of, written_of
+from tests.unit.gateway.subscriptions.desk import FakeLedger, FakeRpc, desk, hook, said
+
+OTHER = b"O" * 16
+UUID = "0b0e5c1e-3f0a-4c57-9a5e-0d5c3a1f7c01"
+
+
+def on_disk(folder: Path) -> bytes:
+    return b"".join(path.read_bytes() for path in folder.glob("*.sqlite*"))
+
+
+async def test_a_new_record_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with desk(tmp_path, monkeypatch) as one:
+        made = await one.subscribe(headers=("Authorization: Bearer secret",))
+        assert made["status"] == "requested"
+        assert "secret" not in json.dumps(made)
+        _, body, headers = await one.hook.got.get()
+        assert headers["Authorization"] == "Bearer secret"
+        assert b"secret" not in on_disk(tmp_path)
+        assert body["entry"][0]["resource"]["parameter"][3]["valueCode"] == "handshake"
+        await one.until(made, "active")
+        first, second = one.record(3), one.record(4)
+        await one.happens(first, second)
+        told = await one.hook.next()
+        assert told["events"] == [(1, f"{first.type}/{first.id}"), (2, f"{second.type}/{second.id}")]
+        assert told["events-since-subscription-start"] == "2"
+
+
+async def test_what_may_not_be_read_leaves_no_gap(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with desk(tmp_path, monkeypatch) as one:
+        made = await one.subscribe()
+        await one.until(made, "active")
+        shut = one.record(1)
+        one.ledger.closed.add(shut.record)
+        await one.happens(shut)
+        await one.happens(one.record(2), patient=OTHER)
+        await one.happens(shut, one.record(2))
+        told = await one.hook.next()
+        assert told["events"] == [(1, f"{one.record(2).type}/{one.record(2).id}")]
+        assert told["events-since-subscription-start"] == "1"
+
+
+async def test_a_hook_that_fails_gets_the_same_numbers_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with desk(tmp_path, monkeypatch) as one:
+        await one.until(await one.subscribe(), "active")
+        one.hook.answers = [500, 503]
+        await one.happens(one.record(1))
+        failed = await one.hook.next(status=500)
+        again = await one.hook.next(status=503)
+        taken = await one.hook.next()
+        assert failed["events"] == again["events"] == taken["events"]
+        await one.happens(one.record(2))
+        assert [number for number, _ in (await one.hook.next())["events"]] == [2]
+
+
+async def test_what_is_killed_goes_on_where_it_was(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with desk(tmp_path, monkeypatch) as one:
+        made = await one.subscribe()
+        await one.until(made, "active")
+        one.hook.answers = [500] * 1_000
+        await one.happens(one.record(1))
+        failed = await one.hook.next(status=500)
+        await one.happens(one.record(2))
+        rpc, ledger = one.rpc, one.ledger
+    begun = rpc.asked[-1]
+    async with desk(tmp_path, monkeypatch, rpc, ledger) as later:
+        # the address of the first hook is gone: the owner names another
+        resource = await later.endpoint.get(f"Subscription/{made['id']}")
+        resource["channel"]["endpoint"] = later.address
+        headers = {"Content-Type": "application/fhir+json"}
+        answer, _ = await later.endpoint.ask(
+            "PUT", f"Subscription/{made['id']}", headers, json.dumps(resource)
+        )
+        assert answer.status == 200
+        assert (await later.hook.next())["events"] == failed["events"]
+        assert [number for number, _ in (await later.hook.next())["events"]] == [2]
+        assert rpc.asked[-1] > begun
+
+
+async def test_a_hook_that_fails_for_long_is_in_error_and_misses_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sender, "TRIES_MAX", 2)
+    async with desk(tmp_path, monkeypatch) as one:
+        made = await one.subscribe()
+        await one.until(made, "active")
+        one.hook.answers = [500, 500]
+        await one.happens(one.record(1))
+        found = await one.until(made, "error")
+        assert found["error"] == "The hook answered 500."
+        await one.happens(one.record(2))
+        path = f"Subscription/{made['id']}/$events"
+        async with asyncio.timeout(10):
+            while len(_numbers(await one.endpoint.get(path))) < 2:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+        assert _numbers(await one.endpoint.get(f"{path}?eventsSinceNumber=2")) == ["2"]
+        headers = {"Content-Type": "application/fhir+json"}
+        await one.endpoint.ask("PUT", f"Subscription/{made['id']}", headers, json.dumps(found))
+        assert [number for number, _ in (await one.hook.next())["events"]] == [1, 2]
+
+
+def _numbers(bundle: dict) -> list[str]:
+    given = bundle["entry"][0]["resource"]["parameter"]
+    return [one["part"][0]["valueString"] for one in given if one["name"] == "notification-event"]
+
+
+async def test_who_has_left_hears_nothing_more(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with desk(tmp_path, monkeypatch) as one:
+        made = await one.subscribe()
+        await one.until(made, "active")
+        one.subscribers.gone = True
+        await one.happens(one.record(1))
+        found = await one.until(made, "off")
+        assert "may ask no more" in found["error"]
+        assert one.hook.got.qsize() == 1  # the handshake
+
+
+async def test_a_consent_that_ended_ends_what_would_be_sent_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with desk(tmp_path, monkeypatch) as one:
+        await one.until(await one.subscribe(), "active")
+        one.hook.answers = [500]
+        await one.happens(one.record(1))
+        await one.hook.next(status=500)
+        one.ledger.closed.add(one.record(1).record)
+        await one.happens(one.record(2))
+        assert [number for number, _ in (await one.hook.next())["events"]] == [2]
+
+
+async def test_what_the_network_does_not_decide_waits(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sender, "AWAY_S", 0.01)
+    async with desk(tmp_path, monkeypatch) as one:
+        await one.until(await one.subscribe(), "active")
+        one.ledger.is_away = True
+        await one.happens(one.record(1))
+        await asyncio.sleep(0.05)
+        assert one.hook.got.qsize() == 1
+        one.ledger.is_away = False
+        assert len((await one.hook.next())["events"]) == 1
+
+
+async def test_a_filter_is_a_search(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with desk(tmp_path, monkeypatch) as one:
+        wanted = next(entry for entry in one.chart if entry.type == "Observation")
+        code = wanted.resource["code"]["coding"][0]["code"]
+        filters = (f"Observation?patient=Patient/{PATIENT.hex()}&code={code}",)
+        await one.until(await one.subscribe(filters=filters), "active")
+        others = [entry for entry in one.chart if entry.type not in ("Patient", "Observation")]
+        await one.happens(others[0], wanted)
+        assert (await one.hook.next())["events"] == [(1, f"Observation/{wanted.id}")]
+
+
+async def test_the_resource_goes_along_where_it_opens(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with desk(tmp_path, monkeypatch) as one:
+        await one.until(await one.subscribe(content="full-resource"), "active")
+        await one.happens(one.record(1))
+        entries = (await one.hook.next())["bundle"]["entry"]
+        assert entries[1]["resource"]["id"] == one.record(1).id
+
+
+async def test_an_empty_notification_names_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with desk(tmp_path, monkeypatch) as one:
+        await one.until(await one.subscribe(content="empty"), "active")
+        await one.happens(one.record(1))
+        told = await one.hook.next()
+        assert told["events"] == [(1, "")]
+        assert one.record(1).id not in json.dumps(told)
+
+
+async def test_subscriptions_are_their_owners_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with desk(tmp_path, monkeypatch) as one:
+        made = await one.subscribe()
+        assert (await one.endpoint.get("Subscription"))["total"] == 1
+        status = await one.endpoint.get(f"Subscription/{made['id']}/$status")
+        assert status["entry"][0]["resource"]["parameter"][1]["valueCanonical"] == topics.RECORD.url
+        monkeypatch.setattr(one.subscribers, "client_of", lambda _: "another")
+        assert (await one.endpoint.get("Subscription"))["total"] == 0
+        await one.endpoint.get(f"Subscription/{made['id']}", status=404)
+        monkeypatch.undo()
+        answer, _ = await one.endpoint.ask("DELETE", f"Subscription/{made['id']}")
+        assert answer.status == 204
+        await one.endpoint.get(f"Subscription/{made['id']}", status=404)
+
+
+async def test_a_person_has_so_many(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("consilium.gateway.subscriptions.store.SUBSCRIPTIONS_PER_PERSON_MAX", 1)
+    async with desk(tmp_path, monkeypatch) as one:
+        await one.subscribe()
+        told = await one.subscribe(status=400)
+        assert told["issue"][0]["details"]["coding"][0]["code"] == "gateway.subscriptions_full"
+
+
+async def test_a_queue_that_is_full_ends_the_subscription(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("consilium.gateway.subscriptions.store.QUEUE_MAX", 2)
+    async with desk(tmp_path, monkeypatch) as one:
+        made = await one.subscribe()
+        await one.until(made, "active")
+        one.hook.answers = [500] * 1_000
+        for number in range(4):
+            await one.happens(one.record(number))
+        assert "More than 2" in (await one.until(made, "off"))["error"]
+
+
+async def test_what_waits_is_on_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with desk(tmp_path, monkeypatch) as one:
+        made = await one.subscribe()
+        await one.until(made, "active")
+        one.ledger.is_away = True
+        await one.happens(one.record(1))
+        async with asyncio.timeout(10):
+            store = Store(tmp_path, bytes(32))
+            while store.waiting(made["id"]) is None:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+            assert store.heard() == one.rpc.events[0].cursor
+            store.close()
+
+
+async def test_a_result_for_an_own_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def bundle(*resources: dict) -> bytes:
+        entries = [
+            {"fullUrl": f"urn:uuid:{UUID[:-1]}{number}", "resource": one}
+            for number, one in enumerate(resources)
+        ]
+        return json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
+
+    number = {"system": "urn:orders", "value": "A7"}
+    person, whose = {"resourceType": "Patient"}, {"reference": f"urn:uuid:{UUID[:-1]}0"}
+    order = {
+        "resourceType": "ServiceRequest",
+        "identifier": [number],
+        "status": "active",
+        "intent": "order",
+        "subject": whose,
+    }
+    result = {
+        "resourceType": "Observation",
+        "status": "final",
+        "code": {"text": "potassium"},
+        "subject": whose,
+    }
+    ours = written_of(bundle(person, order), CLINIC)
+    report = result | {"resourceType": "DiagnosticReport", "identifier": [{"value": "A7"}]}
+    theirs = written_of(bundle(person, result | {"basedOn": [{"identifier": number}]}, result, report))
+    async with desk(tmp_path, monkeypatch) as one:
+        one.endpoint.charts.by_patient[PATIENT] = chart_of(ours, theirs)
+        await one.until(await one.subscribe(topics.RESULT), "active")
+        await one.happens(*(entry for entry in one.chart if entry.type != "Patient"))
+        first, _, reported = one.chart.of_types(["Observation", "DiagnosticReport"])
+        wanted = [(1, f"Observation/{first.id}"), (2, f"DiagnosticReport/{reported.id}")]
+        assert (await one.hook.next())["events"] == wanted
+
+
+async def test_a_consent_that_is_proposed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The one that waited before anybody subscribed is no news."""
+    folder = tmp_path / "consents"
+    folder.mkdir()
+    before, new = (folder / f"{PATIENT.hex()}.{bytes([number]).hex() * 16}.json" for number in (1, 2))
+    before.touch()
+    whose = {"patient": {"reference": f"Patient/{PATIENT.hex()}"}}
+    found = [
+        Entry("Consent", f"{PREFIX}{bytes([n]).hex() * 16}", "1", whose, b"", b"", b"", 0) for n in (1, 2)
+    ]
+
+    async def consents(*_: object) -> OpenChart:
+        return OpenChart(PATIENT, found, 0)
+
+    monkeypatch.setattr(Consents, "open", consents)
+    async with desk(tmp_path, monkeypatch) as one:
+        filters = (f"Consent?patient={PATIENT.hex()}",)
+        await one.until(await one.subscribe(topics.CONSENT, filters=filters), "active")
+        new.touch()
+        assert (await one.hook.next())["events"] == [(1, f"Consent/{found[1].id}")]
+
+
+async def test_what_is_off_can_be_switched_on_and_makes_room(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("consilium.gateway.subscriptions.store.SUBSCRIPTIONS_PER_PERSON_MAX", 1)
+    async with desk(tmp_path, monkeypatch) as one:
+        made = await one.until(await one.subscribe(), "active")
+        path, headers = f"Subscription/{made['id']}", {"Content-Type": "application/fhir+json"}
+        await one.endpoint.ask("PUT", path, headers, json.dumps(made | {"status": "off"}))
+        await one.until(made, "off")
+        await one.happens(one.record(1))
+        await one.endpoint.ask("PUT", path, headers, json.dumps(made))
+        await one.until(made, "active")
+        await one.happens(one.record(2))
+        assert (await one.hook.next())["events"] == [(1, f"{one.record(2).type}/{one.record(2).id}")]
+        await one.endpoint.ask("PUT", path, headers, json.dumps(made | {"status": "off"}))
+        await one.subscribe()
+        await one.endpoint.get(path, status=404)
+
+
+async def test_a_heartbeat_says_that_all_is_well(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sender, "CHECKED_S", 0.01)
+    monkeypatch.setattr(sender._Courier, "quiet_s", lambda *_: 0.0)
+    async with desk(tmp_path, monkeypatch) as one:
+        await one.subscribe(heartbeat_s=10)
+        told = await one.hook.next("heartbeat")
+        assert (told["events"], told["events-since-subscription-start"]) == ([], "0")
+
+
+async def test_whenever_it_is_killed_each_event_has_one_number(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    chance, told = random.Random(7), dict[int, str]()
+    rpc, ledger = FakeRpc(), FakeLedger()
+    async with hook() as at:
+        async with desk(tmp_path, monkeypatch, rpc, ledger, at) as one:
+            await one.until(await one.subscribe(), "active")
+            wanted = [f"{entry.type}/{entry.id}" for entry in map(one.record, range(20))]
+        for number in range(20):
+            at[0].answers = [chance.choice((200, 500)) for _ in range(3)]
+            async with desk(tmp_path, monkeypatch, rpc, ledger, at) as one:
+                await one.happens(one.record(number))
+                await asyncio.sleep(chance.uniform(0, 0.03))
+        at[0].answers = []
+        async with desk(tmp_path, monkeypatch, rpc, ledger, at), asyncio.timeout(10):
+            while len(told) < 20:
+                _, body, _ = await at[0].got.get()
+                for event, focus in said(body)["events"]:
+                    assert told.setdefault(event, focus) == focus
+        assert [told[event] for event in range(1, 21)] == wanted
+
+
+async def test_what_is_no_news_fills_no_queue(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("consilium.gateway.subscriptions.store.QUEUE_MAX", 4)
+    monkeypatch.setattr(sender, "TRIES_MAX", 1)
+    async with desk(tmp_path, monkeypatch) as one:
+        made = await one.until(await one.subscribe(), "active")
+        one.hook.answers = [500]
+        await one.happens(one.record(1))
+        found = await one.until(made, "error")
+        one.ledger.closed.add(one.record(2).record)
+        store = Store(tmp_path, bytes(32))
+        async with asyncio.timeout(10):
+            for number in range(12):
+                await one.happens(one.record(2))
+                while store.heard() != one.rpc.events[number + 1].cursor or store.waiting(made["id"]):  # noqa: ASYNC110
+                    await asyncio.sleep(0.001)
+        store.close()
+        await one.happens(one.record(3))
+        headers = {"Content-Type": "application/fhir+json"}
+        await one.endpoint.ask("PUT", f"Subscription/{made['id']}", headers, json.dumps(found))
+        assert (await one.hook.next())["events"] == [(1, f"{one.record(1).type}/{one.record(1).id}")]
+        assert [number for number, _ in (await one.hook.next())["events"]] == [2]

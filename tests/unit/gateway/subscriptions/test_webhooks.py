@@ -1,0 +1,108 @@
+"""Hooks are called where the operator lets them be: by their address, and by what their name means."""
+
+from __future__ import annotations
+
+import socket
+
+import pytest
+from aiohttp.abc import AbstractResolver, ResolveResult
+
+from consilium.gateway.subscriptions.requests import Asked
+from consilium.gateway.subscriptions.webhooks import Hooks
+from consilium.ledger.errors import Refused
+from tests.unit.gateway.subscriptions.desk import hook
+
+
+class Names(AbstractResolver):
+    """Every name means these addresses."""
+
+    def __init__(self, *addresses: str) -> None:
+        self.addresses = addresses
+
+    async def resolve(
+        self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
+    ) -> list[ResolveResult]:
+        return [
+            ResolveResult(hostname=host, host=one, port=port, family=socket.AF_INET, proto=0, flags=0)
+            for one in self.addresses
+        ]
+
+    async def close(self) -> None:
+        pass
+
+
+@pytest.mark.parametrize(
+    "address",
+    [
+        "10.0.0.1",
+        "127.0.0.1",
+        "169.254.1.1",
+        "192.168.1.1",
+        "100.64.0.1",
+        "0.0.0.0",
+        "224.0.0.1",
+        "::1",
+        "fe80::1%eth0",
+        "fd00::1",
+        "::ffff:10.0.0.1",
+        "64:ff9b::a00:1",
+        "2002:a00:1::",
+    ],
+)
+def test_what_is_inside_is_not_called(address: str) -> None:
+    assert not Hooks([], is_tried=False).may_call(address)
+
+
+def test_what_is_listed_or_outside_is_called() -> None:
+    hooks = Hooks(["10.20.0.0/16"], is_tried=False)
+    assert hooks.may_call("10.20.3.4")
+    assert hooks.may_call("::ffff:10.20.3.4")
+    assert not hooks.may_call("10.21.0.1")
+    assert hooks.may_call("8.8.8.8")
+
+
+@pytest.mark.parametrize(
+    "endpoint",
+    [
+        "",
+        "ftp://hook.example",
+        "http://hook.example/hook",
+        "https://user:word@hook.example",
+        "https://127.0.0.1/hook",
+        "http://localhost/hook",
+        "https://[::1]/hook",
+        "https://10.1.1.1",
+    ],
+)
+def test_an_address_that_is_no_hook_is_refused_at_once(endpoint: str) -> None:
+    with pytest.raises(Refused, match=r"gateway\.hook_refused"):
+        Hooks([], is_tried=False).require(endpoint)
+
+
+async def test_the_connection_goes_to_what_was_checked() -> None:
+    async with hook() as (taker, address):
+        port = address.partition("127.0.0.1:")[2]
+        named = Asked("", f"https://hook.example:{port}")
+        for addresses in (("127.0.0.1",), ("127.0.0.2", "127.0.0.1")):
+            hooks = Hooks(["127.0.0.2/32"], is_tried=False, resolver=Names(*addresses))
+            assert "its name leads inside" in await hooks.post(named, b"{}")
+            await hooks.close()
+        assert taker.got.empty()
+
+
+async def test_a_redirection_is_not_followed() -> None:
+    async with hook() as (taker, address), hook() as (other, elsewhere):
+        taker.answers, taker.location = [307], elsewhere
+        hooks = Hooks([], is_tried=True)
+        assert "redirections are not followed" in await hooks.post(Asked("", address), b"{}")
+        assert other.got.empty()
+        await hooks.close()
+
+
+async def test_it_says_why_a_hook_failed() -> None:
+    hooks = Hooks([], is_tried=True)
+    async with hook() as (taker, address):
+        taker.answers = [418]
+        assert await hooks.post(Asked("", address), b"{}") == "The hook answered 418."
+    assert await hooks.post(Asked("", address), b"{}") == "The hook cannot be reached."
+    await hooks.close()

@@ -1,0 +1,281 @@
+"""Writing over HTTP: what is answered, and what bad input gets. The road is the real one, and nothing records."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from consilium.config.loader import load_config
+from consilium.gateway.charts.assembly import ORIGIN, Written
+from consilium.gateway.smart import scopes
+from consilium.gateway.writes import incoming, routes
+from consilium.gateway.writes.fresh import Fresh
+from consilium.ingest.queue import wiring
+from consilium.ingest.queue.pipeline import Receiving
+from consilium.ledger.errors import Refused
+from tests.unit.gateway.endpoints import FakeCharts, FhirEndpoint, chart_of, served
+from tests.unit.node.care import ward
+
+FHIR = {"Content-Type": "application/fhir+json"}
+PATCH = {"Content-Type": "application/json-patch+json"}
+
+
+@dataclass
+class Desk:
+    endpoint: FhirEndpoint
+    road: Receiving
+    who: str
+
+    @property
+    def patient(self) -> bytes:
+        return bytes.fromhex(self.who)
+
+    def pulse(self, beats: Any = 61, **more: Any) -> dict[str, Any]:
+        code = {"coding": [{"system": "http://loinc.org", "code": "8867-4"}]}
+        value = {"resourceType": "Observation", "status": "final", "code": code, "valueInteger": beats}
+        return {**value, "subject": {"reference": f"Patient/{self.who}"}, **more}
+
+    async def send(
+        self, method: str, path: str, body: Any, status: int, headers: dict[str, str] | None = None
+    ) -> tuple[Any, Any]:
+        data = body if isinstance(body, bytes) else json.dumps(body).encode()
+        answer, raw = await self.endpoint.ask(method, path, {**FHIR, **(headers or {})}, data)
+        assert answer.status == status, f"{answer.status} {raw[:2_000]!r}"
+        return answer.headers, json.loads(raw) if raw else None
+
+
+@pytest.fixture
+async def desk(tmp_path: Path) -> AsyncIterator[Desk]:
+    path = tmp_path / "consilium.toml"
+    path.write_text("")
+    config = load_config(path, {})
+    config.data_dir.mkdir()
+    async with ward() as care, wiring.opened(config, care.north, ()) as road:
+        await care.admit_petra()
+        patient = care.petra.identity
+        charts = FakeCharts([chart_of(patient=patient)])
+        fresh = Fresh(road, charts, care.north.chain_id, care.north.identity, lambda: 1_700_000_000_000)
+        parts = lambda askers, charts: routes.routes(askers, charts, road, fresh)  # noqa: E731
+        async with served(charts, parts, fresh) as endpoint:
+            endpoint.askers.one = replace(endpoint.askers.one, session=care.north)
+            yield Desk(endpoint, road, patient.hex())
+
+
+async def test_what_was_created_is_read_at_once(desk: Desk) -> None:
+    headers, made = await desk.send("POST", "Observation", desk.pulse(), 201)
+    place = headers["Location"].removesuffix("/_history/1")
+    assert headers["ETag"] == 'W/"1"'
+    assert place == f"{desk.endpoint.url}/Observation/{made['id']}"
+    assert await desk.endpoint.get(f"Observation/{made['id']}") == made
+    told = await desk.endpoint.get(f"Observation/{made['id']}/$anchor")
+    assert told["parameter"][0] == {"name": "standing", "valueCode": "pending"}
+
+
+async def test_the_same_request_again_makes_nothing_new(desk: Desk) -> None:
+    first, _ = await desk.send("POST", "Observation", desk.pulse(), 201)
+    again, _ = await desk.send("POST", "Observation", desk.pulse(), 201)
+    assert again["Location"] == first["Location"]
+
+
+async def test_an_update_needs_the_newest_version(desk: Desk) -> None:
+    _, made = await desk.send("POST", "Observation", desk.pulse(), 201)
+    place, changed = f"Observation/{made['id']}", desk.pulse(62, id=made["id"])
+    headers, found = await desk.send("PUT", place, changed, 200, {"If-Match": 'W/"1"'})
+    assert (headers["ETag"], found["valueInteger"]) == ('W/"2"', 62)
+    _, told = await desk.send("PUT", place, desk.pulse(63, id=made["id"]), 412, {"If-Match": 'W/"1"'})
+    assert told["issue"][0]["code"] == "conflict"
+    headers, _ = await desk.send("PUT", place, changed, 200)
+    assert headers["ETag"] == 'W/"2"', "the same content is no new version"
+    await desk.send("PUT", "Observation/unheard-of", desk.pulse(id="unheard-of"), 404)
+    await desk.send("PUT", place, desk.pulse(id="another"), 400)
+
+
+async def test_what_is_read_and_written_back_has_one_origin(desk: Desk) -> None:
+    _, made = await desk.send("POST", "Observation", desk.pulse(), 201)
+    for value in (62, 63):
+        _, made = await desk.send("PUT", f"Observation/{made['id']}", made | {"valueInteger": value}, 200)
+    assert [one["url"] for one in made["meta"]["extension"]] == [ORIGIN]
+
+
+async def test_a_patch_is_a_new_version(desk: Desk) -> None:
+    _, made = await desk.send("POST", "Observation", desk.pulse(), 201)
+    place, steps = f"Observation/{made['id']}", [{"op": "replace", "path": "/valueInteger", "value": 70}]
+    _, found = await desk.send("PATCH", place, steps, 200, PATCH)
+    assert found["valueInteger"] == 70
+    for wrong, status in (
+        ([{"op": "test", "path": "/valueInteger", "value": 1}], 422),
+        ([{"op": "remove", "path": "/nowhere"}], 422),
+        ([{"op": "replace", "path": "/status", "value": "odd"}], 422),
+        ([{"op": "copy", "from": "/code", "path": f"/n{one}"} for one in range(9)], 400),
+        ({"op": "remove"}, 400),
+        ([{"op": "replace", "path": "", "value": 7}], 422),
+        ([{"op": "replace", "path": "/resourceType", "value": "Basic"}], 422),
+    ):
+        await desk.send("PATCH", place, wrong, status, PATCH)
+    await desk.send("PATCH", place, steps, 415, {"Content-Type": "text/plain"})
+    _, found = await desk.send("PATCH", place, {"valueInteger": None, "valueString": "fast"}, 200)
+    assert "valueInteger" not in found
+    assert (found["valueString"], found["code"]) == ("fast", made["code"])
+    await desk.send("PATCH", place, {"resourceType": "Parameters", "parameter": []}, 400)
+
+
+@pytest.mark.parametrize(
+    ("wish", "kind"),
+    [("minimal", None), ("representation", "Observation"), ("OperationOutcome", "OperationOutcome")],
+)
+async def test_the_answer_has_what_the_client_prefers(desk: Desk, wish: str, kind: str | None) -> None:
+    _, told = await desk.send("POST", "Observation", desk.pulse(), 201, {"Prefer": f"return={wish}"})
+    assert (told and told["resourceType"]) == kind
+
+
+async def test_a_transaction_is_taken_whole(desk: Desk) -> None:
+    report = {
+        "resourceType": "DiagnosticReport",
+        "status": "final",
+        "code": {"text": "Pulse"},
+        "subject": {"reference": f"Patient/{desk.who}"},
+        "result": [{"reference": "urn:uuid:0d4b8d2c-1111-4222-8333-444455556666"}],
+    }
+    pulse = {"fullUrl": "urn:uuid:0d4b8d2c-1111-4222-8333-444455556666", "resource": desk.pulse()}
+    entries = [
+        {**pulse, "request": {"method": "POST", "url": "Observation"}},
+        {"resource": report, "request": {"method": "POST", "url": "DiagnosticReport"}},
+    ]
+    bundle = {"resourceType": "Bundle", "type": "transaction", "entry": entries}
+    _, told = await desk.send("POST", "", bundle, 200)
+    assert [one["response"]["status"] for one in told["entry"]] == ["201 Created"] * 2
+    for one in told["entry"]:
+        await desk.endpoint.get(one["response"]["location"].partition("/_history")[0])
+    pulse["resource"] = desk.pulse(status="odd")
+    entries[0] = {**pulse, "request": {"method": "POST", "url": "Observation"}}
+    _, told = await desk.send("POST", "", bundle, 422)
+    assert told["issue"][0]["expression"] == ["Bundle.entry[0].resource.status"]
+
+
+async def test_each_entry_of_a_batch_has_an_answer_of_its_own(desk: Desk) -> None:
+    request = {"method": "POST", "url": "Observation"}
+    good, bad = ({"resource": desk.pulse(status=one), "request": request} for one in ("final", "odd"))
+    read = {"request": {"method": "GET", "url": "Observation"}}
+    bundle = {"resourceType": "Bundle", "type": "batch", "entry": [good, bad, read]}
+    _, told = await desk.send("POST", "", bundle, 200)
+    assert [one["response"]["status"][:3] for one in told["entry"]] == ["201", "422", "400"]
+
+
+@pytest.mark.parametrize("kind", ["batch", "transaction"])
+async def test_an_odd_entry_is_refused(desk: Desk, kind: str) -> None:
+    asked = {"method": "POST", "url": "Observation"}
+    odd: list[Any] = [
+        None,
+        7,
+        [],
+        {"resource": desk.pulse()},
+        {"request": asked},
+        {"request": asked, "resource": {}},
+    ]
+    for method in (None, "DELETE", ["POST"], {"POST": 1}):
+        odd.append({"request": {"method": method, "url": "Observation/1"}, "resource": desk.pulse()})
+    for one in odd:
+        bundle = {"resourceType": "Bundle", "type": kind, "entry": [one]}
+        answer, raw = await desk.endpoint.ask("POST", "", FHIR, json.dumps(bundle).encode())
+        told = json.loads(raw)
+        status = answer.status if answer.status != 200 else int(told["entry"][0]["response"]["status"][:3])
+        assert 400 <= status < 500, (one, raw)
+
+
+async def test_an_entry_names_the_version_that_it_replaces_as_a_request_does(desk: Desk) -> None:
+    _, made = await desk.send("POST", "Observation", desk.pulse(), 201)
+    place, changed = f"Observation/{made['id']}", desk.pulse(62, id=made["id"])
+    entries = [
+        {"resource": changed, "request": {"method": "PUT", "url": place, "ifMatch": version}}
+        for version in ('W/"2"', "", 1, '"' + 65 * "1" + '"', ' W/"1" ')
+    ]
+    for entry, status in zip(entries, ("412", "400", "400", "400", "200"), strict=True):
+        bundle = {"resourceType": "Bundle", "type": "batch", "entry": [entry]}
+        _, told = await desk.send("POST", "", bundle, 200)
+        assert told["entry"][0]["response"]["status"][:3] == status
+
+
+@pytest.mark.parametrize(
+    ("body", "status", "told"),
+    [
+        (b"{", 400, "bundle.not_json"),
+        (b'{"resourceType": "Observation", "status": "a", "status": "b"}', 400, "bundle.duplicate_key"),
+        (b'{"resourceType": "Observation", "valueQuantity": {"value": NaN}}', 400, "bundle.not_json"),
+        (b'{"a":' * 70 + b"1" + b"}" * 70, 400, "bundle.too_deep"),
+        (b"\xff{}", 400, "bundle.not_utf8"),
+        (b"[]", 400, "gateway.bad_request"),
+        (b'{"resourceType": "Condition"}', 400, "gateway.bad_request"),
+        (
+            b'{"resourceType": "Observation", "status": "final", "code": {"text": "a"}}',
+            422,
+            "bundle.no_patient",
+        ),
+    ],
+)
+async def test_bad_input_is_named(desk: Desk, body: bytes, status: int, told: str) -> None:
+    _, outcome = await desk.send("POST", "Observation", body, status)
+    assert outcome["issue"][0]["details"]["coding"][0]["code"] == told
+
+
+async def test_an_invalid_resource_gets_its_path_and_no_value(desk: Desk) -> None:
+    secret = "Mrs Smith"
+    for wrong in ({"status": secret}, {"effectiveDateTime": secret}, {secret: 1}, {"valueInteger": secret}):
+        _, told = await desk.send("POST", "Observation", desk.pulse(**{"valueInteger": 1} | wrong), 422)
+        assert told["issue"][0]["expression"][0].startswith("Observation")
+        assert secret not in told["issue"][0]["details"]["text"]
+
+
+async def test_what_is_too_large_is_not_read(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(incoming, "BODY_BYTES_MAX", 1_000)
+    note = desk.pulse(note=[{"text": "x" * 2_000}])
+    _, told = await desk.send("POST", "Observation", note, 413)
+    assert told["issue"][0]["code"] == "too-long"
+
+
+async def test_a_full_disk_is_507(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def take(_: Any) -> None:
+        raise Refused("receiving.full", "no room")
+
+    monkeypatch.setattr(desk.road, "take", take)
+    _, told = await desk.send("POST", "Observation", desk.pulse(), 507)
+    assert told["issue"][0]["details"]["coding"][0]["code"] == "receiving.full"
+
+
+async def test_an_application_writes_what_it_may_and_about_whom(desk: Desk) -> None:
+    asker = desk.endpoint.askers.one
+    desk.endpoint.askers.one = replace(asker, scopes=scopes.read("user/Observation.rs"))
+    await desk.send("POST", "Observation", desk.pulse(), 403)
+    desk.endpoint.askers.one = replace(asker, patient=b"another patient.")
+    await desk.send("POST", "Observation", desk.pulse(), 403)
+    desk.endpoint.askers.one = replace(asker, patient=bytes.fromhex(desk.who))
+    await desk.send("POST", "Observation", desk.pulse(), 201)
+
+
+async def test_what_another_institution_wrote_only_that_one_corrects(desk: Desk) -> None:
+    theirs = desk.pulse(identifier=[{"system": "urn:lab", "value": "7"}])
+    chart = chart_of(
+        [Written(b"R" * 16, b"H" * 16, 1, json.dumps(theirs).encode(), "Observation")], patient=desk.patient
+    )
+    desk.endpoint.charts.by_patient[desk.patient] = chart
+    await desk.endpoint.get(f"Patient/{desk.who}")
+    place = f"Observation/{(b'R' * 16).hex()}"
+    _, told = await desk.send("PUT", place, desk.pulse(62, id=place.partition("/")[2]), 403)
+    assert told["issue"][0]["details"]["coding"][0]["code"] == "corrections.not_yours"
+    wish = {"If-None-Exist": "identifier=urn:lab|7"}
+    _, found = await desk.send("POST", "Observation", theirs, 200, wish)
+    assert found["id"] == place.partition("/")[2]
+    await desk.send("POST", "Observation", theirs, 400, {"If-None-Exist": "code=8867-4"})
+    entry = {
+        "resource": theirs,
+        "request": {"method": "POST", "url": "Observation", "ifNoneExist": "identifier=urn:lab|7"},
+    }
+    _, told = await desk.send(
+        "POST", "", {"resourceType": "Bundle", "type": "transaction", "entry": [entry]}, 200
+    )
+    assert told["entry"][0]["response"]["status"] == "200 OK"
+    assert told["entry"][0]["response"]["location"].startswith(place)

@@ -1,0 +1,407 @@
+"""Whose a file is: two persons never share an account, one is found again, and people decide what is unclear."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import json
+import sqlite3
+import tempfile
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from hypothesis import given, settings, strategies as st
+
+from consilium.ingest.intake import BundleFile
+from consilium.ingest.matching.journal import IntakeJournal
+from consilium.ingest.matching.patient_matching import REASON_CHARS_MAX, Owner, Whose, Word
+from consilium.ingest.validation.bundle import parse_bundle
+from consilium.ingest.validation.patient_identifiers import PatientKey, released_key, says_who
+from consilium.ledger.errors import Refused
+
+MRN = "https://hospital.example/mrn"
+SSN = "http://hl7.org/fhir/sid/us-ssn"
+CARD = "https://insurer.example/card"
+PATIENT = "urn:uuid:0b0e5c1e-3f0a-4c57-9a5e-0d5c3a1f7b01"
+ADA = {"family": "Northfield", "given": ["Ada"]}, "1951-02-03", "female"
+BOB = {"family": "Southgate", "given": ["Bob"]}, "2009-11-30", "male"
+
+RELEASED_TABLES = """
+CREATE TABLE IF NOT EXISTS account (identity BLOB PRIMARY KEY, person TEXT NOT NULL) STRICT;
+CREATE TABLE IF NOT EXISTS import (
+    bundle BLOB PRIMARY KEY, file BLOB NOT NULL, identity BLOB NOT NULL, done INTEGER NOT NULL
+) STRICT;
+CREATE TABLE IF NOT EXISTS closing (bundle BLOB PRIMARY KEY, raw BLOB NOT NULL) STRICT;
+CREATE INDEX IF NOT EXISTS import_file ON import (file);
+"""
+"""As commit 499cb9f made them."""
+
+
+def number(value: str, system: str = MRN) -> dict[str, Any]:
+    return {"type": {"text": "MRN"}, "system": system, "value": value}
+
+
+def chart(who: tuple[Any, Any, Any], *identifiers: dict[str, Any], note: int = 0, **more: Any) -> BundleFile:
+    """A checked file of somebody. `note` makes another file of the same."""
+    name, born, sex = who
+    patient = {"resourceType": "Patient", "name": [name], "birthDate": born, "gender": sex, **more}
+    patient = {name: part for name, part in patient.items() if part}
+    if identifiers:
+        patient["identifier"] = list(identifiers)
+    entry = {"fullUrl": PATIENT, "request": {"method": "POST", "url": "Patient"}, "resource": patient}
+    raw = (
+        json.dumps({"resourceType": "Bundle", "type": "transaction", "entry": [entry]}).encode() + b" " * note
+    )
+    return BundleFile(Path("chart.json"), parse_bundle(raw), hashlib.sha256(raw).digest())
+
+
+class Hospital:
+    """A folder of wallets in memory, and a journal. Each import is a run of its own, unless files come together."""
+
+    def __init__(self, folder: Path) -> None:
+        self.journal = IntakeJournal(folder / "intake.sqlite")
+        self.wallets: dict[PatientKey, bytes] = {}
+        self.systems: tuple[str, ...] = ()
+
+    def known(self, key: PatientKey) -> bytes | None:
+        return self.wallets.get(key)
+
+    def take(self, *files: BundleFile, word: Word | None = None) -> list[tuple[bytes, Owner]]:
+        whose = Whose(self, self.journal, self.systems, word)
+        for file in files:
+            whose.owner(file)
+        taken = []
+        for file in files:
+            owner = whose.owner(file)
+            new = hashlib.sha256(owner.known.person.encode()).digest()[:16]
+            identity = self.wallets.setdefault(owner.known.person, new)
+            whose.opened(file, identity)
+            bundle = hashlib.sha256(file.sha256).digest()[:16]
+            if not self.journal.imports(file.sha256):
+                self.journal.begin(file.sha256, identity, bundle)
+                self.journal.finish(bundle)
+            taken.append((identity, owner))
+        return taken
+
+    def account(self, file: BundleFile, word: Word | None = None) -> bytes:
+        ((identity, _),) = self.take(file, word=word)
+        return identity
+
+    def notes(self, file: BundleFile, word: Word | None = None) -> tuple[str, ...]:
+        ((_, owner),) = self.take(file, word=word)
+        return owner.notes
+
+    def refused(self, code: str, *files: BundleFile, word: Word | None = None) -> str:
+        before = (dict(self.wallets), self._rows())
+        with pytest.raises(Refused) as refusal:
+            self.take(*files, word=word)
+        assert refusal.value.code == code
+        assert (self.wallets, self._rows()) == before
+        for value in ("northfield", "southgate", "1951", "2009", "A-1", "999"):
+            assert value not in refusal.value.detail.lower()
+        return refusal.value.detail
+
+    def _rows(self) -> list[str]:
+        with contextlib.closing(sqlite3.connect(self.journal._path)) as journal:
+            return [line for line in journal.iterdump() if line.startswith("INSERT")]
+
+
+@pytest.fixture
+def hospital(tmp_path: Path) -> Hospital:
+    return Hospital(tmp_path)
+
+
+@pytest.mark.parametrize(
+    "shared",
+    [
+        {"system": SSN, "value": "999-99-9999"},
+        {"system": SSN, "value": "000-00-0000", "type": {"coding": [{"code": "SS"}]}},
+        {"system": CARD, "value": "W7-4711"},
+        {"system": CARD, "value": "W7-4711", "type": {"coding": [{"code": "MB"}], "text": "Family card"}},
+        {"value": "12"},
+        {"system": MRN, "value": "unknown", "type": {"coding": [{"code": "MR"}]}},
+        None,
+    ],
+)
+@pytest.mark.parametrize("numbered", [True, False])
+@pytest.mark.parametrize("together", [True, False])
+def test_what_two_people_share_never_merges_them(
+    hospital: Hospital, shared: dict[str, Any] | None, numbered: bool, together: bool
+) -> None:
+    files = [
+        chart(
+            who, *([shared] if shared else []), *([number(f"A-{1001 + index}")] if numbered else []), id="12"
+        )
+        for index, who in enumerate((ADA, BOB))
+    ]
+    taken = hospital.take(*files) if together else [*hospital.take(files[0]), *hospital.take(files[1])]
+    assert taken[0][0] != taken[1][0]
+    if numbered:
+        assert [
+            hospital.account(chart(who, number(f"a-{1001 + index}"), note=1))
+            for index, who in enumerate((ADA, BOB))
+        ] == [one for one, _ in taken]
+
+
+def test_one_difference_is_told_and_two_are_refused(hospital: Hospital) -> None:
+    ada = hospital.account(chart(ADA, number("A-1001")))
+    married = ({"family": "Jones", "given": ["Ada"]}, *ADA[1:])
+    for _ in range(2):  # nobody has looked at it yet
+        (told,) = hospital.notes(chart(married, number("A-1001"), note=1))
+        assert "Patient.name" in told
+        assert "jones" not in told.lower()
+    detail = hospital.refused(
+        "bundle.person_differs", chart((*married[:1], "1952-02-03", "female"), number("A-1001"))
+    )
+    assert "Patient.birthDate and Patient.name differ" in detail
+    for way in ("--confirm-person", "--patient ID", "--patient new", ada.hex()):
+        assert way in detail
+    sex = hospital.refused("bundle.person_differs", chart((married[0], ADA[1], "male"), number("A-1001")))
+    assert "Patient.gender and Patient.name differ" in sex
+
+
+def test_who_knows_the_person_confirms_them_and_why_is_kept(hospital: Hospital) -> None:
+    ada = hospital.account(chart(ADA, number("A-1001")))
+    other = ({"family": "Jones", "given": ["Ada"]}, "1952-02-03", "female")
+    file = chart(other, number("A-1001"))
+    assert hospital.account(file, Word(reason="passport seen, clerk's error")) == ada
+    ((kept, differing, reason, _),) = hospital.journal.confirmations(ada)
+    assert (kept, differing) == (file.sha256, "Patient.birthDate, Patient.name")
+    assert reason == "passport seen, clerk's error"
+    assert hospital.notes(chart(other, number("A-1001"), note=1)) == ()
+    assert hospital.account(chart(other, number("A-1001"), note=2), Word(reason="not needed")) == ada
+    assert len(hospital.journal.confirmations(ada)) == 1
+    with pytest.raises(Refused, match=r"cli\.bad_value"):
+        Word(reason="x" * (REASON_CHARS_MAX + 1))
+
+
+def test_a_number_that_was_given_to_another_person_finds_each(hospital: Hospital) -> None:
+    ada = hospital.account(chart(ADA, number("A-1001")))
+    hospital.refused("bundle.person_differs", chart(BOB, number("A-1001")))
+    bob = hospital.account(chart(BOB, number("A-1001")), Word(new=True))
+    assert bob != ada
+    assert [hospital.account(chart(who, number("A-1001"), note=1)) for who in (ADA, BOB)] == [ada, bob]
+    third = ({"family": "Eastwood"}, "1980-01-02", "male")
+    detail = hospital.refused("bundle.person_unclear", chart(third, number("A-1001")))
+    assert ada.hex() in detail
+    assert bob.hex() in detail
+
+
+def test_files_of_one_run_are_compared_before_the_first_is_imported(hospital: Hospital) -> None:
+    detail = hospital.refused(
+        "bundle.person_differs", chart(ADA, number("A-1001")), chart(BOB, number("A-1001"))
+    )
+    assert "an earlier file" in detail
+    assert hospital.wallets == {}
+    taken = hospital.take(*(chart(ADA, number("A-1001"), note=note) for note in range(3)))
+    assert len({identity for identity, _ in taken}) == 1
+
+
+def test_a_small_difference_does_not_grow(hospital: Hospital) -> None:
+    hospital.account(chart(ADA, number("A-1001")))
+    name, born, sex = BOB[0], ADA[1], ADA[2]
+    assert hospital.notes(chart((name, born, sex), number("A-1001")))
+    hospital.refused("bundle.person_differs", chart((name, BOB[1], sex), number("A-1001")))
+
+
+def test_a_newborn_gets_a_name(hospital: Hospital) -> None:
+    first = chart(({"family": "Smith", "given": ["Baby Girl"]}, "2026-12-01", "female"), number("N-1"))
+    later = chart(({"family": "Smith", "given": ["Emma"]}, "2026-12-01", "female"), number("N-1"))
+    baby = hospital.account(first)
+    assert len(hospital.notes(later)) == 1
+    assert hospital.account(later) == baby
+
+
+def test_without_a_number_a_file_is_a_new_patients_once(hospital: Hospital) -> None:
+    file = chart(ADA)
+    ((ada, owner),) = hospital.take(file)
+    assert "no record number" in owner.notes[0]
+    assert hospital.account(file) == ada
+    assert hospital.account(chart(ADA, note=1)) != ada  # nothing is found by name and birth date
+    assert hospital.account(chart(ADA, note=2), Word(patient=ada)) == ada
+    assert hospital.account(chart(ADA, number("A-1001")), Word(patient=ada)) == ada
+    assert hospital.account(chart(ADA, number("A-1001"), note=1)) == ada
+
+
+def test_an_account_that_somebody_names_must_be_the_persons(hospital: Hospital) -> None:
+    ada, bob = (
+        hospital.account(chart(who, number(value))) for who, value in ((ADA, "A-1001"), (BOB, "A-2002"))
+    )
+    detail = hospital.refused("bundle.another_patient", chart(BOB), word=Word(patient=ada))
+    assert "Patient.birthDate, Patient.gender and Patient.name" in detail
+    hospital.refused("bundle.person_unclear", chart(ADA), word=Word(patient=bytes(16)))
+    (told,) = hospital.notes(chart(ADA, number("A-9"), note=1), Word(patient=ada))
+    assert "Patient.identifier" in told
+    assert hospital.account(chart(BOB, note=3), Word(patient=ada, reason="charts were swapped")) == ada
+    assert bob in hospital.wallets.values()
+
+
+def test_the_wrong_wallet_is_noticed_where_little_is_known(hospital: Hospital) -> None:
+    def named(family: str, born: str | None = None) -> BundleFile:
+        return chart(({"family": family}, born, None))
+
+    ada = hospital.account(named("Northfield"))
+    hospital.refused("bundle.another_patient", named("Southgate"), word=Word(patient=ada))
+    assert hospital.account(named("Northfield", "1951-02-03"), Word(patient=ada)) == ada
+    assert len(hospital.notes(named("Jones", "1951-02-03"), Word(patient=ada))) == 1
+
+
+def test_a_wallet_that_is_elsewhere_opens_no_second_account(hospital: Hospital) -> None:
+    ada = hospital.account(chart(ADA, number("A-1001")))
+    hospital.wallets.clear()
+    for file in (chart(ADA, number("A-1001")), chart(ADA, number("A-1001"), note=1)):
+        assert ada.hex() in hospital.refused("bundle.person_unclear", file)
+    assert hospital.account(chart(ADA, number("A-1001"), note=1), Word(new=True)) != ada
+
+
+def test_a_wallet_in_the_folder_is_found_without_the_journal(hospital: Hospital, tmp_path: Path) -> None:
+    ada = hospital.account(chart(ADA, number("A-1001")))
+    hospital.journal = IntakeJournal(tmp_path / "another")
+    assert hospital.account(chart(ADA, number("a-1001"), note=1)) == ada
+
+
+# --- what the released program stored ---------------------------------------------------------------------------------
+
+
+def _released(hospital: Hospital, file: BundleFile) -> bytes:
+    """Import a file as 499cb9f did."""
+    key = released_key(json.loads(file.bundle.patient.raw), file.bundle.patient.full_url)
+    identity = hashlib.sha256(key.encode()).digest()[:16]
+    with sqlite3.connect(hospital.journal._path) as journal:
+        journal.executescript(RELEASED_TABLES)
+        journal.execute("INSERT OR IGNORE INTO account VALUES (?, ?)", (identity, key))
+        journal.execute("INSERT INTO import VALUES (?, ?, ?, 1)", (file.sha256[:16], file.sha256, identity))
+    journal.close()
+    hospital.wallets[key] = identity
+    return identity
+
+
+def test_an_account_under_a_record_number_is_found(hospital: Hospital) -> None:
+    typed = {"type": {"coding": [{"code": "MR"}]}, "system": MRN, "value": "a-1001"}
+    ada = _released(hospital, chart(ADA, typed))
+    assert hospital.account(chart(ADA, typed, note=1)) == ada
+    assert hospital.account(chart(ADA, number("A-1001"), note=2)) == ada
+    hospital.refused("bundle.person_differs", chart(BOB, typed))
+    hospital.systems = ("urn:oid:1.2.3",)
+    assert hospital.account(chart(ADA, typed, note=3)) == ada
+
+
+def test_an_account_under_something_else_is_found_when_somebody_says_so(hospital: Hospital) -> None:
+    card = {"system": CARD, "value": "W7-4711"}
+    ada = _released(hospital, chart(ADA, card))
+    detail = hospital.refused("bundle.person_unclear", chart(ADA, card, number("A-1001"), note=1))
+    for way in ("--confirm-person", "--patient new", ada.hex()):
+        assert way in detail
+    assert hospital.account(chart(ADA, card, note=2), Word(reason="asked her")) == ada
+    assert len(hospital.journal.confirmations(ada)) == 1
+    assert hospital.account(chart(ADA, card, note=3)) == ada  # person and birth date agree
+    assert hospital.account(chart(BOB, card)) != ada  # his daughter's card
+
+
+def test_the_same_bytes_teach_who_an_old_accounts_person_is(hospital: Hospital) -> None:
+    card = {"system": CARD, "value": "W7-4711"}
+    file = chart(ADA, card)
+    ada = _released(hospital, file)
+    assert hospital.account(file) == ada
+    assert hospital.account(chart(ADA, card, note=1)) == ada
+
+
+def test_an_account_under_a_placeholder_stops_nobody_and_is_told(hospital: Hospital) -> None:
+    nobody = {"system": SSN, "value": "999-99-9999"}
+    ada = _released(hospital, chart(ADA, nobody))
+    ((bob, owner),) = hospital.take(chart(BOB, nobody, number("A-2002")))
+    assert bob != ada
+    assert ada.hex() in owner.notes[0]
+    assert hospital.account(chart(ADA, nobody, number("A-1001")), Word(patient=ada)) == ada
+    assert hospital.account(chart(ADA, nobody, note=1)) == ada
+
+
+def test_a_system_that_the_institution_names_finds_its_old_accounts(hospital: Hospital) -> None:
+    internal = {"system": "urn:oid:1.2.840.114350.1.1", "value": "108784", "type": {"text": "EPI"}}
+    ada = _released(hospital, chart(ADA, internal))
+    hospital.systems = ("1.2.840.114350.1.1",)
+    assert hospital.account(chart(ADA, internal, note=1)) == ada
+
+
+def test_an_old_account_under_a_resources_address_needs_its_wallet_and_a_word(hospital: Hospital) -> None:
+    ada = _released(hospital, chart(ADA))
+    assert hospital.account(chart(ADA, note=1), Word(patient=ada)) == ada
+    other = chart(ADA, number("A-1001"))
+    assert hospital.account(other, Word(patient=ada)) == ada
+
+
+# --- real charts ------------------------------------------------------------------------------------------------------
+
+
+def test_real_patients_are_found_again_and_nobody_elses(hospital: Hospital, test_data: Path) -> None:
+    """Epic's two exports of one patient have another first name, and the former one among the names."""
+    hospital.systems = (
+        *("http://hospital.smarthealthit.org", "1.2.840.114350.1.13.1.1.7.2.698084"),
+        *(
+            "https://dev-mtx-interop.meditech.com:443/identifier/MRN",
+            "http://ns.electronichealth.net.au/id/hi/ihi/1.0",
+        ),
+    )
+    accounts: dict[bytes, set[str]] = {}
+    paths = [
+        path for folder in ("synthea", "fhir-exports") for path in sorted((test_data / folder).glob("*.json"))
+    ]
+    for path in paths:
+        for entry in json.loads(path.read_bytes()).get("entry", []):
+            patient = entry["resource"]
+            if patient["resourceType"] != "Patient" or not says_who(patient, None, hospital.systems).keys:
+                continue
+            for note in range(2):
+                raw = json.dumps(patient).encode() + b" " * note
+                part = SimpleNamespace(raw=raw, full_url=entry.get("fullUrl"))
+                file: Any = SimpleNamespace(
+                    bundle=SimpleNamespace(patient=part), sha256=hashlib.sha256(raw).digest()
+                )
+                ((identity, owner),) = hospital.take(file)
+                assert owner.notes == ()
+                family = patient["name"][0]["family"]
+                accounts.setdefault(identity, set()).add(f"{family} {patient['birthDate']}")
+    assert all(len(who) == 1 for who in accounts.values())
+    assert len(accounts) >= 12 + 7
+
+
+# --- a simple twin ----------------------------------------------------------------------------------------------------
+
+SHARED = (
+    {"system": SSN, "value": "999-99-9999"},
+    {"system": CARD, "value": "W7-4711"},
+    {"type": {"coding": [{"code": "MR"}]}, "system": MRN, "value": "0000"},
+    {"value": "12"},
+)
+TOWN = (ADA, BOB, ({"family": "Northfield", "given": ["Bea"]}, "2011-05-06", "female"))
+VISITS = st.lists(
+    st.tuples(st.integers(0, 2), st.booleans(), st.sets(st.integers(0, 3)), st.booleans()),
+    min_size=1,
+    max_size=8,
+)
+
+
+@settings(max_examples=40)
+@given(VISITS)
+def test_whoever_comes_in_any_order_with_any_card(visits: list[tuple[int, bool, set[int], bool]]) -> None:
+    """A twin that knows who came: each person with a number has one account, and nobody ever gets another's."""
+    with tempfile.TemporaryDirectory() as folder:
+        hospital = Hospital(Path(folder))
+        owners: dict[bytes, int] = {}
+        numbered: dict[int, bytes] = {}
+        runs: list[list[tuple[int, bool, BundleFile]]] = [[]]
+        for note, (who, has_number, shared, apart) in enumerate(visits):
+            identifiers = [SHARED[index] for index in sorted(shared)] + [
+                number(f"A-{1001 + who}")
+            ] * has_number
+            if apart:
+                runs.append([])
+            runs[-1].append((who, has_number, chart(TOWN[who], *identifiers, note=note)))
+        for run in runs:
+            taken = hospital.take(*(file for _, _, file in run))
+            for (who, has_number, _), (identity, _) in zip(run, taken, strict=True):
+                assert owners.setdefault(identity, who) == who
+                if has_number:
+                    assert numbered.setdefault(who, identity) == identity

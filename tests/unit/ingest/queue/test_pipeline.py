@@ -1,0 +1,408 @@
+"""Records come in by themselves, over the road, and stand on the ledger once."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+import sqlite3
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, asynccontextmanager, closing
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from consilium.client.operations.network.history import RecordLine, records_of
+from consilium.client.operations.records.erasure import erasures_of
+from consilium.config.loader import load_config, variable_of
+from consilium.gateway.app.identity_erasure import unlink
+from consilium.gateway.core.settings import FOLDER
+from consilium.gateway.mllp import message_store as messages
+from consilium.gateway.mllp.handler import SOURCE as SOURCE_OF_MESSAGES
+from consilium.ingest import intake
+from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal, KnownPerson
+from consilium.ingest.queue import wiring
+from consilium.ingest.queue.api import Change, Delivery, Standing, Taken
+from consilium.ingest.queue.database import INBOX_FILE
+from consilium.ingest.queue.erasure import clear_erased
+from consilium.ingest.queue.inbox import Inbox, Known, Named, Row
+from consilium.ingest.queue.pipeline import Receiving, recording_beside
+from consilium.ingest.validation.conditions import Condition
+from consilium.ingest.validation.demographics import SALT_BYTES, read_traits
+from consilium.ingest.validation.patient_identifiers import says_who
+from consilium.ledger.errors import Refused
+from tests.unit.node.care import Ward, ward
+
+SOURCE = "https://ehr.example/fhir"
+WITHIN_S = 90.0
+
+
+def patient(number: str = "1", **more: Any) -> bytes:
+    kind = {"coding": [{"system": "http://terminology.hl7.org/CodeSystem/v2-0203", "code": "MR"}]}
+    said = {"type": kind, "system": "urn:mrn", "value": f"mrn-{number}"}
+    name = [{"family": "Lovelace", "given": ["Ada"]}]
+    value = {
+        "resourceType": "Patient",
+        "id": number,
+        "identifier": [said],
+        "name": name,
+        "birthDate": "1815-12-10",
+    }
+    return json.dumps(value | more).encode()
+
+
+def pulse(beats: int, identifier: str = "7", whose: str = "Patient/1", **more: Any) -> bytes:
+    code = {"coding": [{"system": "http://loinc.org", "code": "8867-4"}]}
+    value = {"resourceType": "Observation", "id": identifier, "status": "final", "code": code}
+    return json.dumps(value | {"subject": {"reference": whose}, "valueInteger": beats} | more).encode()
+
+
+def delivery(*changes: Change, source: str = SOURCE) -> Delivery:
+    digest = hashlib.sha256(repr(changes).encode()).digest()
+    return Delivery(digest, source, changes)
+
+
+ADA = Change("Patient/1", patient())
+BOB = Change("Patient/2", patient("2", name=[{"family": "Babbage"}], birthDate="1791-12-26"))
+
+
+@dataclass
+class Hospital:
+    care: Ward
+    folder: Path
+    road: Receiving
+
+    async def settled(self, taken: Taken) -> Taken:
+        async with asyncio.timeout(WITHIN_S):
+            found = await self.road.settled(taken.key)
+        assert found is not None
+        return found
+
+    async def bring(self, *changes: Change, source: str = SOURCE) -> Taken:
+        found = await self.settled(await self.road.take(delivery(*changes, source=source)))
+        assert found.standing is Standing.ANCHORED, found
+        await self.care.tick()
+        return found
+
+    async def lines(self, record: bytes | None) -> list[RecordLine]:
+        assert record is not None
+        kept = await self.road.find(record)
+        assert kept is not None
+        assert kept.patient is not None
+        return await records_of(self.care.north.rpc, kept.patient)
+
+
+Opened = Callable[[], Any]
+
+
+@pytest.fixture
+async def opened(tmp_path: Path) -> AsyncIterator[Opened]:
+    path = tmp_path / "consilium.toml"
+    path.write_text("")
+    async with ward() as care:
+
+        @asynccontextmanager
+        async def once(records: bool = True, **keys: Any) -> AsyncIterator[Hospital]:
+            config = load_config(
+                path, {variable_of("intake", name): str(value) for name, value in keys.items()}
+            )
+            config.data_dir.mkdir(exist_ok=True)
+            async with AsyncExitStack() as stack:
+                road = await stack.enter_async_context(wiring.opened(config, care.north, ()))
+                if records:
+                    await stack.enter_async_context(recording_beside(road))
+                yield Hospital(care, tmp_path, road)
+
+        yield once
+
+
+async def test_a_new_patient_and_a_result_come_to_the_ledger(opened: Opened) -> None:
+    async with opened() as hospital:
+        taken = await hospital.bring(ADA, Change("Observation/7", pulse(61)))
+        assert None not in taken.records
+        assert {one.record for one in await hospital.lines(taken.records[0])} == set(taken.records)
+
+
+async def test_what_comes_again_is_taken_once(opened: Opened) -> None:
+    async with opened() as hospital:
+        first = await hospital.bring(ADA)
+        again = await hospital.bring(ADA)
+        assert again == first
+        later = await hospital.bring(ADA, Change("Observation/7", pulse(61)))
+        assert len(await hospital.lines(later.records[1])) == 2
+
+
+async def test_a_new_version_takes_the_place_of_the_old_one(opened: Opened) -> None:
+    async with opened() as hospital:
+        first = await hospital.bring(ADA, Change("Observation/7", pulse(61)))
+        second = await hospital.bring(Change("Observation/7", pulse(62)))
+        by_id = {one.record: one for one in await hospital.lines(first.records[1])}
+        assert by_id[first.records[1]].later == second.records[0]
+
+
+async def test_what_is_gone_gets_a_last_version(opened: Opened) -> None:
+    async with opened() as hospital:
+        first = await hospital.bring(ADA, Change("Observation/7", pulse(61)))
+        await hospital.bring(Change("Observation/7", None))
+        by_id = {one.record: one for one in await hospital.lines(first.records[1])}
+        assert by_id[first.records[1]].later is not None
+        nothing = await hospital.bring(Change("Observation/unheard", None))
+        assert nothing.records == (None,)
+
+
+async def test_what_must_not_be_there_yet_comes_once_though_two_ask_at_once(opened: Opened) -> None:
+    async with opened() as hospital:
+        asked = Condition(unless="urn:lab|7")
+        same = b'{"identifier": [{"system": "urn:lab", "value": "7"}], '
+        both = (
+            Change(f"Observation/{one}", same + pulse(one, str(one))[1:], condition=asked) for one in (61, 62)
+        )
+        taken = await hospital.bring(ADA, *both)
+        assert len(await hospital.lines(taken.records[0])) == 2
+
+
+async def test_what_is_gone_comes_back_and_goes_again(opened: Opened) -> None:
+    async with opened() as hospital:
+        first = await hospital.bring(ADA, Change("Observation/7", pulse(61)))
+        later = pulse(61, meta={"lastUpdated": "2026-01-02T00:00:00Z"})
+        for key, resource in enumerate((None, later, None)):
+            said = Delivery(bytes([key]) * 32, SOURCE, (Change("Observation/7", resource),))
+            await hospital.settled(await hospital.road.take(said))
+            await hospital.care.tick()
+        assert sum(one.later is not None for one in await hospital.lines(first.records[1])) == 3
+
+
+async def test_an_update_may_say_again_what_an_earlier_one_said(opened: Opened) -> None:
+    async with opened() as hospital:
+        first = await hospital.bring(ADA, Change("Observation/7", pulse(61)))
+        record = first.records[1]
+        for beats in (62, 61, 62):
+            assert record is not None
+            asked = Condition(is_update=True, record=record)
+            record = (await hospital.bring(Change("Observation/7", pulse(beats), condition=asked))).records[0]
+        by_id = {one.record: one for one in await hospital.lines(record)}
+        assert (len(by_id), by_id[record].later) == (5, None)
+
+
+async def test_a_patient_of_whom_nothing_came_is_named(opened: Opened) -> None:
+    async with opened() as hospital:
+        with pytest.raises(Refused, match=r"receiving\.unknown_patient"):
+            await hospital.road.take(delivery(Change("Observation/7", pulse(61))))
+    async with opened(patients_folder="") as hospital:
+        with pytest.raises(Refused, match=r"receiving\.unknown_patient"):
+            await hospital.road.take(delivery(ADA))
+    assert not (hospital.folder / "patients").exists()
+
+
+async def test_what_was_accepted_is_recorded_after_a_restart(opened: Opened) -> None:
+    async with opened(records=False) as hospital:
+        taken = await hospital.road.take(delivery(ADA, Change("Observation/7", pulse(61))))
+        assert taken.standing is Standing.PENDING
+        kept = await hospital.road.find(taken.records[1])
+        assert kept is not None
+        assert kept.resource == pulse(61)
+    async with opened() as hospital:
+        assert (await hospital.settled(taken)).standing is Standing.ANCHORED
+
+
+async def test_many_small_deliveries_become_few_transactions(opened: Opened) -> None:
+    async with opened() as hospital:
+        await hospital.bring(ADA)
+        before = hospital.care.rpc.calls.count("submit")
+        brought = [delivery(Change(f"Observation/{one}", pulse(one, str(one)))) for one in range(60)]
+        taken = await asyncio.gather(*map(hospital.road.take, brought))
+        for one in taken:
+            assert (await hospital.settled(one)).standing is Standing.ANCHORED
+        assert hospital.care.rpc.calls.count("submit") - before <= 6
+        await hospital.care.tick()
+        lines = await hospital.lines(taken[0].records[0])
+        assert {one.records[0] for one in taken} < {one.record for one in lines}
+        assert len(lines) == 61
+
+
+async def test_records_of_two_patients_go_to_each(opened: Opened) -> None:
+    async with opened() as hospital:
+        results = [Change(f"Observation/{one}", pulse(60, one, f"Patient/{one}")) for one in "12"]
+        taken = await hospital.bring(ADA, BOB, *results)
+        for place in (0, 1):
+            theirs = {one.record for one in await hospital.lines(taken.records[place])}
+            assert theirs == {taken.records[place], taken.records[place + 2]}
+
+
+class Ended(Exception):
+    """The process is no more."""
+
+
+@pytest.mark.parametrize("cut", ["put_envelopes", "submit", "wait"])
+async def test_what_was_cut_off_is_there_once(
+    opened: Opened, cut: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The process ends while the records are on their way, before the ledger has them or after."""
+    monkeypatch.setattr(intake, "SETTLE_S", 0.2)  # no block comes by itself here
+    async with opened() as hospital:
+        await hospital.bring(ADA)
+    async with opened(records=False) as hospital:
+        taken = await hospital.road.take(delivery(Change("Observation/7", pulse(61))))
+        await hospital.road.take(delivery(Change("Observation/8", pulse(62, "8"))))
+        hospital.care.rpc.fail[cut] = [Ended()]
+        async with recording_beside(hospital.road) as recording:
+            with pytest.RaisesGroup(Ended):
+                await recording
+    async with opened() as hospital:
+        await hospital.road.take(delivery(Change("Observation/9", pulse(63, "9"))))
+        await hospital.settled(taken)
+        last = await hospital.bring(Change("Observation/10", pulse(64, "10")))
+        await hospital.care.tick()
+        lines = await hospital.lines(last.records[0])
+        assert len(lines) == 5
+        kept = await hospital.road.find(taken.records[0])
+        assert kept is not None
+        assert kept.record in {one.record for one in lines}
+
+
+async def test_what_never_was_true_is_erased_too(opened: Opened) -> None:
+    async with opened() as hospital:
+        first = await hospital.bring(ADA, Change("Observation/7", pulse(61)))
+        await hospital.bring(Change("Observation/7", None, is_error=True))
+        kept = await hospital.road.find(first.records[1])
+        assert kept is not None
+        (erasure,) = await erasures_of(hospital.care.north, kept.patient)
+        assert erasure[1].basis == "recorded-in-error"
+
+
+async def test_of_an_erased_patient_nothing_waits_and_nothing_comes(opened: Opened) -> None:
+    async with opened() as hospital:
+        kept = await hospital.road.find((await hospital.bring(ADA, BOB)).records[0] or b"")
+    assert kept is not None
+    async with opened(records=False) as hospital:
+        both = (Change("Observation/7", pulse(61)), Change("Observation/8", pulse(62, "8", "Patient/2")))
+        waits = await hospital.road.take(delivery(*both))
+        clear_erased(hospital.folder, lambda one: one == kept.patient)
+        by_account = pulse(63, "9", f"Patient/{kept.patient.hex()}")
+        for change in (
+            Change("Observation/9", pulse(63, "9")),
+            Change("Observation/9", by_account),
+            Change("Patient/1", patient(active=True)),
+        ):
+            with pytest.raises(Refused, match=r"erasure\.erased"):
+                await hospital.road.take(delivery(change))
+        with pytest.raises(Refused, match=r"erasure\.erased"):
+            await hospital.road.take(delivery(ADA, source="https://laboratory.example/fhir"))
+        assert (await hospital.road.take(delivery(Change("Patient/1", None)))).records == (None,)
+        async with recording_beside(hospital.road):
+            settled = await hospital.settled(waits)
+            assert (settled.standing, settled.code) == (Standing.REFUSED, "erasure.erased")
+            await hospital.bring(Change("Observation/10", pulse(64, "10", "Patient/2")))
+        assert len(await hospital.lines(waits.records[1])) == 3
+    with closing(sqlite3.connect(hospital.folder / INBOX_FILE)) as table:
+        assert table.execute("SELECT bytes FROM room").fetchone() == (0,)
+
+
+async def test_who_is_unlinked_leaves_no_trace_and_does_not_come_back_alone(opened: Opened) -> None:
+    async with opened() as hospital:
+        first = await hospital.bring(ADA, BOB, Change("Observation/7", pulse(61)))
+        kept = await hospital.road.find(first.records[0] or b"")
+        assert kept is not None
+        await hospital.bring(Change("Patient/1", patient(active=True)), source=SOURCE_OF_MESSAGES)
+        config = load_config(hospital.folder / "consilium.toml")
+        (config.data_dir / FOLDER).mkdir()
+        with closing(messages.Standing(config.data_dir / FOLDER / messages.STANDING_FILE)) as standing:
+            for who in ("Patient/1", "Patient/2"):
+                standing.describe(who, read_traits({}, bytes(SALT_BYTES)))
+            done = unlink(config, hospital.care.north.wallet, kept.patient)
+            assert [standing.person(who) is None for who in ("Patient/1", "Patient/2")] == [True, False]
+        assert done.person
+        assert done.wallet is not None
+        assert await hospital.road.standing(first.key) is None  # it was about her too
+        assert await hospital.road.find(first.records[1] or b"") is not None
+        told = b"".join(path.read_bytes() for path in hospital.folder.glob("*.sqlite*"))
+        assert not [one for one in (kept.patient, first.records[0], first.records[2]) if (one or b"") in told]
+        assert (await hospital.bring(Change("Observation/7", None))).records == (None,)
+        with pytest.raises(Refused, match=r"erasure\.erased"):
+            await hospital.road.take(delivery(ADA))
+        await hospital.care.admit_petra()  # somebody recorded her again
+        numbers = says_who(json.loads(patient())).all
+        again = KnownPerson(hospital.care.petra.identity, numbers[0].key, numbers)
+        IntakeJournal(hospital.folder / JOURNAL_FILE).note_known(again)
+        taken = await hospital.road.take(delivery(ADA))
+        kept = await hospital.road.find(taken.records[0] or b"")
+        assert kept is not None
+        assert kept.patient == hospital.care.petra.identity
+
+
+async def test_a_patient_may_be_named_by_the_account(opened: Opened) -> None:
+    async with opened() as hospital:
+        await hospital.care.admit_petra()
+        who = hospital.care.petra.identity
+        taken = await hospital.bring(Change("", pulse(61, whose=f"Patient/{who.hex()}")), source="mllp")
+        assert [one.record for one in await hospital.lines(taken.records[0])] == list(taken.records)
+
+
+async def test_two_patients_with_one_record_number_are_told_apart_though_they_come_together(
+    opened: Opened,
+) -> None:
+    async with opened(records=False) as hospital:
+        one = patient(birthDate="1985-12-10")
+        other = patient(name=[{"family": "Hopper", "given": ["Grace"]}], birthDate="1996-12-09", id="2")
+        both = (delivery(Change("Patient/1", one)), delivery(Change("Patient/2", other)))
+        ended = await asyncio.gather(*map(hospital.road.take, both), return_exceptions=True)
+        assert [each.code for each in ended if isinstance(each, Refused)] == ["bundle.person_differs"]
+
+
+async def test_a_patient_is_known_by_the_account_at_once(opened: Opened) -> None:
+    async with opened(records=False) as hospital:
+        kept = await hospital.road.find((await hospital.road.take(delivery(ADA))).records[0] or b"")
+        assert kept is not None
+        said = Change("", pulse(61, whose=f"Patient/{kept.patient.hex()}"))
+        assert (await hospital.road.take(delivery(said, source="FHIR"))).records != (None,)
+    async with opened() as hospital:
+        await hospital.bring(said, source="FHIR")
+        assert len(await hospital.lines(kept.record)) == 2
+
+
+async def test_a_fault_is_named_with_its_place(opened: Opened) -> None:
+    async with opened(records=False) as hospital:
+        with pytest.raises(Refused, match=r"entry\[1\] .*Observation\.status"):
+            await hospital.road.take(delivery(ADA, Change("Observation/7", pulse(61, status="odd"))))
+        assert await hospital.road.standing(delivery(ADA).key) is None
+
+
+async def test_a_full_inbox_refuses_and_keeps_nothing(opened: Opened) -> None:
+    async with opened(records=False, waiting_bytes=1024 * 1024) as hospital:
+        note = pulse(61, note=[{"text": "x" * 1024 * 1024}])
+        with pytest.raises(Refused, match=r"receiving\.full"):
+            await hospital.road.take(delivery(ADA, Change("Observation/7", note)))
+        await hospital.road.take(delivery(ADA))
+
+
+async def test_a_disk_that_is_full_for_a_while_ends_nothing(
+    opened: Opened, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    left = [Refused("receiving.full", "no room"), Refused("receiving.full", "no room")]
+    waiting = Inbox.waiting
+
+    def full(self: Inbox, *given: Any) -> list[bytes]:
+        if left:
+            raise left.pop()
+        return waiting(self, *given)
+
+    monkeypatch.setattr(Inbox, "waiting", full)
+    async with opened() as hospital:
+        await hospital.bring(ADA)
+    assert not left
+
+
+def test_what_was_refused_leaves_its_name_to_what_stands(tmp_path: Path) -> None:
+    who, mark, ids = b"W" * 16, b"M" * 16, [bytes([number]) * 16 for number in (1, 2, 3)]
+    with closing(Inbox(tmp_path / INBOX_FILE, 1024)) as inbox:
+        for record in ids:
+            share, named = (who, b"sealed"), Named(mark, who, record)
+            inbox.keep([Row(record * 2, [record], [share], [Known(who, b"sealed")], [named])])
+        first, *others = [number for number, _, _ in inbox.shares(who)]
+        again = b"S" * 16
+        inbox.arrived(who, [first], height=1, code="", same={ids[0]: again})
+        for number in others:
+            inbox.arrived(who, [number], height=0, code="records.not_yours", same={})
+        assert inbox.called([mark])[mark][1] == again

@@ -1,0 +1,233 @@
+"""Wherever the process ends while it records: each version is there once, and what is deleted goes."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from contextlib import closing
+
+import pytest
+
+from consilium.contracts.kernel.classes import HIV
+from consilium.ingest import intake
+from consilium.ingest.matching.earlier_records import EarlierClasses
+from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
+from consilium.ingest.queue import pipeline
+from consilium.ingest.queue.api import Change, Delivery, Standing
+from consilium.ingest.queue.inbox import Inbox, Run
+from consilium.ingest.queue.pipeline import recording_beside
+from consilium.ingest.validation.conditions import Condition
+from consilium.ledger.errors import Refused
+from tests.unit.ingest.queue.test_pipeline import ADA, SOURCE, Ended, opened as opened, pulse
+
+_keys = itertools.count()
+
+
+def result(name, beats, day=1):
+    return Change(
+        f"Observation/{name}", pulse(beats, name, meta={"lastUpdated": f"2026-01-0{day}T00:00:00Z"})
+    )
+
+
+def gone(name):
+    return Change(f"Observation/{name}", None)
+
+
+async def take(hospital, *changes):
+    """Under a key of its own, as when a sender groups its changes otherwise after a crash."""
+    return await hospital.road.take(Delivery(next(_keys).to_bytes(32, "big"), SOURCE, changes))
+
+
+async def cut_off(opened, monkeypatch, where=None):
+    """Record until the process ends: before the first transaction leaves, once it has, or when all is recorded."""
+
+    def end(*_, **__):
+        raise Ended
+
+    with monkeypatch.context() as patch:
+        async with opened(records=False) as hospital:
+            if where == "arrived":
+                patch.setattr(Inbox, "arrived", end)
+            elif where:
+                hospital.care.rpc.fail[where] = [Ended()]
+            async with recording_beside(hospital.road) as recording, asyncio.timeout(60):
+                with pytest.RaisesGroup(Ended):
+                    await recording
+            await hospital.care.tick()
+
+
+async def chart(hospital, last, first):
+    """How many records there are once `last` is recorded, and how many of them nothing has replaced."""
+    assert (await hospital.settled(last)).standing is Standing.ANCHORED
+    await hospital.care.tick()
+    lines = await hospital.lines(first.records[0])
+    return len(lines), sum(one.later is None for one in lines)
+
+
+@pytest.fixture(autouse=True)
+def no_block_comes_by_itself(monkeypatch):
+    monkeypatch.setattr(intake, "SETTLE_S", 0.1)
+
+
+CUTS = [
+    (),
+    ("put_envelopes",),
+    ("wait",),
+    ("arrived",),
+    ("put_envelopes", "wait"),
+    ("put_envelopes", "arrived"),
+]
+
+
+@pytest.mark.parametrize("cuts", CUTS, ids="+".join)
+@pytest.mark.parametrize("is_at_once", [True, False], ids=["deleted at once", "deleted later"])
+async def test_what_is_deleted_goes(opened, monkeypatch, cuts, is_at_once):
+    async with opened() as hospital:
+        first = await hospital.bring(ADA, result("known", 61))
+    async with opened(records=False) as hospital:
+        last = came = await take(hospital, result("known", 61), result("new", 62))
+        if is_at_once:
+            last = await take(hospital, gone("known"), gone("new"))
+    for where in cuts:
+        await cut_off(opened, monkeypatch, where)
+    async with opened() as hospital:
+        if not is_at_once:
+            await chart(hospital, last, first)
+            last = await take(hospital, gone("known"), gone("new"))
+        # The patient, two results, and a last version in the place of each.
+        assert await chart(hospital, last, first) == (5, 3)
+        replaced = {one.record for one in await hospital.lines(first.records[0]) if one.later}
+        assert {(await hospital.road.find(one)).record for one in came.records} == replaced
+
+
+@pytest.mark.parametrize("change", [result("7", 62, day=2), gone("7")], ids=["corrected", "deleted"])
+async def test_a_version_that_was_recorded_takes_the_old_ones_place_though_nothing_follows(
+    opened, monkeypatch, change
+):
+    async with opened() as hospital:
+        first = await hospital.bring(ADA, result("7", 61))
+    async with opened(records=False) as hospital:
+        last = await take(hospital, change)
+    await cut_off(opened, monkeypatch, "wait")
+    async with opened() as hospital:
+        assert await chart(hospital, last, first) == (3, 2)
+
+
+async def test_what_is_deleted_goes_though_an_older_version_came_last(opened):
+    async with opened() as hospital:
+        first = await hospital.bring(ADA, result("7", 62, day=2))
+        await hospital.bring(result("7", 61, day=1))
+        assert await chart(hospital, await take(hospital, gone("7")), first) == (3, 2)
+
+
+@pytest.mark.parametrize(
+    ("before", "known", "then", "expected"),
+    [
+        ([], result("7", 61), gone("7"), (3, 2)),
+        ([gone("7")], gone("7"), result("7", 70, day=3), (4, 2)),
+    ],
+    ids=["known, then deleted", "deleted twice, then made anew"],
+)
+async def test_what_was_known_does_not_undo_what_followed_it(
+    opened, monkeypatch, before, known, then, expected
+):
+    async with opened() as hospital:
+        first = await hospital.bring(ADA, result("7", 61))
+        for change in before:
+            await hospital.bring(change)
+    async with opened(records=False) as hospital:
+        await take(hospital, known)
+        last = await take(hospital, then)
+    await cut_off(opened, monkeypatch, "arrived")
+    async with opened() as hospital:
+        assert await chart(hospital, last, first) == expected
+
+
+@pytest.mark.parametrize("leaves", [None, 1, 2, 3])
+async def test_a_refused_share_neither_doubles_nor_loses_the_others(opened, monkeypatch, leaves):
+    """The process ends after so many shares were told with whom they leave."""
+    async with opened() as hospital:
+        first = await hospital.bring(ADA)
+    async with opened(records=False) as hospital:
+        await take(hospital, result("7", 61))
+        await take(hospital, gone("7"))
+        outdated = Condition(is_update=True, version="9")
+        refused = await take(hospital, Change("Observation/8", pulse(1, "8"), condition=outdated))
+        await take(hospital, result("9", 63))
+        last = await take(hospital, result("10", 64))
+    if leaves:
+        leave, calls = Inbox.leave, itertools.count()
+
+        def ending(*arguments):
+            if next(calls) == leaves:
+                raise Ended
+            leave(*arguments)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(Inbox, "leave", ending)
+            await cut_off(opened, monkeypatch)
+    async with opened() as hospital:
+        assert await chart(hospital, last, first) == (5, 4)
+        assert (await hospital.settled(refused)).standing is Standing.REFUSED
+
+
+async def test_nothing_is_recorded_before_what_another_process_recorded_is_certified(opened, monkeypatch):
+    async with opened() as hospital:
+        first = await hospital.bring(ADA, result("7", 61))
+        rpc = hospital.care.rpc
+    (*_, anchored), block, wait = await hospital.care.north.rpc.events(), rpc.block, rpc.wait
+    asked, certified = asyncio.Event(), asyncio.Event()
+
+    async def late(transaction, *arguments, **options):
+        if transaction == anchored.event.transaction and options["certified"]:
+            asked.set()
+            await certified.wait()
+        return await wait(transaction, *arguments, **options)
+
+    monkeypatch.setattr(rpc, "block", lambda height: block(anchored.cursor.height))
+    monkeypatch.setattr(rpc, "wait", late)
+    async with opened() as hospital, asyncio.timeout(60):
+        last = await take(hospital, gone("7"))
+        await asked.wait()
+        assert (await hospital.road.standing(last.key)).standing is Standing.PENDING
+        certified.set()
+        assert await chart(hospital, last, first) == (3, 2)
+
+
+async def test_the_classes_of_a_run_that_was_cut_off_are_known_to_later_ones(opened, monkeypatch, tmp_path):
+    label = {"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}
+    async with opened() as hospital:
+        first = await hospital.bring(ADA)
+    async with opened(records=False) as hospital:
+        last = await take(hospital, Change("Observation/7", pulse(61, meta={"security": [label]})))
+    await cut_off(opened, monkeypatch, "wait")
+    async with opened() as hospital:
+        assert await chart(hospital, last, first) == (2, 2)
+        patient = (await hospital.road.find(first.records[0])).patient
+        earlier = EarlierClasses(IntakeJournal(tmp_path / JOURNAL_FILE), hospital.care.north.wallet)
+        assert earlier.known(patient, ["Observation/7"]) == {"Observation/7": (HIV,)}
+
+
+def test_no_run_is_noted_for_somebody_of_whom_nothing_waits(tmp_path):
+    """They were erased while it was prepared."""
+    with closing(Inbox(tmp_path / "inbox", 1_000)) as inbox:
+        inbox.note_run(bytes(16), bytes(32), Run({bytes(16): bytes([1]) * 16}, is_done=True))
+        assert inbox.noted_run(bytes(32)) == Run({}, is_done=False)
+
+
+@pytest.mark.parametrize("step", ["note_run", "arrived"])
+async def test_a_disk_that_is_full_for_a_moment_refuses_nothing_that_was_accepted(opened, monkeypatch, step):
+    faults, real = [Refused("receiving.full", "no room")], getattr(Inbox, step)
+
+    def full(*arguments, **options):
+        if faults:
+            raise faults.pop()
+        real(*arguments, **options)
+
+    monkeypatch.setattr(pipeline, "TRY_AGAIN_MS", 1)
+    async with opened() as hospital:
+        first = await hospital.bring(ADA, result("7", 61))
+        monkeypatch.setattr(Inbox, step, full)
+        last = await take(hospital, result("7", 61), result("8", 62))
+        assert await chart(hospital, last, first) == (3, 3)
+    assert not faults

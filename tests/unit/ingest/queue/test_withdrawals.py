@@ -1,0 +1,24 @@
+"""A last version says that a record does not count, and nothing else."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from consilium.ingest.queue.withdrawals import withdrawn
+
+
+@pytest.mark.parametrize(
+    "kind", ["AllergyIntolerance", "Condition", "DocumentReference", "MedicationRequest", "Observation"]
+)
+def test_what_is_clinical_can_be_withdrawn(kind: str) -> None:
+    raw = withdrawn(kind, bytes(16), ["PSY"])
+    assert raw is not None
+    said = json.loads(raw)
+    assert "entered-in-error" in json.dumps(said.get("status", said.get("verificationStatus")))
+    assert said["meta"]["security"][0]["code"] == "PSY"
+
+
+def test_a_patient_has_no_word_for_it() -> None:
+    assert withdrawn("Patient", bytes(16), []) is None

@@ -1,0 +1,314 @@
+"""HL7 v2 messages become charts, with each message whole beside what was made of it."""
+
+from __future__ import annotations
+
+import base64
+import json
+from contextlib import closing
+
+import pytest
+from hypothesis import given, strategies as st
+
+from consilium.ingest.payloads import prepare
+from consilium.ingest.readers.content import in_memory
+from consilium.ingest.readers.hl7v2.framing import messages
+from consilium.ingest.readers.hl7v2.reader import Hl7v2
+from consilium.ingest.readers.input_files import Reader, read_chart
+from consilium.ingest.readers.reader import Resource
+from consilium.ingest.validation.problems import Problem
+from consilium.ledger.errors import Refused
+from tests.unit.ingest.readers.hl7v2.messages import (
+    PERSON,
+    admission,
+    header,
+    letter,
+    message,
+    result,
+    segment,
+)
+
+
+class Read:
+    def __init__(self, raw: bytes) -> None:
+        with closing(in_memory(raw)) as content:
+            assert Hl7v2().is_form_of(content)
+            (document,) = Hl7v2().read(content)
+            items = list(document.items)
+        self.values = [json.loads(one.raw) for one in items if isinstance(one, Resource)]
+        self.faults = [str(one) for one in items if isinstance(one, Problem)]
+        self.remarks = [str(one) for one in document.remarks]
+        self.claims = document.claims
+
+    def all(self, kind: str) -> list[dict]:
+        return [one for one in self.values if one["resourceType"] == kind]
+
+    def one(self, kind: str) -> dict:
+        (found,) = self.all(kind)
+        return found
+
+    @property
+    def originals(self) -> list[bytes]:
+        attached = [one["content"][0]["attachment"] for one in self.all("DocumentReference")]
+        return [
+            base64.b64decode(one["data"])
+            for one in attached
+            if one["contentType"].startswith("x-application")
+        ]
+
+
+def read(text: str | bytes) -> Read:
+    return Read(text.encode() if isinstance(text, str) else text)
+
+
+def test_a_result():
+    text = result()
+    found = read(text)
+    assert not found.faults + found.remarks
+    patient, observation, report = (
+        found.one(kind) for kind in ("Patient", "Observation", "DiagnosticReport")
+    )
+    assert patient["name"] == [{"use": "official", "family": "Müller", "given": ["Jürgen"]}]
+    assert patient["identifier"][0]["system"] == "urn:oid:1.2.276.0.99999.1"
+    assert (patient["birthDate"], patient["gender"]) == ("1958-03-03", "male")
+    assert observation["valueQuantity"]["value"] == 13.2
+    assert observation["effectiveDateTime"] == "2024-05-02T07:00:00+02:00"
+    assert observation["note"] == [{"text": "slightly & surely"}]
+    assert observation["status"] == report["status"] == "final"
+    assert len(report["result"]) == 1
+    assert found.originals == [text.encode()]
+
+
+def test_the_digits_of_a_result_stay():
+    assert b'"value":13.20' in next(
+        entry.raw for entry in read_chart(result().encode()).entries if b"718-7" in entry.raw
+    )
+
+
+def test_a_stay_is_one_however_often_it_is_told():
+    """And who the patient is, the last ADT message says, not the laboratory."""
+    moved = {**PERSON, 5: "Müller-Maier^Jürgen"}
+    found = read(
+        admission("A01") + admission("A08") + admission("A03", ended="20240503", person=moved) + result()
+    )
+    assert len(found.originals) == 4
+    assert found.one("Encounter")["status"] == "finished"
+    assert found.one("AllergyIntolerance")["reaction"][0]["severity"] == "severe"
+    assert found.one("Condition")["verificationStatus"]["coding"][0]["code"] == "provisional"
+    assert found.one("Patient")["name"][0]["family"] == "Müller-Maier"
+
+
+def test_what_a_later_message_leaves_out_still_stands():
+    discharge = message("ADT^A03", segment("PV1", {2: "I", 19: "V-1", 45: "20240503"}))
+    merge = message(
+        "ADT^A40", segment("MRG", {1: "4699^^^KH^MR"}), segment("PV1", {2: "N"}), person={3: PERSON[3]}
+    )
+    found = read(admission("A01") + discharge + merge)
+    assert found.one("Encounter")["status"] == "finished"
+    assert found.one("AllergyIntolerance")
+    assert found.one("Condition")
+    assert found.one("Patient")["birthDate"] == "1958-03-03"
+
+
+def test_a_letter_and_a_file():
+    text = segment("OBX", {1: "1", 2: "TX", 5: "Dear colleague,~all is well."})
+    pdf = segment(
+        "OBX", {1: "2", 2: "ED", 5: f"KH^application^pdf^Base64^{base64.b64encode(b'%PDF-1').decode()}"}
+    )
+    found = read(letter(text, pdf, secrecy="V"))
+    document = found.all("DocumentReference")[0]
+    attached = [one["attachment"] for one in document["content"]]
+    assert [one["contentType"] for one in attached] == ["text/plain; charset=UTF-8", "application/pdf"]
+    assert base64.b64decode(attached[0]["data"]) == b"Dear colleague,\nall is well."
+    assert document["meta"]["security"][0]["code"] == "V"
+
+
+def test_a_vaccination():
+    given_ = segment("RXA", {1: "0", 3: "20211015", 5: "140^Influenza^CVX", 15: "L-7", 20: "CP"})
+    refused = segment("RXA", {1: "0", 3: "20211015", 5: "140^Influenza^CVX", 20: "RE"})
+    statuses = [one["status"] for one in read(message("VXU^V04", given_, refused)).all("Immunization")]
+    assert statuses == ["completed", "not-done"]
+
+
+def test_several_patients(tmp_path):
+    other = {**PERSON, 3: "4712^^^KH&1.2.276.0.99999.1&ISO^MR"}
+    path = tmp_path / "day.hl7"
+    path.write_bytes((result() + result(person=other) + result()).encode())
+    reader = Reader()
+    delivery = reader.read([path])
+    assert sorted(len(part.places) for part in delivery.parts) == [4, 7]
+    reader.close()
+
+
+def test_a_number_that_two_persons_have_is_nobodys():
+    """A laboratory that serves two hospitals, and does not say whose numbers these are."""
+    one, other = {3: "12", 5: "Muster^Max", 7: "19800101"}, {3: "12", 5: "Beispiel^Eva", 7: "19551224"}
+    found = read(result(person=one) + result(person=other) + result())
+    assert len(found.faults) == 2
+    assert "its record number has patients of different names" in found.faults[0]
+    assert len(found.originals) == 1
+
+
+def test_a_bare_number_is_the_senders():
+    (number,) = read(result(person={3: "12", 5: "Muster^Max"})).one("Patient")["identifier"]
+    assert (number["system"], number["type"]["coding"][0]["code"]) == ("urn:hl7v2:KH", "MR")
+
+
+@pytest.mark.parametrize(("event", "says"), [("A40", "one"), ("A47", "one"), ("A43", "moved")])
+def test_a_merge_is_a_claim_and_moves_nothing(event, says):
+    former = segment("MRG", {1: "4699^^^KH&1.2.276.0.99999.1&ISO^MR"})
+    found = read(
+        result(person={**PERSON, 3: "4699^^^KH&1.2.276.0.99999.1&ISO^MR"}) + message(f"ADT^{event}", former)
+    )
+    ((said, mine, theirs),) = [(one.says, one.patient, one.other) for one in found.claims]
+    assert (said, mine[0]["value"], theirs[0]["value"]) == (says, "4711", "4699")
+    assert len(found.all("Patient")) == 2
+    assert len({one["subject"]["reference"] for one in found.all("DocumentReference")}) == 2
+
+
+@pytest.mark.parametrize(("event", "says"), [("A24", "one"), ("A37", "two")])
+def test_linking_and_parting(event, says):
+    found = read(
+        message(f"ADT^{event}", segment("PID", {3: "4699^^^KH&1.2.276.0.99999.1&ISO^MR"})) + result()
+    )
+    assert [one.says for one in found.claims] == [says]
+    assert len(found.originals) == 1
+    assert not found.faults
+
+
+def test_classes():
+    """The message is restricted; an HIV test is not general, a pulse is."""
+    test = segment("OBX", {1: "1", 2: "CE", 3: "75622-1^HIV 1 and 2 tests^LN", 5: "NEG^negative^L", 11: "F"})
+    pulse = segment("OBX", {1: "2", 2: "NM", 3: "8867-4^Heart rate^LN", 5: "72", 11: "F"})
+    chart = read_chart(message("ORU^R01", test, pulse).encode())
+    classes = [payload.classes == (0,) for payload in prepare(chart).payloads]
+    assert classes == [True, False, True, False]
+
+
+@pytest.mark.parametrize("end", ["\r", "\n", "\r\n"])
+def test_ends_of_lines(end):
+    text = (result() + admission("A01")).replace("\r", end)
+    found = read(text)
+    assert not found.faults + found.remarks
+    assert b"".join(found.originals) == text.encode()
+    assert len(found.all("Observation")) == 1
+
+
+def test_an_editor_takes_the_last_end_away_and_mixes_the_others():
+    text = admission("A01") + result()
+    for saved in (text[:-1], text.replace("\r", "\n", 7)):
+        found = read(saved)
+        assert [one["resourceType"] for one in found.values] == [
+            one["resourceType"] for one in read(text).values
+        ]
+        assert not found.faults
+
+
+def test_frames_and_batches():
+    frames = "".join(f"\x0b{one}\x1c\r" for one in (result(), letter()))
+    batch = f"FHS|^~\\&\rBHS|^~\\&\r{result()}{letter()}BTS|2\rBHS|^~\\&\r{result()}BTS|1\rFTS|2\r"
+    for text in (frames, batch):
+        found = read(text)
+        assert not found.faults + found.remarks
+        assert b"".join(found.originals) == text.encode()
+
+
+@pytest.mark.parametrize(
+    ("encoding", "named"),
+    [
+        ("iso8859-1", "8859/1"),
+        ("iso8859-15", "8859/15"),
+        ("utf-8", ""),
+        ("gb18030", "GB 18030-2000"),
+        ("utf-16", "8859/1"),
+    ],
+)
+def test_character_sets(encoding, named):
+    raw = result(charset=named).encode(encoding)
+    found = read(raw)
+    assert found.one("Patient")["name"][0]["family"] == "Müller"
+    assert found.originals == [raw]
+    assert not found.remarks
+
+
+def test_a_character_set_that_nobody_names():
+    found = read(result(charset="").encode("cp1252"))
+    assert found.one("Patient")["name"][0]["family"] == "Müller"
+    assert "read as Windows-1252" in found.remarks[0]
+
+
+def test_own_delimiters():
+    table = str.maketrans("|^~&", "#@!%")
+    found = read(result().translate(table))
+    assert found.one("Patient")["name"][0]["given"] == ["Jürgen"]
+    assert found.one("Observation")["note"] == [{"text": "slightly % surely"}]
+
+
+@pytest.mark.parametrize(
+    ("raw", "told"),
+    [
+        ((result() + admission("A01") + result())[:-60].encode(), "the message has no end: it is cut off"),
+        (f"\x0b{result()}\x1c\r\x0b{result()}"[:-9].encode(), "the message has no end: it is cut off"),
+        (f"BHS|^~\\&\r{result()}".encode(), "BHS has no trailer: the file is cut off"),
+        (f"BHS|^~\\&\r{result()}BTS|2\r".encode(), "says that it has 2 messages, and 1 are there"),
+        (b"MSH|^~\\&|LAB|K\r", "MSH-9 does not say what the message is"),
+        (result().encode("latin-1"), "MSH-18 says 'UNICODE UTF-8', and the text is not that"),
+        (result(charset="EBCDIC").encode(), "MSH-18 names a character set that is not known: 'EBCDIC'"),
+        (f"{header('ORU^R01')}\r".encode(), "ORU^R01 has 0 patients (PID)"),
+        (message("ORU^R01", segment("PID", PERSON)).encode(), "ORU^R01 has 2 patients (PID)"),
+    ],
+)
+def test_what_is_damaged_is_left_out_by_name(raw, told):
+    (fault,) = read(raw).faults
+    assert told in fault
+
+
+def test_a_short_result_whose_last_line_end_an_editor_took_is_whole():
+    person = segment("PID", PERSON)
+    short = f"{header('ORU^R01')}\r{person}\rOBX|1|NM|8867-4^Heart rate^LN||72|/min"
+    found = read(short)
+    assert found.one("Observation")["valueQuantity"]["value"] == 72
+    assert "look whether something is missing" in " ".join(found.remarks)
+    assert "cut off" in read(short.removesuffix("|/min")).faults[0]
+
+
+def test_messages_between_systems_are_skipped():
+    found = read(f"{header('ACK^R01')}\rMSA|AA|1\r{result()}")
+    assert "ACK is about no patient" in found.remarks[0]
+    assert len(found.originals) == 1
+
+
+def test_line_breaks_that_nobody_escaped():
+    text = segment("OBX", {1: "1", 2: "TX", 3: "X^Comment^L", 5: "one\ntwo", 11: "F"})
+    for end in ("\r", "\n"):
+        found = read(message("ORU^R01", text).replace("\r", end))
+        assert found.one("Observation")["valueString"] == "one\ntwo"
+
+
+def test_a_message_is_bounded(monkeypatch):
+    monkeypatch.setattr("consilium.ingest.readers.hl7v2.framing.MESSAGE_BYTES_MAX", 500)
+    with pytest.raises(Refused, match="a message has more than 500 bytes"):
+        read(letter(segment("OBX", {1: "1", 2: "TX", 5: "x" * 600})))
+
+
+@given(
+    st.lists(
+        st.sampled_from(
+            [result(), letter(), "\x0b", "\x1c\r", "\n", "BHS|\r", "BTS|1\r", "OBX|", "MSH", "\r"]
+        )
+    )
+)
+def test_pieces_are_the_file(parts):
+    """However the file is read: a piece at a time, in chunks of any size."""
+    raw = f"{header('ACK')}\r{''.join(parts)}".encode()
+    with closing(in_memory(raw)) as content, pytest.MonkeyPatch.context() as patched:
+        whole = [one.raw for one in messages(content.text())]
+        patched.setattr("consilium.ingest.readers.hl7v2.framing.CHUNK_BYTES", 7)
+        assert [one.raw for one in messages(content.text())] == whole
+    assert b"".join(whole) == raw
+
+
+@given(st.binary(max_size=200))
+def test_any_bytes_have_an_outcome(noise):
+    with closing(in_memory(b"MSH|^~\\&|" + noise)) as content:
+        for document in Hl7v2().read(content):
+            assert all(document.items)

@@ -1,0 +1,80 @@
+"""A bundle into a chart by one call: a new patient is enrolled, and nothing happens for a bundle that is bad."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from consilium import sdk
+from consilium.client.wallet import Wallet
+from consilium.contracts.kernel.classes import NAMES
+from consilium.ledger.errors import Refused
+from consilium.testkit.synthetic.labelled import generate_labelled
+from tests.unit.client.acting import code_of, network
+
+
+async def test_a_new_patient_gets_a_chart_with_every_record() -> None:
+    made = generate_labelled(3)
+    kept: list[Wallet] = []
+    async with network() as care:
+        north = care.north
+        ada = Wallet.create("Ada", "patient")
+        imported = await sdk.fhir.import_bundle(north, ada, made.raw, save=kept.append)
+        assert len(imported.records) >= len(made.expected)
+        assert len(set(imported.compartments)) > 1
+        assert [one.identity for one in kept] == [ada.identity]
+        again = await sdk.fhir.import_bundle(north, ada, made.raw)
+        assert again.bundle != imported.bundle
+        assert len(kept) == 1
+
+
+async def test_the_classes_are_those_of_the_command() -> None:
+    """A later record takes the class of the earlier one that it refers to, and the institution's own codes count."""
+    patient = {"resourceType": "Patient", "id": "1", "identifier": [{"system": "urn:mrn", "value": "7"}]}
+    subject = {"reference": "Patient/1"}
+    condition = {
+        "resourceType": "Condition",
+        "id": "c",
+        "subject": subject,
+        "code": {"coding": [{"system": "urn:own", "code": "X1"}]},
+    }
+    report = {
+        "resourceType": "Observation",
+        "id": "o",
+        "status": "final",
+        "subject": subject,
+        "code": {"text": "Count"},
+        "focus": [{"reference": "Condition/c"}],
+    }
+    own = b'\xef\xbb\xbf{"version": 1, "codes": {"urn:own": {"hiv": ["X1"]}}}'
+    async with network() as care:
+        ada = Wallet.create("Ada", "patient")
+
+        async def classes(*resources: object, **given: object) -> sdk.fhir.Recorded:
+            entries = [{"resource": one} for one in (patient, *resources)]
+            raw = json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
+            return await sdk.fhir.import_bundle(care.north, ada, raw, save=lambda _: None, **given)  # type: ignore[arg-type]
+
+        first = await classes(condition, classification=own)
+        assert [NAMES[one] for one in first.classes[1]] == ["hiv"]
+        assert first.unserved  # nobody else was given: sensitive records do not open yet
+        later = await classes(report, earlier=first.sensitive)
+        assert later.classes[1] == first.classes[1]
+        assert (await classes(report)).classes[1] != first.classes[1]
+        with pytest.raises(Refused, match=r"bundle\."):
+            await classes({**report, "status": 7})
+        part = await classes(condition, {**report, "status": 7}, partial=True)
+        assert len(part.records) == 2
+        assert "status" in part.left_out[0]
+
+
+async def test_what_is_refused_leaves_no_patient_behind() -> None:
+    async with network() as care:
+        north = care.north
+        ada = Wallet.create("Ada", "patient")
+        with pytest.raises(Refused, match=r"bundle\."):
+            await sdk.fhir.import_bundle(north, ada, b'{"resourceType": "Bundle"}', save=lambda _: None)
+        made = generate_labelled(3)
+        assert await code_of(sdk.fhir.import_bundle(north, ada, made.raw)) == "records.unknown_compartment"
+        assert await code_of(north.identity_of(ada.identity)) == "identity.unknown"

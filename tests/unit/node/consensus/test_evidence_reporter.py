@@ -1,0 +1,179 @@
+"""Evidence is queued within bounds, told once, and tried again while that may help."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+
+import pytest
+
+from consilium.consensus.evidence import Evidence
+from consilium.contracts.network import ballot
+from consilium.contracts.registry import operation
+from consilium.ledger import codec
+from consilium.ledger.transaction import Operation
+from consilium.node.consensus.evidence_reporter import (
+    KNOWN_MAX,
+    QUEUED_MAX,
+    TRIES_MAX,
+    EvidenceQueue,
+    EvidenceReporter,
+)
+from consilium.node.mempool.submitter import Submitter
+from tests.unit.node.harness import Harness, HostedNode, contradiction, until
+from tests.unit.node.hosting import running
+
+
+class ScriptedSubmitter:
+    def __init__(self, *answers: str) -> None:
+        self.answers = list(answers)
+        self.submitted: list[Operation] = []
+
+    async def submit(self, operation: Operation) -> str:
+        self.submitted.append(operation)
+        return self.answers.pop(0) if self.answers else "ok"
+
+
+def reporter_of(harness: Harness, submitter: object, index: int = 0) -> tuple[EvidenceReporter, HostedNode]:
+    node = HostedNode(harness, index)
+    made = EvidenceReporter(
+        harness.keys[index].public,
+        node.evidence,
+        submitter,  # type: ignore[arg-type]
+        node.executor,
+        turn_s=0.0,
+        pause_s=0.0,
+    )
+    return made, node
+
+
+async def reported(
+    reporter: EvidenceReporter, *evidence: Evidence, until_submitted: int, submitter: ScriptedSubmitter
+) -> None:
+    task = asyncio.create_task(reporter.run())
+    queue = reporter._queue
+    for one in evidence:
+        queue.add(one)
+    await until(lambda: len(submitter.submitted) >= until_submitted and queue._waiting.empty())
+    for _ in range(20):
+        await asyncio.sleep(0)
+    task.cancel()
+    with suppress(asyncio.CancelledError):
+        await task
+
+
+async def test_it_is_told_once() -> None:
+    harness = Harness(4)
+    submitter = ScriptedSubmitter()
+    reporter, _ = reporter_of(harness, submitter)
+    one, other = contradiction(harness, 3, 5), contradiction(harness, 3, 6)
+    again = contradiction(harness, 3, 5, view=2)
+    await reported(reporter, one, one, again, other, until_submitted=2, submitter=submitter)
+    bodies = [codec.decode(said.body, ballot.ReportEvidence, 1024).evidence for said in submitter.submitted]
+    assert bodies == [one, other]
+
+
+@pytest.mark.parametrize("final", ["ok", "governance.evidence_known", "governance.not_validator"])
+async def test_it_is_tried_again_until_the_answer_is_final(final: str) -> None:
+    harness = Harness(4)
+    submitter = ScriptedSubmitter("mempool.full", "rpc.timeout", "governance.evidence_expired", final)
+    reporter, _ = reporter_of(harness, submitter)
+    await reported(reporter, contradiction(harness, 3, 5), until_submitted=4, submitter=submitter)
+    assert len(submitter.submitted) == 4
+
+
+async def test_it_gives_up_in_the_end() -> None:
+    harness = Harness(4)
+    submitter = ScriptedSubmitter(*["mempool.full"] * 50)
+    reporter, _ = reporter_of(harness, submitter)
+    await reported(reporter, contradiction(harness, 3, 5), until_submitted=TRIES_MAX, submitter=submitter)
+    assert len(submitter.submitted) == TRIES_MAX
+
+
+async def test_what_the_ledger_has_is_not_told() -> None:
+    harness = Harness(4)
+    submitter = ScriptedSubmitter()
+    reporter, node = reporter_of(harness, submitter)
+    evidence = contradiction(harness, 3, 1)
+    said = operation("governance.report_evidence", ballot.ReportEvidence(evidence))
+    assert harness.act(node.executor, harness.wallets[0], said).code == "ok"
+    other = contradiction(harness, 3, 2)
+    await reported(reporter, evidence, other, until_submitted=1, submitter=submitter)
+    assert [codec.decode(one.body, ballot.ReportEvidence, 1024).evidence for one in submitter.submitted] == [
+        other
+    ]
+
+
+async def test_beyond_what_the_ledger_keeps_of_a_validator_nothing_is_told() -> None:
+    """Each report would be refused, and be in a block all the same: from every node, for every height of a liar."""
+    harness = Harness(4)
+    submitter = ScriptedSubmitter()
+    reporter, node = reporter_of(harness, submitter)
+    for height in range(1, ballot.FAULTS_MAX + 1):
+        said = operation(
+            "governance.report_evidence", ballot.ReportEvidence(contradiction(harness, 3, height))
+        )
+        assert harness.act(node.executor, harness.wallets[0], said).code == "ok"
+    other = contradiction(harness, 2, 1)
+    await reported(reporter, contradiction(harness, 3, 17), other, until_submitted=1, submitter=submitter)
+    assert [codec.decode(one.body, ballot.ReportEvidence, 1024).evidence for one in submitter.submitted] == [
+        other
+    ]
+
+
+async def test_nobody_reports_himself() -> None:
+    """Others quote a node's own words to it: a validator that came back from an old copy may meet what it forgot."""
+    harness = Harness(4)
+    submitter = ScriptedSubmitter()
+    reporter, node = reporter_of(harness, submitter, index=3)
+    assert not node.evidence.add(contradiction(harness, 3, 5))
+    other = contradiction(harness, 2, 5)
+    await reported(reporter, other, until_submitted=1, submitter=submitter)
+    assert codec.decode(submitter.submitted[0].body, ballot.ReportEvidence, 1024).evidence == other
+
+
+async def test_what_waits_is_bounded() -> None:
+    harness = Harness(4)
+    queue = EvidenceQueue(bytes(32))
+    taken = [queue.add(contradiction(harness, 3, height)) for height in range(QUEUED_MAX + 5)]
+    assert taken == [True] * QUEUED_MAX + [False] * 5
+    assert queue.seen == QUEUED_MAX + 5
+    for height in range(KNOWN_MAX + 5):
+        while not queue._waiting.empty():
+            queue._waiting.get_nowait()
+        queue.add(contradiction(harness, 2, height))
+    assert len(queue._known) == KNOWN_MAX
+
+
+def test_everybody_has_a_turn_of_his_own() -> None:
+    harness = Harness(4)
+    accused = harness.keys[1].public
+    turns = [reporter_of(harness, ScriptedSubmitter(), index)[0]._turn(accused) for index in (0, 2, 3)]
+    assert turns == [2, 0, 1]
+
+
+async def test_a_node_reports_what_its_replica_saw() -> None:
+    """From the driver's report to the state, by way of the submitter and the pool."""
+    harness = Harness(1)
+    node = HostedNode(harness)
+    submitter = Submitter(
+        harness.wallets[0],
+        harness.chain_id,
+        node.submissions,
+        lambda: node.executor.store.tip.time_ms,
+        node.clock.now_ms,
+    )
+    queue = EvidenceQueue(bytes(32))
+    reporter = EvidenceReporter(bytes(32), queue, submitter, node.executor, turn_s=0.0, pause_s=0.01)
+    async with running(node):
+        telling = asyncio.create_task(reporter.run())
+        evidence = contradiction(harness, 0, 1)
+        queue.add(evidence)
+        place = (evidence.validator, (1).to_bytes(8, "big"), b"\x01")
+        await until(lambda: ballot.PROVED_FAULTS.get(node.executor.store.state, *place) is not None)
+        assert await submitter.submit(
+            operation("governance.report_evidence", ballot.ReportEvidence(evidence))
+        ) == ("governance.evidence_known")
+        telling.cancel()
+        with suppress(asyncio.CancelledError):
+            await telling

@@ -1,0 +1,308 @@
+"""Asking a quorum for the newest block and the time: nodes on one table, whose clocks and blocks a test moves."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager, suppress
+
+import pytest
+
+from consilium.consensus.freshness import NEWEST_BYTES_MAX, NewestRequest, is_signed, sign_newest
+from consilium.consensus.io import Advanced
+from consilium.consensus.restart import Status, StatusRequest
+from consilium.ledger import codec
+from consilium.ledger.errors import PeerFault, Refused
+from consilium.node.consensus import freshness as freshnesses
+from consilium.node.consensus.freshness import ASKABLE, KINDS, Freshness
+from consilium.node.peers.messages import LIMITS, Kind
+from consilium.p2p.frame import Lane
+from tests.unit.node.harness import START_MS, Harness, HostedNode, until
+
+HOUR_MS = 3_600_000
+
+
+class Table:
+    """`n` validators and `observers` that sit beside them; `links` (None: all) are pairs that hear each other.
+
+    `dead` ones neither ask nor answer. Those in `old` are of the first release: they answer what a restart asks, and
+    take a question that they do not know for a fault.
+    """
+
+    def __init__(self, n: int = 4, observers: int = 0) -> None:
+        self.harness = Harness(n)
+        self.nodes = [HostedNode(self.harness, index) for index in range(n)]
+        self.nodes += [HostedNode(self.harness, None) for _ in range(observers)]
+        self.dead: set[int] = set()
+        self.old: set[int] = set()
+        self.links: set[frozenset[int]] | None = None
+        self.clocks_ms = [START_MS] * len(self.nodes)
+        self.questions = 0
+        self.faults: list[PeerFault] = []
+        self._handling: set[asyncio.Task[None]] = set()
+        self.grow(3)
+        self.asking = [
+            Freshness(
+                key=node.key,
+                validates=index < n,
+                executor=node.executor,
+                replica=node.replica,
+                outlet=Seat(self, index),
+                about=lambda peer: "" if self.at(peer) in self.old else f"shared=2 {ASKABLE}",
+                remembers=lambda: True,
+                clock_ms=lambda index=index: self.clocks_ms[index],  # type: ignore[misc]
+            )
+            for index, node in enumerate(self.nodes)
+        ]
+
+    def grow(self, blocks: int, indexes: Iterable[int] | None = None) -> None:
+        for index in range(len(self.nodes)) if indexes is None else indexes:
+            node = self.nodes[index]
+            for _ in range(blocks):
+                self.harness.commit(node.executor)
+            node.replica.step(Advanced(node.executor.context, False), node.clock())
+
+    def at(self, key: bytes) -> int:
+        return next(index for index, node in enumerate(self.nodes) if node.key.public == key)
+
+    def hears(self, one: int, other: int) -> bool:
+        return one != other and (self.links is None or frozenset((one, other)) in self.links)
+
+    def hand_over(self, source: int, peer: bytes, kind: int, body: bytes) -> bool:
+        assert len(body) <= LIMITS[kind]
+        target = self.at(peer)
+        if not self.hears(source, target) or {source, target} & self.dead:
+            return False
+        self.questions += kind == Kind.NEWEST_REQUEST
+        self._handling.add(asyncio.get_running_loop().create_task(self._handle(source, target, kind, body)))
+        return True
+
+    async def _handle(self, source: int, target: int, kind: int, body: bytes) -> None:
+        asker, asked = self.nodes[source].key.public, self.asking[target]
+        if kind in KINDS:
+            assert target not in self.old, "a node of the first release takes this for a fault"
+            try:
+                await asked.handle(asker, kind, body)
+            except PeerFault as fault:
+                self.faults.append(fault)
+        elif kind == Kind.STATUS_REQUEST:
+            store = self.nodes[target].executor.store
+            nonce = codec.decode(body, StatusRequest, LIMITS[kind]).nonce
+            height = store.tip.height
+            status = Status(nonce, store.header(height), store.certificate(height), True, [])
+            self.hand_over(target, asker, Kind.STATUS, codec.encode(status))
+        else:
+            assert asked.take_status(asker, body)
+
+    async def settle(self) -> None:
+        while self._handling:
+            done, self._handling = self._handling, set()
+            await asyncio.gather(*done)
+
+
+class Seat:
+    """The mesh of one node."""
+
+    def __init__(self, table: Table, index: int) -> None:
+        self.table, self.index = table, index
+
+    def send(self, peer_key: bytes, kind: int, body: bytes, lane: Lane) -> bool:
+        return self.table.hand_over(self.index, peer_key, kind, body)
+
+    def broadcast(self, kind: int, body: bytes, lane: Lane) -> int:
+        raise AssertionError("each is asked by itself")
+
+    def connected(self) -> frozenset[bytes]:
+        return frozenset(
+            node.key.public
+            for index, node in enumerate(self.table.nodes)
+            if self.table.hears(self.index, index)
+        )
+
+
+@asynccontextmanager
+async def running(table: Table, *indexes: int) -> AsyncIterator[None]:
+    tasks = [asyncio.create_task(table.asking[index].run()) for index in indexes]
+    try:
+        yield
+    finally:
+        for task in tasks:
+            task.cancel()
+            with suppress(asyncio.CancelledError):
+                await task
+        await table.settle()
+
+
+@pytest.fixture(autouse=True)
+def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(freshnesses, "TIMEOUT_S", 0.15)
+    monkeypatch.setattr(freshnesses, "ASK_AGAIN_S", 0.02)
+    monkeypatch.setattr(freshnesses, "LATE_S", 0.02)
+    monkeypatch.setattr(freshnesses, "LOOK_S", 0.02)
+
+
+async def refusal(asked: Freshness) -> str:
+    with pytest.raises(Refused) as refused:
+        await asked.confirm()
+    assert refused.value.code == "custodian.stale"
+    return refused.value.detail
+
+
+async def test_who_has_all_blocks_is_told_so_with_one_validator_away() -> None:
+    table = Table()
+    table.dead = {3}
+    await table.asking[0].confirm()
+    table.asking[0].require(3)
+
+
+async def test_who_lacks_a_block_is_stale_until_it_has_it() -> None:
+    table = Table()
+    table.grow(1, (1, 2, 3))
+    assert "up to 3, and a quorum of validators 4" in await refusal(table.asking[0])
+    asked = asyncio.create_task(table.asking[0].confirm())
+    await until(lambda: table.asking[0]._open)
+    table.grow(1, (0,))
+    table.asking[0].committed()
+    await asked
+
+
+async def test_a_block_that_a_quorum_sealed_counts_before_most_have_committed_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The patient may have been told by the one node that has it."""
+    table = Table()
+    sealed = {table.nodes[index].replica: 4 for index in (1, 2, 3)}
+    own = type(table.nodes[0].replica).sealed_height.fget  # type: ignore[attr-defined]
+    monkeypatch.setattr(
+        type(table.nodes[0].replica),
+        "sealed_height",
+        property(lambda replica: sealed.get(replica) or own(replica)),
+    )
+    assert "a quorum of validators 4" in await refusal(table.asking[0])
+
+
+async def test_who_is_cut_off_is_stale_at_once_and_old_blocks_do_not_help() -> None:
+    table = Table()
+    await table.asking[0].confirm()
+    table.dead = {2, 3}
+    assert "2 of 4 validators answered, and 3 must" in await refusal(table.asking[0])
+    table.grow(2, (0,))
+    assert "2 of 4 validators answered" in await refusal(table.asking[0])
+
+
+async def test_one_liar_neither_opens_nor_closes() -> None:
+    table = Table()
+    table.grow(5, (3,))  # nobody else has heard of these
+    await table.asking[0].confirm()
+    table = Table()
+    table.grow(1, (1, 2))  # 0 lacks a block, and 3 says that there is none
+    await refusal(table.asking[0])
+
+
+async def test_a_thousand_releases_share_a_question() -> None:
+    table = Table()
+    await asyncio.gather(*(table.asking[0].confirm() for _ in range(1_000)))
+    assert table.questions == 3
+
+
+async def test_a_confirmation_of_an_earlier_question_is_not_enough() -> None:
+    """What was decided between the question and the call would be missing."""
+    table = Table()
+    first = asyncio.create_task(table.asking[0].confirm())
+    await until(lambda: table.asking[0]._open)
+    table.grow(1, (1, 2, 3))
+    second = asyncio.create_task(table.asking[0].confirm())
+    await until(lambda: len(table.asking[0]._open) == 2 or second.done())
+    with suppress(Refused):
+        await first
+    with pytest.raises(Refused):
+        await second
+
+
+async def test_validators_of_the_first_release_are_asked_what_they_know() -> None:
+    for old in ({1}, {1, 2}, {1, 2, 3}):
+        table = Table()
+        table.old = old
+        await table.asking[0].confirm()
+        table.grow(1, (1, 2, 3))
+        assert "a quorum of validators 4" in await refusal(table.asking[0])
+
+
+async def test_an_observer_that_reaches_one_node_hears_a_quorum_through_it() -> None:
+    table = Table(observers=1)
+    table.links = {frozenset((one, other)) for one in range(4) for other in range(4) if one != other}
+    table.links.add(frozenset((0, 4)))
+    await table.asking[4].confirm()
+    table.grow(1, (0, 1, 2, 3))
+    assert "a quorum of validators 4" in await refusal(table.asking[4])
+
+
+async def test_a_clock_that_jumps_is_corrected_and_forgotten() -> None:
+    table = Table()
+    asked = table.asking[0]
+    async with running(table, 0):
+        await until(lambda: asked.status()["quorum"])
+        assert asked.status()["note"] == ""
+        table.clocks_ms[0] += 8 * HOUR_MS
+        assert abs(asked.time.now_ms() - START_MS) < 5_000
+        await until(lambda: asked.time.apart is not None)
+        assert str(asked.time.apart) == "this clock is 28800 s ahead of 3 of 4 validators"
+        assert asked.status()["ahead_ms"] == pytest.approx(8 * HOUR_MS, abs=5_000)
+        await asked.confirm()
+        table.clocks_ms[0] -= 8 * HOUR_MS
+        await until(lambda: asked.time.apart is None)
+        assert abs(asked.time.now_ms() - START_MS) < 5_000
+
+
+async def test_all_clocks_of_a_machine_may_jump_ahead_and_back() -> None:
+    table = Table()
+    async with running(table, 0, 1, 2, 3):
+        await until(lambda: all(one.status()["quorum"] for one in table.asking))
+        for step_ms in (8 * HOUR_MS, -8 * HOUR_MS):
+            table.clocks_ms = [one + step_ms for one in table.clocks_ms]
+            await until(
+                lambda: all(abs(table.clocks_ms[0] - one.time.now_ms()) < 5_000 for one in table.asking)
+            )
+            await asyncio.gather(*(one.confirm() for one in table.asking))
+    assert all(one.time.apart is None for one in table.asking)
+
+
+async def test_a_refusal_names_the_clock_where_it_is_wrong() -> None:
+    table = Table()
+    table.clocks_ms[0] -= 600_000
+    async with running(table, 0):
+        await until(lambda: table.asking[0].time.apart is not None)
+    table.dead = {1, 2}
+    assert "this clock is 600 s behind 3 of 4 validators" in await refusal(table.asking[0])
+
+
+async def test_an_answer_that_nobody_signed_is_the_fault_of_who_sends_it() -> None:
+    table = Table()
+    table.dead = {1, 2, 3}
+    asked = table.asking[0]
+    waiting = asyncio.create_task(asked.confirm())
+    await until(lambda: asked._open)
+    (nonce,) = asked._open
+    forged = sign_newest(table.nodes[1].key, bytes(32), nonce, 3, START_MS)
+    assert len(codec.encode(forged)) <= NEWEST_BYTES_MAX
+    with pytest.raises(PeerFault):
+        await asked.handle(table.nodes[1].key.public, Kind.NEWEST, codec.encode(forged))
+    await asked.handle(table.nodes[2].key.public, Kind.NEWEST, codec.encode(forged))  # it only passed it on
+    assert not asked._open[nonce].heights
+    with pytest.raises(Refused):
+        await waiting
+
+
+async def test_a_question_is_bounded() -> None:
+    request = codec.encode(NewestRequest(bytes(16), 3))
+    assert len(request) <= LIMITS[Kind.NEWEST_REQUEST]
+    biggest = sign_newest(Table(1).nodes[0].key, bytes(32), bytes(16), codec.UINT_MAX, codec.UINT_MAX)
+    assert len(codec.encode(biggest)) <= LIMITS[Kind.NEWEST]
+
+
+async def test_a_custodian_without_a_node_hears_validators_by_way_of_any() -> None:
+    table = Table()
+    table.dead = {3}
+    answers = await table.asking[0].witnesses(bytes(16))
+    assert len({one.validator for one in answers}) == 3
+    assert all(is_signed(one, table.harness.chain_id) and one.height == 3 for one in answers)

@@ -1,0 +1,79 @@
+"""A candidate says that it is ready once it follows the chain, again until it is in, and then no more."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from types import SimpleNamespace
+
+import pytest
+
+from consilium.contracts.network import ballot
+from consilium.contracts.network.ballot import AddValidator
+from consilium.ledger.crypto import SigningKey
+from consilium.ledger.transaction import Operation
+from consilium.node.consensus import joining as joinings
+from consilium.node.consensus.executor import Executor
+from consilium.node.consensus.joining import Joining
+from tests.unit.node.consensus.test_membership import decide
+from tests.unit.node.harness import FakeSynchroniser, Harness, some, until
+
+CANDIDATE = SigningKey(some("candidate", 32))
+
+
+class ActingSubmitter:
+    """Commits what it is to submit, in a block of its own."""
+
+    def __init__(self, harness: Harness, executor: Executor) -> None:
+        self.harness, self.executor = harness, executor
+        self.codes: list[str] = []
+
+    @property
+    def institution(self) -> bytes:
+        return self.harness.wallets[0].identity
+
+    async def submit(self, operation: Operation) -> str:
+        code = self.harness.act(self.executor, self.harness.wallets[0], operation, certify=False).code
+        self.codes.append(code)
+        return code
+
+
+@pytest.fixture(autouse=True)
+def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(joinings, "PAUSE_S", 0.001)
+
+
+async def test_it_joins_once_it_follows() -> None:
+    harness = Harness(1)
+    executor = harness.executor()
+    submitter = ActingSubmitter(harness, executor)
+    synchroniser, restart = FakeSynchroniser(catching_up=True), SimpleNamespace(verdict="intact")
+    joining = Joining(CANDIDATE, submitter, executor, synchroniser, restart)  # type: ignore[arg-type]
+    task = asyncio.create_task(joining.run())
+    await asyncio.sleep(0.02)
+    assert submitter.codes == []
+    decide(harness, executor, "p", AddValidator(CANDIDATE.public, submitter.institution))
+    joining.members_changed()
+    await asyncio.sleep(0.02)
+    assert submitter.codes == []
+    synchroniser.catching_up = False
+    await until(lambda: submitter.codes == ["ok"])
+    await until(lambda: not joining._wake.is_set())
+    decided = ballot.VALIDATORS.get(executor.store.state)
+    assert decided is not None
+    assert CANDIDATE.public in [one.key for one in decided.validators]
+    joining.members_changed()
+    await asyncio.sleep(0.02)
+    assert submitter.codes == ["ok"]
+    task.cancel()
+    with suppress(asyncio.CancelledError):
+        await task
+
+
+async def test_another_institutions_candidate_is_not_its_affair() -> None:
+    harness = Harness(1, more=1)
+    executor = harness.executor()
+    submitter = ActingSubmitter(harness, executor)
+    decide(harness, executor, "p", AddValidator(CANDIDATE.public, harness.wallets[1].identity))
+    joining = Joining(CANDIDATE, submitter, executor, FakeSynchroniser(), SimpleNamespace())  # type: ignore[arg-type]
+    assert not joining._is_candidate()

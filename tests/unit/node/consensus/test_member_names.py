@@ -1,0 +1,26 @@
+"""Who was voted in has the name in the proposal, from the vote that decided on."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from consilium.config.loader import Config
+from consilium.contracts.network import ballot
+from consilium.node.consensus.member_names import voted_ever, voted_now
+from tests.unit.contracts.network.test_governance import B, C
+from tests.unit.node.membership.invitations.conftest import host as host, invited
+from tests.unit.node.membership.invitations.test_handler import Table, said
+
+
+async def test_a_member_is_called_as_the_others_read_before_they_voted(tmp_path: Path, host: Config) -> None:
+    table = Table(host)
+    arrival, key = table.arrival(tmp_path), invited(host).key.public
+    told = (await said(table.start(), key, arrival)).progress
+    assert told is not None
+    proposal, state = bytes(told.proposal or b""), table.council.state
+    names = {bytes(arrival.card.node_key): "St. Anna"}
+    for who, expected in ((B, {}), (C, names)):
+        table.council.ok(who, ballot.Vote(proposal, True))
+        assert voted_now(table.council.events, state) == expected
+        at = ballot.PROPOSALS.key(proposal)
+        assert voted_ever(iter([(b"", b"z", b""), (b"", at, state.get(at) or b"")])) == expected

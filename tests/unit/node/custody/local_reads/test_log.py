@@ -1,0 +1,74 @@
+"""The log of readings names the first line that somebody changed."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.storage import schema
+from tests.unit.contracts.world import PAUL, PETRA
+from tests.unit.node.custody.local_reads.test_committer import Hospital
+
+
+def filled() -> Hospital:
+    hospital = Hospital()
+    for patient in (PETRA, PAUL, PETRA, PETRA):
+        hospital.read(patient)
+    return hospital
+
+
+def nowhere(sequence: int) -> bool:
+    return False
+
+
+def test_lines_are_numbered_for_all_and_for_each_patient() -> None:
+    log = filled().log
+    assert [(one.entry.sequence, one.entry.number) for one in log.about(PETRA.id, 0, 10)] == [
+        (1, 1),
+        (3, 2),
+        (4, 3),
+    ]
+    assert [one.entry.number for one in log.about(PETRA.id, 1, 1)] == [2]
+    log.check(nowhere)
+    assert (log.damage, log.missing) == ("", 0)
+
+
+@pytest.mark.parametrize("sequence", [1, 2, 4])
+def test_a_line_that_was_changed_is_named_and_nothing_more_opens(sequence: int) -> None:
+    hospital = filled()
+    key = schema.reading_key(sequence)
+    raw = hospital.store.get(key)
+    assert raw is not None
+    for place in range(0, len(raw), 11):
+        hospital.store.write([(key, raw[:place] + bytes([raw[place] ^ 1]) + raw[place + 1 :])], sync=True)
+        hospital.start()
+        assert f"entry {sequence}" in hospital.log.damage
+        with pytest.raises(Refused, match=r"readings\.bad_log"):
+            hospital.read()
+    hospital.store.write([(key, raw)], sync=True)
+    hospital.start()
+    assert hospital.log.damage == ""
+
+
+def test_a_line_of_a_newer_program_is_called_newer() -> None:
+    hospital = filled()
+    key = schema.reading_key(4)
+    value = msgspec.msgpack.decode(hospital.store.get(key) or b"")
+    value[0][0] = 2
+    for entry in (value[0], [*value[0], "more"]):
+        hospital.store.write([(key, codec.encode([entry, *value[1:]]))], sync=True)
+        hospital.log.check(nowhere)
+        hospital.start()
+        assert "entry 4" in hospital.log.damage
+    assert "a newer program wrote it" in hospital.log.damage
+
+
+def test_a_line_that_was_removed_is_named() -> None:
+    hospital = filled()
+    hospital.store.write([(schema.reading_key(2), None)], sync=True)
+    hospital.log.check(nowhere)
+    assert hospital.log.damage == "entry 2 is missing"
+    hospital.start()
+    assert hospital.log.damage == "entry 2 is missing"

@@ -1,0 +1,152 @@
+"""A practitioner reads what the institution recorded: logged first, and only what stands."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from consilium.client.crypto import boxes
+from consilium.client.crypto.envelope import Context
+from consilium.client.crypto.records import open_with_key
+from consilium.client.operations.records import erasure, records as recording
+from consilium.client.rpc.local_access_log import OwnRequest, look_digest
+from consilium.client.wallet import Wallet
+from consilium.contracts.access import readings
+from consilium.contracts.records import records
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.node.custody.local_reads import service as desks
+from consilium.node.custody.local_reads.log import OwnReadingLog
+from consilium.node.custody.local_reads.service import CLOCK_MS_MAX, OwnRecordsDesk
+from consilium.runtime.clock import NodeClock
+from consilium.storage.kv import MemoryKV
+from tests.unit.node.care import Ward, note, ward
+from tests.unit.node.harness import wallet_of
+
+
+class Clinic:
+    """North's desk, and Lee, who works there."""
+
+    def __init__(self, care: Ward, record: bytes) -> None:
+        self.care, self.record, self.lee = care, record, wallet_of("lee")
+        self.store, self.ephemeral = MemoryKV(), boxes.new_box_key()
+        self.start()
+
+    def start(self) -> None:
+        wallet = self.care.harness.wallets[0]
+        state = self.care.node.executor.store.state
+        log = OwnReadingLog(self.store, wallet.identity, readings.log_of(state, wallet.identity))
+        self.desk = OwnRecordsDesk(
+            log=log,
+            wallet=wallet,
+            chain_id=self.care.harness.chain_id,
+            state=lambda: self.care.node.executor.store.state,
+            vault=self.care.service._custody.vault,
+            clock=NodeClock(self.care.node.clock.now_ms),
+        )
+
+    def asked(self, who: Wallet | None = None, **changes: Any) -> OwnRequest:
+        reader = who or self.lee
+        request = OwnRequest(
+            patient=self.care.petra.identity,
+            reader=reader.identity,
+            reader_key=reader.signing.public,
+            purpose="TREAT",
+            records=(self.record,),
+            read_ms=self.care.node.clock.now_ms(),
+            ephemeral=self.ephemeral.public,
+            signature=b"",
+        )
+        request = replace(request, **changes)
+        digest = request.digest(self.care.harness.chain_id, self.desk.institution)
+        return replace(request, signature=reader.signing.sign(digest))
+
+    def refused(self, request: OwnRequest) -> str:
+        count = self.desk.log.count
+        with pytest.raises(Refused) as refusal:
+            self.desk.open(request)
+        assert self.desk.log.count == count
+        return refusal.value.code
+
+
+@pytest.fixture
+async def clinic() -> AsyncIterator[Clinic]:
+    async with ward() as care:
+        await care.admit_petra()
+        await recording.enrol(care.north, "practitioner", wallet_of("lee"))
+        imported = await care.import_notes(2)
+        yield Clinic(care, imported.records[0])
+
+
+async def test_what_was_recorded_comes_out_and_the_line_names_person_and_purpose(clinic: Clinic) -> None:
+    sealed = clinic.desk.open(clinic.asked())
+    (key,) = codec.decode(boxes.open_sealed(clinic.ephemeral, sealed), list[codec.Bytes32], 4_096)
+    record = await clinic.care.north.state(records.RECORDS, clinic.record)
+    assert record is not None
+    context = Context(
+        clinic.care.harness.chain_id, clinic.record, record.compartment, record.epoch, record.author
+    )
+    envelope = await clinic.care.service.get_envelope(record.envelope)
+    assert open_with_key(envelope, context, key).payload == note("note", 0)
+    entry = clinic.desk.log.line(1).entry
+    assert (entry.reader, entry.purpose, entry.records) == (clinic.lee.identity, "TREAT", [clinic.record])
+
+
+async def test_a_crash_between_log_and_opening_leaves_the_line(
+    clinic: Clinic, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def crash(*_: object) -> bytes:
+        assert clinic.store.get(b"L" + (1).to_bytes(8, "big")) is not None
+        raise SystemExit
+
+    monkeypatch.setattr(desks, "data_key_as_author", crash)
+    with pytest.raises(SystemExit):
+        clinic.desk.open(clinic.asked())
+    clinic.store = clinic.store.crash()
+    clinic.start()
+    assert (clinic.desk.log.count, clinic.desk.log.damage) == (1, "")
+
+
+async def test_who_does_not_work_here_or_says_something_else_reads_nothing(clinic: Clinic) -> None:
+    care = clinic.care
+    stranger = wallet_of("stranger")
+    await recording.enrol(care.south, "practitioner", stranger)
+    await care.tick()
+    assert clinic.refused(clinic.asked(stranger)) == "readings.not_employed"
+    assert clinic.refused(clinic.asked(care.petra)) == "readings.not_employed"
+    assert clinic.refused(clinic.asked(wallet_of("nobody"))) == "identity.unknown"
+    assert clinic.refused(replace(clinic.asked(), purpose="HRESCH")) == "readings.bad_signature"
+    assert clinic.refused(clinic.asked(purpose="CURIOSITY")) == "consent.unknown_purpose"
+    late = care.node.clock.now_ms() - CLOCK_MS_MAX - 1
+    assert clinic.refused(clinic.asked(read_ms=late)) == "readings.bad_times"
+    assert clinic.refused(clinic.asked(records=(bytes(16),))) == "readings.not_recorded_here"
+    assert clinic.refused(clinic.asked(patient=care.north.identity)) == "readings.not_recorded_here"
+
+
+async def test_an_erased_record_does_not_open(clinic: Clinic) -> None:
+    await erasure.request(clinic.care.patient, "objected", record_ids=[clinic.record])
+    assert clinic.refused(clinic.asked()) == "erasure.erased"
+
+
+async def test_only_the_patient_sees_the_lines(clinic: Clinic) -> None:
+    clinic.desk.open(clinic.asked())
+    petra, now_ms = clinic.care.petra, clinic.care.node.clock.now_ms()
+
+    def look(who: Wallet) -> list[Any]:
+        digest = look_digest(
+            chain_id=clinic.care.harness.chain_id,
+            institution=clinic.desk.institution,
+            patient=petra.identity,
+            asked_ms=now_ms,
+        )
+        signature = who.signing.sign(digest)
+        return clinic.desk.lines(petra.identity, who.signing.public, now_ms, signature, 0)
+
+    (line,) = look(petra)
+    assert line.logged.entry.reader == clinic.lee.identity
+    assert (line.batch, line.proof) == (None, None)
+    with pytest.raises(Refused, match=r"identity\.key_not_authorised"):
+        look(clinic.lee)

@@ -1,0 +1,242 @@
+"""The inviting node: what it takes, what it proposes, and that its end at any moment changes nothing of it."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from consilium.client.rpc.values import Hex32, Hex64, decode_json, encode_json
+from consilium.client.wallet import Wallet
+from consilium.client.wallet.file import LOCAL_COST
+from consilium.config.layout import CONFIG_FILE
+from consilium.config.loader import Config, load_config
+from consilium.contracts.network import ballot, rules
+from consilium.contracts.registry import default_registry
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.ledger.state import Overlay
+from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX, Operation
+from consilium.node.membership.genesis import ceremony
+from consilium.node.membership.genesis.ceremony import Place
+from consilium.node.membership.invitations import invitee_store
+from consilium.node.membership.invitations.handler import Answer, Reception
+from consilium.node.membership.invitations.invitee_store import Arrival, Visitor, VisitorsBook
+from consilium.node.membership.invitations.progress import Ledger
+from tests.unit.contracts import world as w
+from tests.unit.contracts.network.test_governance import A, B, C, Council
+from tests.unit.node.membership.invitations.conftest import DAY_MS, invited
+
+VOTES = {"one vote": 4, "two votes": 3}
+
+
+class Killed(BaseException):
+    """The node ends here."""
+
+
+class Table:
+    """A network whose first institution runs the inviting node; `die_at` is how many of its steps that has left."""
+
+    def __init__(self, host: Config, shared: int = 4) -> None:
+        self.council = Council()
+        self.host = host
+        self.die_at = 1_000
+        overlay = Overlay(self.council.state)
+        found = [rules.Switched(rules.SHARED, shared, 0, True)]
+        rules.SWITCHES.put(overlay, rules.Switches(found, []))
+        self.council.state.apply(overlay.changes())
+        self.submitted = 0
+        self.expected: list[bytes] = []
+
+    def step(self) -> None:
+        self.die_at -= 1
+        if not self.die_at:
+            raise Killed
+
+    async def submit(self, operation: Operation) -> str:
+        self.step()
+        spec = default_registry().operations[operation.name]
+        code = self.council.leaf(A, codec.decode(operation.body, spec.body, OPERATION_BODY_BYTES_MAX)).code
+        self.submitted += 1
+        self.step()
+        return code
+
+    async def reload(self) -> Config:
+        self.step()
+        self.host = load_config(self.host.folder / CONFIG_FILE, {})
+        return self.host
+
+    def start(self) -> Reception:
+        names = {self.council.node(one).key.public: one.name for one in (A, B, C)}
+        council = self.council
+        return Reception(
+            config=load_config(self.host.folder / CONFIG_FILE, {}),
+            chain_id=council.chain_id,
+            ledger=lambda: Ledger(council.state, council.time_ms, council.validators, names),
+            submitter=self,
+            expect=lambda keys, attend: self.expected.__setitem__(slice(None), keys),
+            reload=self.reload,
+        )
+
+    def arrival(self, tmp_path: Path, name: str = "anna") -> Arrival:
+        """A newcomer's card, signed for this network."""
+        place = Place(f"{name}.example:7100", ("127.0.0.1", 7100))
+        card = ceremony.make_folder(tmp_path / name, name, place, "a passphrase", cost=LOCAL_COST)
+        wallet = Wallet.create(name, ceremony.INSTITUTION_ROLE)
+        key = ceremony.files.load_node_key(tmp_path / name / "node.key")
+        card = ceremony.make_card(name, card.address, key, wallet)
+        digest = ballot.admission_digest(
+            chain_id=self.council.chain_id,
+            key=wallet.signing.public,
+            encryption_key=wallet.encryption_public,
+            author_point=wallet.point,
+            roles=["author", "custodian"],
+        )
+        return Arrival(card, Hex64(wallet.signing.sign(digest)))
+
+
+async def said(desk: Reception, key: bytes, arrival: Any) -> Answer:
+    return decode_json(await desk.attend(key, encode_json(arrival)), Answer)
+
+
+@pytest.mark.parametrize("shared", VOTES.values(), ids=VOTES)
+async def test_a_card_is_enough(tmp_path: Path, host: Config, shared: int) -> None:
+    table, invitation = Table(host, shared), invited(host)
+    desk, arrival, key = table.start(), table.arrival(tmp_path), invitation.key.public
+    await desk.look()
+    assert table.expected == [key]
+    first = await said(desk, key, arrival)
+    for votes in range(5 - shared):
+        told = (first if votes == 0 else await said(desk, key, arrival)).progress
+        assert told is not None
+        assert (told.stage, told.needed, told.waiting[:2]) == ("voting", 2, [B.name, C.name])
+        for who in (B, C):
+            table.council.ok(who, ballot.Vote(bytes(told.proposal or b""), True))
+    told = (await said(desk, key, arrival)).progress
+    assert told is not None
+    assert told.stage == "candidate"
+    assert ("St. Anna", arrival.card.address) in [(one.name, one.address) for one in table.host.p2p.peers]
+
+
+@pytest.mark.parametrize("shared", VOTES.values(), ids=VOTES)
+async def test_killed_anywhere_it_goes_on(tmp_path: Path, host: Config, shared: int) -> None:
+    for last in range(1, 12):
+        table, invitation = Table(host, shared), invited(host, f"visitor {last}")
+        arrival, key = table.arrival(tmp_path, f"visitor-{last}"), invitation.key.public
+        table.die_at = last
+        for _ in range(5):
+            try:
+                desk = table.start()
+                await desk.look()
+                await said(desk, key, arrival)
+                await desk.look()
+                for proposal in open_proposals(table):
+                    for who in (B, C):
+                        table.council.ok(who, ballot.Vote(proposal, True))
+            except Killed:
+                continue
+        (candidate,) = ballot.candidates(table.council.state)
+        assert candidate.key == arrival.card.node_key
+        assert table.submitted == 5 - shared
+        VisitorsBook(host.folder).end(key, "joined")
+
+
+def open_proposals(table: Table) -> list[bytes]:
+    known = ballot.OPEN_PROPOSALS.get(table.council.state, A.id)
+    found = [] if known is None else known.proposals
+    return [
+        one
+        for one in found
+        if (of := ballot.PROPOSALS.get(table.council.state, one)) and of.outcome == "open"
+    ]
+
+
+async def test_an_invitation_is_good_for_one_card(tmp_path: Path, host: Config) -> None:
+    table, invitation = Table(host), invited(host)
+    desk, key = table.start(), invitation.key.public
+    one, other = table.arrival(tmp_path, "one"), table.arrival(tmp_path, "other")
+    forged = msgspec.structs.replace(one, proof=other.proof)
+    assert (await said(desk, key, forged)).code == "founding.bad_card"
+    assert (await said(desk, key, {"card": 1})).code == "codec.malformed"
+    assert (await said(desk, key, one)).code == ""
+    assert (await said(desk, key, other)).code == "invitation.used"
+    assert (await said(desk, bytes(32), other)).code == "invitation.unknown"
+
+
+async def test_it_can_be_taken_back(tmp_path: Path, host: Config) -> None:
+    table, invitation = Table(host), invited(host)
+    desk, book = table.start(), VisitorsBook(host.folder)
+    assert [one.name for one in book.take_back("St. Anna")] == ["St. Anna"]
+    await desk.look()
+    assert (await said(desk, invitation.key.public, table.arrival(tmp_path))).code == "invitation.taken_back"
+    assert table.submitted == 0
+    with pytest.raises(Refused, match=r"invitation\.unknown"):
+        book.take_back("St. Anna")
+
+
+async def test_the_status_says_how_far_each_is(tmp_path: Path, host: Config) -> None:
+    table, invitation = Table(host), invited(host)
+    desk = table.start()
+    await desk.look()
+    (before,) = desk.status()
+    assert (before["arrived"], before["reason"]) == (False, "its card has not come yet")
+    told = (await said(desk, invitation.key.public, table.arrival(tmp_path))).progress
+    assert told is not None
+    await desk.look()
+    (after,) = desk.status()
+    assert after["proposal"] == bytes(told.proposal or b"").hex()
+    assert after["reason"].startswith(f"waits for 2 more votes, of {B.name}, {C.name}")
+
+
+async def test_what_is_rejected_is_over(tmp_path: Path, host: Config) -> None:
+    table, invitation = Table(host), invited(host)
+    desk, arrival, key = table.start(), table.arrival(tmp_path), invitation.key.public
+    told = (await said(desk, key, arrival)).progress
+    assert told is not None
+    table.council.ok(A, w.WithdrawProposal(bytes(told.proposal or b"")))
+    told = (await said(desk, key, arrival)).progress
+    assert told is not None
+    assert (told.stage, told.detail) == ("refused", "the proposal was withdrawn")
+    await desk.look()
+    assert desk.status() == []
+
+
+def test_there_is_a_limit(host: Config, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(invitee_store, "OPEN_MAX", 2)
+    for name in ("one", "two", "two"):
+        invited(host, name)
+    with pytest.raises(Refused, match=r"invitation\.too_many"):
+        invited(host, "three")
+    book = VisitorsBook(host.folder)
+    book.take_back("one")
+    invited(host, "three")
+    assert sorted(one.name for one in book.visitors() if not one.ending) == ["three", "two"]
+
+
+def test_one_that_ended_makes_room(host: Config) -> None:
+    past = Visitor(Hex32(bytes(32)), "late", "validator", [], time.time_ns() // 1_000_000 - DAY_MS)
+    book = VisitorsBook(host.folder)
+    book.invite(past)
+    invited(host)
+    assert [one.name for one in book.visitors()] == ["St. Anna"]
+
+
+async def test_a_key_that_was_replaced_is_proposed_as_it_came(tmp_path: Path, host: Config) -> None:
+    """An institution that has only an old backup left joins with the key of that, and not with the one it lost."""
+    table, invitation = Table(host), invited(host)
+    arrival = table.arrival(tmp_path)
+    key, lost = bytes(arrival.card.node_key), w.actor("a lost key").key.public
+    overlay = Overlay(table.council.state)
+    for retired in (key, lost):
+        ballot.RETIRED.put(overlay, ballot.Retired(A.id, 1), retired)
+        ballot.REPLACED.put(overlay, ballot.Replaced(key, lost), retired)
+    table.council.state.apply(overlay.changes())
+    desk = table.start()
+    told = (await said(desk, invitation.key.public, arrival)).progress
+    assert told is not None
+    for who in (B, C):
+        table.council.ok(who, ballot.Vote(bytes(told.proposal or b""), True))
+    assert [one.key for one in ballot.candidates(table.council.state)] == [key]

@@ -1,0 +1,130 @@
+"""An institution's signing key is replaced under a running node, however often the command is killed on the way."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from consilium.client import wallet as wallets
+from consilium.client.rpc import RpcClient
+from consilium.client.session import Session
+from consilium.client.wallet import HeldWallet, Wallet
+from consilium.client.wallet.recovery_words import key_entry
+from consilium.config import institution_wallet
+from consilium.config.institution_wallet import InstitutionWallet
+from consilium.contracts.people import identity
+from consilium.ledger.errors import Refused
+from consilium.node.membership.keys import rotation
+from consilium.runtime.files import read_secret, write_atomically
+from consilium.runtime.hardening import INSTITUTION_VARIABLE
+from consilium.testkit.cluster import folder as cluster
+from consilium.testkit.cluster.folder import NodeFolder
+from tests.unit.node.app.test_wiring import started
+
+
+class Killed(Exception):
+    """The command's process is gone."""
+
+
+@pytest.fixture
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> NodeFolder:
+    monkeypatch.setattr(institution_wallet, "LOOK_EVERY_S", 0.05)
+    monkeypatch.setattr(rotation, "OTHERS_S", 0.0)
+    monkeypatch.setattr(rotation, "ASK_EVERY_S", 0.05)
+    (node,) = cluster.create_cluster(tmp_path / "cluster", 1)
+    return node
+
+
+async def replace(folder: NodeFolder, rpc: RpcClient, killed_at: int = 0, written: bool = True) -> bytes:
+    """The command, killed with its n-th writing of the file, after it or before."""
+    path = folder.path / "institution.wallet"
+    secret = read_secret(folder.path / cluster.PASSPHRASE_FILE)
+    held, writings = HeldWallet(wallets.load(path, secret)), 0
+
+    def save(before: Wallet, after: Wallet) -> Wallet:
+        nonlocal writings
+        writings += 1
+        if writings == killed_at and not written:
+            raise Killed
+        kept = wallets.save_change(before, after, path, secret)
+        if writings == killed_at:
+            raise Killed
+        return kept
+
+    _, new = await rotation.replace_signing_key(Session(rpc, await rpc.genesis(), held), held, save)
+    return new
+
+
+@pytest.mark.parametrize("written", [False, True])
+async def test_a_key_is_replaced_however_often_the_command_is_killed(
+    folder: NodeFolder, written: bool
+) -> None:
+    async with started(folder) as (running, rpc):
+        old = running.institution.signing.public
+        for writing in (1, 2, 1) if written else (1, 2, 2):
+            with pytest.raises(Killed):
+                await replace(folder, rpc, writing, written)
+        new = await replace(folder, rpc)
+        said = await rpc.status()
+        assert said["wallet"] == {"key": new.hex(), "problem": ""}
+        raw, _ = await rpc.state(identity.IDENTITIES.key(running.institution.identity))
+        assert raw is not None
+        assert identity.IDENTITIES.decode(raw).keys == [new]
+        entry = await key_entry(rpc, old)
+        assert entry is not None
+        assert entry.revoked_ms is not None
+        with pytest.raises(Refused, match=r"identity\.key_not_authorised"):
+            await Session(rpc, running.genesis, running.institution).act(
+                "identity.revoke_key", identity.RevokeKey(new)
+            )
+
+
+def test_a_file_that_does_not_open_changes_nothing(folder: NodeFolder) -> None:
+    config = folder.config()
+    held = InstitutionWallet.of(config)
+    path, file = folder.path / "institution.wallet", folder.path / cluster.PASSPHRASE_FILE
+    key, secret = held.signing.public, read_secret(file)
+    wallets.change_passphrase(path, secret, "another passphrase")
+    held.look()
+    assert held.problem.startswith("wallet.wrong_passphrase")
+    write_atomically(file, b"another passphrase\n", 0o600)
+    held.look()
+    assert (held.problem, held.signing.public) == ("", key)
+    file.rename(away := folder.path / "away")
+    held.look()
+    assert held.problem.startswith("config.missing")
+    away.rename(file)
+    held.look()
+    assert held.problem == ""
+    wallets.save(Wallet.create("another"), path, "another passphrase", replace=True)
+    held.look()
+    assert held.problem.startswith("wallet.changed")
+    assert held.signing.public == key
+
+
+def test_a_wallet_is_opened_again_only_where_it_changed(
+    folder: NodeFolder, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its passphrase may be in the environment, and files come and go beside it."""
+    config = folder.config()
+    monkeypatch.setenv(INSTITUTION_VARIABLE, read_secret(folder.path / cluster.PASSPHRASE_FILE))
+    custodian = msgspec.structs.replace(config.custodian, passphrase_file="")
+    held = InstitutionWallet.of(msgspec.structs.replace(config, custodian=custodian))
+    monkeypatch.setattr(institution_wallet, "load", lambda *_: pytest.fail("it was opened again"))
+    (folder.path / "another").touch()
+    held.look()
+    assert held.problem == ""
+    tried: list[object] = []
+
+    def load(path: Path, _: str) -> Wallet:
+        tried.append(path)
+        raise Refused("wallet.wrong_passphrase")
+
+    monkeypatch.setattr(institution_wallet, "load", load)
+    (folder.path / "institution.wallet").touch()
+    for _ in range(3):
+        held.look()
+    assert len(tried) == 1
+    assert held.problem.startswith("wallet.wrong_passphrase")

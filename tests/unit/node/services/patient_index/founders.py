@@ -1,0 +1,85 @@
+"""Three institutions, each with a desk behind a real RPC server, on the chain of a ward: two of three make a tag."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from consilium.client.operations.identity import patients
+from consilium.client.operations.identity.patients import Member
+from consilium.client.rpc import RpcClient
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.node.services.patient_index.service import PatientDesk
+from consilium.runtime.clock import NodeClock
+from tests.unit.node.care import DirectRpc, Ward
+from tests.unit.node.fake_node import TOKEN, FakeNode, served
+
+QUESTIONS_PER_DAY = 20
+
+
+class OwnNode(DirectRpc):
+    """The ward's node to a session, and the desk of the session's institution."""
+
+    def __init__(self, ward: Ward, desk: RpcClient) -> None:
+        super().__init__(ward.service)
+        self.ask = desk.ask
+
+
+@dataclass
+class Founders:
+    """`desks`, `members` and `sessions` of north, south and west, in this order."""
+
+    ward: Ward
+    folder: Path
+    desks: list[PatientDesk]
+    members: list[Member]
+    sessions: list[Session]
+
+    def desk(self, index: int) -> PatientDesk:
+        """The desk of an institution, as after a start."""
+        return desk_of(self.ward, self.folder, index)
+
+    def by(self, wallet: Wallet, at: int = 0, sender: bytes | None = None) -> Session:
+        """A session of somebody else at an institution's node."""
+        rpc: Any = self.sessions[at].rpc
+        return Session(
+            rpc, self.ward.harness.genesis, wallet, clock_ms=self.ward.node.clock.now_ms, sender=sender
+        )
+
+    async def found_key(self, threshold: int = 2) -> None:
+        """Deal a key among all three, and install it everywhere."""
+        names = [one.institution for one in self.members]
+        deals = [await patients.deal(session, names, threshold) for session in self.sessions]
+        for session in self.sessions:
+            await patients.install(session, deals)
+
+
+def desk_of(ward: Ward, folder: Path, index: int) -> PatientDesk:
+    return PatientDesk(
+        folder=folder / str(index),
+        wallet=ward.harness.wallets[index],
+        chain_id=ward.harness.chain_id,
+        state=lambda: ward.node.executor.store.state,
+        clock=NodeClock(ward.node.clock.now_ms),
+        questions_per_day=QUESTIONS_PER_DAY,
+    )
+
+
+@asynccontextmanager
+async def founders(ward: Ward, folder: Path) -> AsyncIterator[Founders]:
+    async with AsyncExitStack() as stack:
+        found = Founders(ward, folder, [], [], [])
+        for index, wallet in enumerate(ward.harness.wallets[:3]):
+            desk = desk_of(ward, folder, index)
+            running = await stack.enter_async_context(served(FakeNode(patients=desk)))
+            client = await stack.enter_async_context(RpcClient(running.url, TOKEN, timeout_s=5))
+            rpc: Any = OwnNode(ward, client)
+            clock = ward.node.clock.now_ms
+            found.desks.append(desk)
+            found.members.append(Member(wallet.identity, client))
+            found.sessions.append(Session(rpc, ward.harness.genesis, wallet, clock_ms=clock))
+        yield found

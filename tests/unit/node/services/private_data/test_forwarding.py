@@ -1,0 +1,152 @@
+"""A letter that was left at one node is had from any other, and outlives the first."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from consilium.client.crypto.boxes import BOX_OVERHEAD_BYTES
+from consilium.client.private_data import fetch, leave
+from consilium.client.rpc.letters import LETTER_BYTES_MAX, TRIES_MAX, check_of
+from consilium.contracts.people import guests
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.node.peers.messages import LIMITS, Kind, LetterAnswer, LetterAsk, LetterRequest
+from consilium.node.services.private_data import forwarding
+from consilium.node.services.private_data.forwarding import PASSES_ON, LetterPost
+from consilium.storage.schema import ENVELOPE
+from tests.unit.contracts import care
+from tests.unit.contracts.samples import slips
+from tests.unit.contracts.samples.test_samples import REGISTRY, SLIP, TEXT, issuing
+from tests.unit.contracts.world import NORTH, PETRA, SOUTH, World, actor
+from tests.unit.node.services.private_data.post import PostNode
+
+
+class Net:
+    """Nodes that know some of the others; the first ones are validators."""
+
+    def __init__(self, links: dict[int, set[int]], validators: int, world: World | None = None) -> None:
+        kinds = (slips.LETTER,) if world is None else (guests.LETTER,)
+        if world is None:
+            world = World(registry=REGISTRY)
+            world.ok(NORTH, issuing())
+        self.keys = [bytes([number]) * 32 for number in range(len(links))]
+        self.nodes: list[Any] = [PostNode(world, kinds) for _ in links]
+        self.links = links
+        self.old: set[int] = set()
+        self.silent: set[int] = set()
+        for number, node in enumerate(self.nodes):
+            own: Any = node.desk
+            peers: Any = SimpleNamespace(
+                connected=lambda number=number: frozenset(self.keys[one] for one in links[number]),
+                send=lambda peer, kind, body, number=number: self.send(number, peer, kind, body),
+            )
+            node.desk = LetterPost(own, peers, self.about, lambda: self.keys[:validators])
+
+    def about(self, peer: bytes) -> str:
+        return "shared=4" if self.keys.index(peer) in self.old else f"shared=4 {PASSES_ON}"
+
+    def send(self, sender: int, peer: bytes, kind: int, body: bytes) -> bool:
+        target = self.keys.index(peer)
+        assert target not in self.old
+        assert len(body) <= LIMITS[kind]
+        if target not in self.silent:
+            asyncio.get_running_loop().call_soon(
+                self.nodes[target].desk.handle, self.keys[sender], kind, body
+            )
+        return True
+
+    def having(self) -> list[int]:
+        return [number for number, node in enumerate(self.nodes) if node.index.totals.letters]
+
+
+@pytest.fixture
+async def nets() -> AsyncIterator[Any]:
+    """Makes nets whose nodes run."""
+    running: list[asyncio.Task[None]] = []
+
+    def make(links: dict[int, set[int]], validators: int, world: World | None = None) -> Net:
+        net = Net(links, validators, world)
+        running.extend(asyncio.create_task(node.desk.run()) for node in net.nodes)
+        return net
+
+    yield make
+    for task in running:
+        task.cancel()
+    await asyncio.gather(*running, return_exceptions=True)
+
+
+MESH = {0: {1, 2, 3}, 1: {0, 2, 3}, 2: {0, 1, 3}, 3: {0, 1, 2}}
+
+
+async def test_one_more_node_has_it_and_every_node_gives_it(nets: Any) -> None:
+    net = nets(MESH, 4)
+    await leave(net.nodes[0].session(NORTH), [], slips.LETTER, SLIP, TEXT)
+    assert len(net.having()) == 2
+    for node in net.nodes:
+        assert await fetch(node.session(NORTH), [], slips.LETTER, SLIP) == TEXT
+        with pytest.raises(Refused, match=r"letters\.not_yours"):
+            await fetch(node.session(SOUTH), [], slips.LETTER, SLIP)
+    net.nodes[0].store.write([(ENVELOPE + net.nodes[0].vault.digests()[0][0], b"damaged")], sync=True)
+    assert await fetch(net.nodes[0].session(NORTH), [], slips.LETTER, SLIP) == TEXT
+    net.silent = {0}
+    assert await fetch(net.nodes[1].session(NORTH), [], slips.LETTER, SLIP) == TEXT
+
+
+async def test_an_observer_reads_what_another_one_left(nets: Any) -> None:
+    """Neither knows the other; the validator that took a copy has lost it."""
+    net = nets({0: {1, 2}, 1: {0, 3}, 2: {0}, 3: {1}}, 2)
+    await leave(net.nodes[2].session(NORTH), [], slips.LETTER, SLIP, TEXT)
+    assert net.having() == [0, 2]
+    assert await fetch(net.nodes[3].session(NORTH), [], slips.LETTER, SLIP) == TEXT
+    net.nodes[2].index.remove([*net.nodes[2].index.digests()])
+    net.nodes[0].index.remove([*net.nodes[0].index.digests()])
+    with pytest.raises(Refused, match=r"letters\.not_here"):
+        await fetch(net.nodes[3].session(NORTH), [], slips.LETTER, SLIP)
+
+
+async def test_a_node_passes_on_what_others_say_of_an_answer(nets: Any) -> None:
+    world = World().populate()
+    right, door = bytes(32), actor("door").key
+    letter, place = check_of(right) + b"for the guest", guests.door_id(door.public)
+    world.ok(PETRA, care.inviting(world, letter=letter))
+    net = nets({0: {1, 2}, 1: {0, 3}, 2: {0}, 3: {1}}, 2, world)
+    await leave(net.nodes[2].session(PETRA), [], guests.LETTER, place, letter)
+    asker = net.nodes[3].session(PETRA)
+
+    async def opened(answer: bytes) -> bytes:
+        return await fetch(asker, [], guests.LETTER, place, door, answer=answer)
+
+    for left in range(TRIES_MAX - 1, 0, -1):
+        with pytest.raises(Refused, match=r"letters\.wrong_answer") as refusal:
+            await opened(bytes([left]) * 32)
+        assert refusal.value.detail.endswith("one more try" if left == 1 else f"{left} more tries")
+    assert await opened(right) == letter
+    with pytest.raises(Refused, match=r"letters\.locked"):
+        await opened(b"x" * 32)
+
+
+async def test_silent_and_older_nodes_are_passed_over(nets: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(forwarding, "HEAD_START_S", 0.01)
+    monkeypatch.setattr(forwarding, "ANSWER_S", 0.1)
+    net = nets(MESH, 4)
+    net.old, net.silent = {1}, {2}
+    await leave(net.nodes[0].session(NORTH), [], slips.LETTER, SLIP, TEXT)
+    assert net.having() == [0, 3]
+    net.silent = {0, 2, 3}
+    with pytest.raises(Refused, match=r"letters\.not_here"):
+        await fetch(net.nodes[1].session(NORTH), [], slips.LETTER, SLIP)
+    net.silent = {1, 2, 3}  # then the own node is enough
+    await leave(net.nodes[0].session(NORTH), [], slips.LETTER, SLIP, TEXT)
+
+
+def test_the_longest_letter_fits_its_messages() -> None:
+    request = LetterRequest(bytes(64), bytes(32), bytes(32), codec.UINT_MAX, bytes(64), bytes(16), bytes(32))
+    ask = LetterAsk(bytes(16), request, bytes(LETTER_BYTES_MAX), bytes(32), far=True)
+    answer = LetterAnswer(bytes(16), bytes(LETTER_BYTES_MAX + BOX_OVERHEAD_BYTES))
+    for kind, message in ((Kind.LETTER_ASK, ask), (Kind.LETTER_ANSWER, answer)):
+        assert codec.decode(codec.encode(message), type(message), LIMITS[kind]) == message

@@ -1,0 +1,150 @@
+"""A call reaches the institution that it is for, from any node, and comes to no harm on the way."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from consilium.client.rpc.sealed_calls import ANSWER_BYTES_MAX, CALL_BYTES_MAX
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.ledger.validators import Validator
+from consilium.node.peers.messages import LIMITS, CallAnswer, CallAsk, Kind
+from consilium.node.services.proxy import forwarding
+from consilium.node.services.proxy.forwarding import PASSES_ON, InstitutionCalls
+
+
+def key(number: int) -> bytes:
+    return bytes([number]) * 32
+
+
+def institution(number: int) -> bytes:
+    return bytes([number]) * 16
+
+
+class Net:
+    """Nodes that know some of the others; the first ones are validators. Each answers with its number."""
+
+    def __init__(
+        self, links: dict[int, set[int]], validators: int, of: Callable[[int], bytes] = institution
+    ) -> None:
+        self.old: set[int] = set()
+        self.silent: set[int] = set()
+        self.sent = 0
+        self.answering = 0
+        self.most = 0
+        self.nodes: list[InstitutionCalls] = []
+        known = [Validator(key(one), of(one)) for one in range(validators)]
+        for number in links:
+            peers: Any = SimpleNamespace(
+                connected=lambda number=number: frozenset(key(one) for one in links[number]),
+                send=lambda peer, kind, body, number=number: self.send(number, peer, kind, body),
+            )
+            answer = lambda sealed, number=number: self.answer(number, sealed)  # noqa: E731
+            self.nodes.append(
+                InstitutionCalls(key(number), of(number), answer, peers, self.about, lambda: known)
+            )
+
+    async def answer(self, number: int, sealed: bytes) -> bytes | None:
+        self.answering += 1
+        self.most = max(self.most, self.answering)
+        await asyncio.sleep(0)
+        self.answering -= 1
+        if sealed == b"another's":
+            raise Refused("sealing.wrong_key", "")
+        return None if sealed == b"a notification" else sealed + bytes([number])
+
+    def about(self, peer: bytes) -> str:
+        return "shared=4 letters" if peer[0] in self.old else f"shared=4 {PASSES_ON}"
+
+    def send(self, sender: int, peer: bytes, kind: int, body: bytes) -> bool:
+        assert peer[0] not in self.old
+        assert len(body) <= LIMITS[kind]
+        self.sent += 1
+        if peer[0] not in self.silent:
+            asyncio.get_running_loop().call_soon(self.nodes[peer[0]].handle, key(sender), kind, body)
+        return True
+
+    async def ask(self, number: int, of: int, sealed: bytes = b"call") -> bytes:
+        return await self.nodes[number].ask(institution(of), sealed)
+
+
+@pytest.fixture
+async def nets() -> AsyncIterator[Any]:
+    """Makes nets whose nodes run."""
+    running: list[asyncio.Task[None]] = []
+
+    def make(*network: Any) -> Net:
+        net = Net(*network)
+        running.extend(asyncio.create_task(node.run()) for node in net.nodes)
+        return net
+
+    yield make
+    for task in running:
+        task.cancel()
+    await asyncio.gather(*running, return_exceptions=True)
+
+
+MESH = {0: {1, 2, 3}, 1: {0, 2, 3}, 2: {0, 1, 3}, 3: {0, 1, 2}}
+OBSERVED = {0: {1, 2}, 1: {0}, 2: {0}}
+"""The last one is an observer, and knows one validator."""
+
+
+async def test_every_institution_answers_by_way_of_every_node(nets: Any) -> None:
+    net = nets(MESH, 4)
+    for number in MESH:
+        for of in MESH:
+            assert await net.ask(number, of) == b"call" + bytes([of])
+    assert net.sent == 4 * 3 * 2
+
+
+async def test_an_observer_has_a_validator_pass_it_on(nets: Any) -> None:
+    net = nets(OBSERVED, 2)
+    assert await net.ask(2, 1) == b"call\x01"
+    assert await net.ask(2, 2) == b"call\x02"
+    with pytest.raises(Refused, match=r"institutions\.unreached"):
+        await net.ask(1, 2)  # nobody says whose node an observer is
+
+
+async def test_one_of_an_institutions_nodes_answers_from_wherever_somebody_asks(nets: Any) -> None:
+    # The institution of the second node runs the third too, and an observer.
+    net = nets({**MESH, 4: {1, 2}}, 4, lambda number: institution(1 if number in (2, 4) else number))
+    assert {await net.ask(number, 1) for number in range(5)} == {b"call\x01"}
+    assert [node.is_first for node in net.nodes] == [True, True, False, True, False]
+    net.old = {1}  # it answers no calls: the next one does
+    assert {await net.ask(number, 1) for number in (0, 2, 3, 4)} == {b"call\x02"}
+
+
+async def test_who_cannot_be_reached_is_named(nets: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    net = nets(MESH, 4)
+    net.old, net.silent = {1}, {2}
+    with monkeypatch.context() as impatient:
+        impatient.setattr(forwarding, "ANSWER_S", 0.05)
+        impatient.setattr(forwarding, "FAR_S", 0.1)
+        for of in (1, 2, 9):
+            with pytest.raises(Refused, match=r"institutions\.unreached"):
+                await net.ask(0, of)
+        for sealed in (b"another's", b"a notification"):
+            with pytest.raises(Refused, match=r"institutions\.unreached"):
+                await net.ask(0, 3, sealed)
+    assert await net.ask(0, 3) == b"call\x03"
+
+
+async def test_many_calls_wait_for_their_turn(nets: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    net = nets(MESH, 4)
+    assert await asyncio.gather(*(net.ask(0, 1) for _ in range(50))) == [b"call\x01"] * 50
+    assert net.most <= forwarding.ASKED_AT_ONCE
+    monkeypatch.setattr(forwarding, "WAITING_MAX", 2)
+    found = await asyncio.gather(*(net.ask(0, 1) for _ in range(3)), return_exceptions=True)
+    assert [getattr(one, "code", "") for one in found] == ["", "", "rpc.busy"]
+
+
+def test_the_longest_call_fits_its_messages() -> None:
+    ask = CallAsk(bytes(16), bytes(16), bytes(CALL_BYTES_MAX), far=True)
+    answer = CallAnswer(bytes(16), bytes(ANSWER_BYTES_MAX))
+    for kind, message in ((Kind.CALL_ASK, ask), (Kind.CALL_ANSWER, answer)):
+        assert codec.decode(codec.encode(message), type(message), LIMITS[kind]) == message

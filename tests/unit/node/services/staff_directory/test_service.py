@@ -1,0 +1,116 @@
+"""Staff have names for the patients on whose records they acted, and for nobody who collects them."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from consilium.client.operations.charts import access
+from consilium.client.operations.consent import consent
+from consilium.client.operations.records import records as recording
+from consilium.client.rpc.staff_names import Question, names_digest
+from consilium.client.wallet import Wallet
+from consilium.config.staff_names import StaffNames, book_of
+from consilium.ledger.crypto import verify
+from consilium.ledger.errors import Refused
+from consilium.node.services.staff_directory.service import CLOCK_MS_MAX, StaffDesk
+from consilium.runtime.clock import NodeClock
+from tests.unit.node.care import Ward, ward
+from tests.unit.node.harness import wallet_of
+
+
+class Clinic:
+    """North's desk, and Lee and Kim, who work there."""
+
+    def __init__(self, care: Ward, folder: Path) -> None:
+        self.care, self.lee, self.kim = care, wallet_of("lee"), wallet_of("kim")
+        self.own = care.harness.wallets[0]
+        self.desk = StaffDesk(
+            names=StaffNames(folder),
+            wallet=self.own,
+            chain=care.node.executor.store,
+            chain_id=care.harness.chain_id,
+            readings=None,
+            clock=NodeClock(care.node.clock.now_ms),
+        )
+
+    def asked(self, who: Wallet, patients: Sequence[bytes] = (), **changes: Any) -> Question:
+        question = Question(
+            asker=who.identity,
+            key=who.signing.public,
+            patients=tuple(patients) or (who.identity,),
+            practitioners=(self.lee.identity, self.kim.identity, self.care.petra.identity),
+            asked_ms=self.care.node.clock.now_ms(),
+        )
+        question = replace(question, **changes)
+        digest = question.digest(self.care.harness.chain_id, self.own.identity)
+        return replace(question, signature=who.signing.sign(digest))
+
+    def named(self, who: Wallet, *patients: bytes) -> list[str]:
+        return [one.name for one in self.desk.names(self.asked(who, patients)).names]
+
+
+@pytest.fixture
+async def clinic(tmp_path: Path) -> AsyncIterator[Clinic]:
+    async with ward() as care:
+        await care.admit_petra()
+        found = Clinic(care, tmp_path)
+        for one, name in ((found.lee, "Dr. Lee"), (found.kim, "Kim")):
+            await recording.enrol(care.north, "practitioner", one)
+            book_of(tmp_path).call(one.identity, name)
+        book_of(tmp_path).call(care.petra.identity, "Petra")  # who does not work there
+        yield found
+
+
+async def test_a_patient_learns_who_asked_and_nobody_else_does(clinic: Clinic) -> None:
+    care, petra, paul = clinic.care, clinic.care.petra, wallet_of("paul")
+    await recording.enrol(care.north, "patient", paul)
+    now_ms = care.node.clock.now_ms()
+    for who in (clinic.lee, clinic.kim):  # a consent is the patient's act alone
+        await consent.grant(
+            care.patient, who.identity, ["TREAT"], not_before_ms=now_ms, not_after_ms=now_ms + 3_600_000
+        )
+    await care.tick()
+    assert clinic.named(petra) == []
+
+    general, _, _ = await recording.general_compartment(care.patient, petra.identity)
+    await access.request(care.session(clinic.lee), "TREAT", compartments=[general])
+    assert clinic.named(petra) == ["Dr. Lee"]
+    assert clinic.named(paul) == clinic.named(paul, petra.identity) == []
+    # Whoever speaks for the patient is told too: here the hospital that manages the account.
+    assert clinic.named(clinic.own, petra.identity) == ["Dr. Lee"]
+
+
+async def test_the_institution_signs_its_answer_and_knows_who_asks(clinic: Clinic) -> None:
+    petra = clinic.care.petra
+    asked = clinic.asked(petra)
+    said = clinic.desk.names(asked)
+    digest = asked.digest(clinic.care.harness.chain_id, clinic.own.identity)
+    assert verify(said.key, names_digest(digest, said.names), said.signature)
+
+    late = clinic.asked(petra, asked_ms=asked.asked_ms - CLOCK_MS_MAX - 1)
+    for wrong in (replace(asked, practitioners=(clinic.kim.identity,)), late):
+        with pytest.raises(Refused, match=r"staff\.bad_question"):
+            clinic.desk.names(wrong)
+    with pytest.raises(Refused, match=r"identity\.key_not_authorised"):
+        clinic.desk.names(clinic.asked(clinic.lee, asker=petra.identity))
+
+
+def test_a_name_is_text_on_one_line_and_an_edited_list_is_read_again(tmp_path: Path) -> None:
+    who, names = bytes(16), StaffNames(tmp_path)
+    assert names.all() == {}
+    path = book_of(tmp_path).path
+    for written, shown in (
+        ("Dr. Ada Miller", "Dr. Ada Miller"),
+        ("\u202eDr.\u0007 \u05d3\u05d4 \u200b", "Dr. \u05d3\u05d4"),
+        ("<b>Ada</b>", "<b>Ada</b>"),
+        ("M" * 500, "M" * 64),
+    ):
+        path.write_text(f"{who.hex()} {written}\n", encoding="utf-8")
+        assert names.all() == {who: shown}
+    path.write_bytes(bytes(2 * 1024 * 1024))
+    assert names.all() == {}

@@ -1,0 +1,51 @@
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from consilium.runtime.logging.console import SENTENCES, for_people
+from tests.architecture.rules import product_files
+
+KEY = "ab" * 32
+
+
+def line(colours: bool = False, **event: object) -> str:
+    """Without the time."""
+    return for_people(colours=colours)(None, "", dict(event)).partition("  ")[2]
+
+
+def test_a_founder_reads_for_whom_the_node_waits() -> None:
+    said = line(event="node.waiting", level="warning", whom="b, c and d", reachable=1, validators=4, needed=3)
+    assert said == "waits for b, c and d: 1 of 4 answer, 3 are needed"
+
+
+def test_peers_have_their_names_where_they_are_known() -> None:
+    away = {"event": "p2p.dial_failed", "peer": KEY, "address": "a:1", "error": "timeout"}
+    assert line(**away, peer_name="St. Anna") == "St. Anna is away: timeout (a:1)"
+    assert line(**away) == "node abababababab… is away: timeout (a:1)"
+
+
+def test_what_has_no_sentence_shows_its_fields() -> None:
+    assert line(event="chain.pruned", level="info", heights=7, peer=KEY) == (
+        "chain.pruned  heights=7  peer=abababababab…"
+    )
+    assert line(event="node.waiting", reachable=1) == "node.waiting  reachable=1"
+
+
+def test_nobody_else_steers_the_terminal() -> None:
+    assert "\x1b" not in line(event="p2p.dial_failed", peer=KEY, address="a:1", error="\x1b[2J\x07")
+    assert line(colours=True, event="x", level="error") == "\x1b[31merror: x\x1b[0m"
+
+
+def test_what_was_raised_stands_beneath() -> None:
+    assert line(event="x", exception="Traceback\n  ZeroDivisionError").splitlines()[1:] == [
+        "Traceback",
+        "  ZeroDivisionError",
+    ]
+
+
+@pytest.mark.parametrize("event", SENTENCES)
+def test_every_sentence_is_of_an_event_that_is_logged(event: str) -> None:
+    found = [path for path in product_files("node", "p2p") if path.name != "log_words.py"]
+    assert any(re.search(rf'"{re.escape(event)}"', path.read_text("utf-8")) for path in found)

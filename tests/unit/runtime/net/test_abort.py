@@ -1,0 +1,26 @@
+"""Connections are cut at once, on every Python that the product runs on."""
+
+from __future__ import annotations
+
+import asyncio
+
+from consilium.runtime.net.abort import cut
+
+
+class Closed(asyncio.Transport):
+    """A TLS transport of Python 3.11.2 whose other end is gone."""
+
+    def __init__(self):
+        super().__init__()
+        self.aborted = 0
+
+    def abort(self):
+        self.aborted += 1
+        raise AttributeError("'NoneType' object has no attribute '_abort'")
+
+
+def test_a_connection_that_is_closed_already_is_cut_without_harm() -> None:
+    transport = Closed()
+    cut(transport)
+    assert transport.aborted == 1
+    cut(None)

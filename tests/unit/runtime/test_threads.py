@@ -1,0 +1,115 @@
+"""Threads of a node give way to each other, and leave nothing open behind them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import sys
+import threading
+from collections.abc import Iterator
+
+import pytest
+
+from consilium.ledger.errors import Refused
+from consilium.runtime import threads
+
+TIMEOUT_S = 20.0
+
+
+def test_the_interpreter_is_shared_in_small_pieces() -> None:
+    before = sys.getswitchinterval()
+    try:
+        threads.share_interpreter()
+        assert sys.getswitchinterval() == threads.SWITCH_INTERVAL_S
+    finally:
+        sys.setswitchinterval(before)
+
+
+async def test_what_was_being_entered_is_left_again_though_its_user_has_gone() -> None:
+    """Such as a file that takes an upload: its client may go while it is opened."""
+    begun, go_on = threading.Event(), threading.Event()
+    said: list[str] = []
+
+    @contextlib.contextmanager
+    def slow() -> Iterator[None]:
+        begun.set()
+        go_on.wait(TIMEOUT_S)
+        said.append("entered")
+        yield
+        said.append("left")
+
+    async def use() -> None:
+        async with threads.entered(slow):
+            said.append("used")
+
+    using = asyncio.create_task(use())
+    assert await asyncio.to_thread(begun.wait, TIMEOUT_S)
+    using.cancel()
+    asyncio.get_running_loop().call_later(0.05, go_on.set)
+    with pytest.raises(asyncio.CancelledError):
+        await using
+    assert said == ["entered", "left"]
+
+
+async def test_what_cannot_be_entered_says_why() -> None:
+    @contextlib.contextmanager
+    def broken() -> Iterator[None]:
+        raise ValueError("no room")
+        yield
+
+    with pytest.raises(ValueError, match="no room"):
+        async with threads.entered(broken):
+            pass
+
+
+async def test_what_is_stuck_beside_agreement_keeps_no_threads_of_others(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A store that is silent, and a name server that is, each asked by more callers than there are threads."""
+    go_on = threading.Event()
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *given: go_on.wait(TIMEOUT_S))
+    loop = asyncio.get_running_loop()
+    shared = threads.PartedThreads()
+    loop.set_default_executor(shared)
+    stuck = [asyncio.ensure_future(loop.getaddrinfo("node.example", 1)) for _ in range(50)]
+    with threads.own_threads("replication"):
+        stuck += [asyncio.ensure_future(asyncio.to_thread(go_on.wait, TIMEOUT_S)) for _ in range(50)]
+    try:
+        assert await asyncio.wait_for(asyncio.to_thread(lambda: "free"), TIMEOUT_S) == "free"
+        with threads.own_threads("eraser"):
+            assert await asyncio.wait_for(asyncio.to_thread(lambda: "free"), TIMEOUT_S) == "free"
+    finally:
+        go_on.set()
+        await asyncio.gather(*stuck)
+
+
+async def test_so_many_wait_for_a_thing_and_no_more() -> None:
+    go_on = threading.Event()
+    loop = asyncio.get_running_loop()
+    loop.set_default_executor(threads.PartedThreads())
+    with threads.own_threads("replication"):
+        stuck = [loop.run_in_executor(None, go_on.wait, TIMEOUT_S) for _ in range(threads.OWN_WAITING_MAX)]
+        with pytest.raises(BlockingIOError):  # the threads may have taken some of them
+            stuck += [
+                loop.run_in_executor(None, go_on.wait, TIMEOUT_S) for _ in range(threads.OWN_THREADS + 1)
+            ]
+    go_on.set()
+    await asyncio.gather(*stuck)
+
+
+async def test_whoever_waits_for_what_does_not_answer_is_told_in_time() -> None:
+    go_on = threading.Event()
+    disk = threads.Bulkhead("disk", "rpc.timeout", timeout_s=0.05, waiting_max=1)
+    with pytest.raises(Refused, match="has not answered"):
+        await disk.run(go_on.wait, TIMEOUT_S)
+    with pytest.raises(Refused, match="wait for the disk already"):
+        await disk.run(lambda: None)
+    go_on.set()
+    async with asyncio.timeout(TIMEOUT_S):
+        while disk._running:  # noqa: ASYNC110  # nothing announces that a thread is through
+            await asyncio.sleep(0.001)
+    disk._timeout_s = TIMEOUT_S  # a thread may wait long for a processor
+    assert await disk.run(lambda: 7) == 7
+    with pytest.raises(ZeroDivisionError):
+        await disk.run(lambda: 1 // 0)

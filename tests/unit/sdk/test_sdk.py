@@ -1,0 +1,37 @@
+"""The way in: a session with a node, for the network that is meant."""
+
+from __future__ import annotations
+
+import inspect
+
+import pytest
+
+from consilium import sdk
+from consilium.client.wallet import Wallet
+from consilium.ledger.errors import Refused
+from tests.architecture.rules import PROJECT
+from tests.unit.node.fake_node import GENESIS, served
+
+
+async def test_connect_gives_a_session_of_the_wallet() -> None:
+    wallet = Wallet.create("ada")
+    async with served() as running:
+        async with sdk.connect(running.url, wallet, chain_id=GENESIS.chain_id) as session:
+            assert (session.identity, session.chain_id) == (wallet.identity, GENESIS.chain_id)
+        async with sdk.connect([running.url], wallet, sender=bytes([7]) * 16) as session:
+            assert session.identity == bytes([7]) * 16
+
+
+async def test_another_network_is_refused() -> None:
+    async with served() as running:
+        with pytest.raises(Refused, match=r"genesis\.wrong_network"):
+            async with sdk.connect(running.url, Wallet.create("ada"), chain_id=bytes(32)):
+                pass
+
+
+def test_every_act_of_a_session_is_a_subject() -> None:
+    """The one way in has all that applications do, whether the ledger hears of it or not."""
+    acts = {path.stem for path in (PROJECT / "client" / "operations").glob("*/*.py")} - {"__init__"}
+    assert acts <= {*sdk.SUBJECTS} <= {*sdk.__all__}
+    assert {one.__module__.rpartition(".")[2] for one in sdk.OPERATIONS.values()} <= acts
+    assert [name for name in sdk.SUBJECTS if not inspect.getdoc(getattr(sdk, name))] == []
