@@ -124,7 +124,7 @@ class PromiseStore:
         self.folder = folder
         self._owner = owner
         self._lock = threading.Lock()
-        self._failed = False
+        self._failure: InvariantBroken | None = None
         if create:
             with disk_errors.told(folder):
                 _create(folder)
@@ -195,8 +195,8 @@ class PromiseStore:
 
     def _write(self, file: int, pieces: Sequence[tuple[bytes, int]]) -> None:
         """Write pieces at offsets, then sync. A failure is final: what is on the disk is unknown from then on."""
-        if self._failed:
-            raise InvariantBroken(f"the promise in {self.folder} failed before: nothing is promised on it")
+        if self._failure is not None:
+            raise self._failure  # The node may halt on this error, so it must report the original cause.
         descriptor = self._descriptors[file]
         try:
             for piece, offset in pieces:
@@ -206,10 +206,10 @@ class PromiseStore:
                     view, offset = view[written:], offset + written
             os.fdatasync(descriptor)
         except OSError as error:
-            self._failed = True
-            raise disk_errors.failed(
+            self._failure = disk_errors.failed(
                 self.folder, "a vote was written, which therefore never left", error
-            ) from error
+            )
+            raise self._failure from error
 
     def _sync_all(self) -> None:
         """What a killed process left unsynced is read back below, and said again: so it is synced first."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import re
 import shutil
 import sys
 import time
@@ -52,8 +53,15 @@ RESYNC_SHARE: Final = 0.15
 SIGKILLED: Final = -9
 STATUS_REFUSED: Final = 1
 STATUS_BROKEN: Final = 4
-NAMED: Final = ("store.corrupt", "promise.corrupt", "the store in", "the promise in")
-"""A node that stops because of its disk says so in one of these words."""
+FAULT_CODES: Final = {"no-space": ("store.full",), "no-sync": ("store.io_error",)}
+"""The error code with which a node must halt after each injected disk fault."""
+DAMAGE_CODES: Final = ("store.corrupt", "promise.corrupt")
+
+
+def stopped_with(log: str, codes: tuple[str, ...], folder: Path) -> bool:
+    """Return whether the error that stopped a node has one of these codes and names a path in `folder`."""
+    errors = re.findall(r"^(?:halted|refused): ([\w.]+): (.*)$", log, re.MULTILINE)
+    return any(code in codes and str(folder) in detail for code, detail in errors)
 
 
 class Matrix:
@@ -165,8 +173,12 @@ class Matrix:
             return
         self.report.count(self.report.strikes, f"{action} {effect}")
         log = self._fleet.log_since(victim, offset)
-        if status != STATUS_BROKEN or not any(name in log for name in NAMED):
-            self._violated(victim, f"status {status} after {action} at {effect}, and not named: {log[-500:]}")
+        codes = FAULT_CODES[kind]
+        if status != STATUS_BROKEN or not stopped_with(log, codes, self._fleet.folder(victim)):
+            self._violated(
+                victim,
+                f"expected {codes[0]} after {action} at {effect}, but got status {status}: {log[-500:]}",
+            )
         if LATE_TEXT in log:
             self._violated(victim, f"wrote to its disk after {action} at {effect}")
 
@@ -216,7 +228,9 @@ class Matrix:
         if status is None:
             await self._fleet.kill(victim)
             self._violated(victim, f"{text}: neither served nor ended: {log[-500:]}")
-        elif status not in (STATUS_REFUSED, STATUS_BROKEN) or not any(name in log for name in NAMED):
+        elif status not in (STATUS_REFUSED, STATUS_BROKEN) or not stopped_with(
+            log, DAMAGE_CODES, self._fleet.folder(victim)
+        ):
             self._violated(victim, f"{text}, and the damage is not named: {log[-500:]}")
         elif status == STATUS_REFUSED and self._votes_of(victim) != votes:
             self._violated(victim, f"{text}: voted on a store that it refused")

@@ -82,6 +82,6 @@ def _run(folder: Path, armed: bool) -> int:
         print(f"refused: {refusal}", file=sys.stderr, flush=True)
         return STATUS_REFUSED
     except InvariantBroken as broken:
-        print(f"halted: {broken}", file=sys.stderr, flush=True)
+        print(f"halted: {broken.code}: {broken}", file=sys.stderr, flush=True)
         return STATUS_BROKEN
     return 0

@@ -28,6 +28,7 @@ from consilium.storage.kv import MemoryKV
 from consilium.storage.leveldb import LevelKV
 from consilium.storage.promise import MemoryPromises
 from scripts.crash_matrix import damage, system_faults
+from scripts.crash_matrix.matrix import DAMAGE_CODES, FAULT_CODES, stopped_with
 from scripts.crash_matrix.report import Report
 from scripts.crash_matrix.strike import LATE_TEXT, STRIKE_FILE, Strike, Striker, StruckPromises, StruckStore
 from scripts.crash_matrix.wiretap import HEIGHTS_KEPT, Ballots
@@ -166,6 +167,40 @@ os._exit(0)
     again = LevelKV(tmp_path / "store")
     assert again.get(b"before") == b""
     again.close()
+
+
+@pytest.mark.skipif(not system_faults.available, reason="these faults are played by seccomp on Linux")
+@pytest.mark.parametrize(("kind", "fault"), [("no-sync", "fail_syncs"), ("no-space", "fill_disk")])
+def test_each_store_fails_with_the_code_that_the_suite_expects(tmp_path: Path, kind: str, fault: str) -> None:
+    script = f"""
+import os, sys
+from pathlib import Path
+from consilium.ledger.errors import InvariantBroken
+from consilium.storage.leveldb import LevelKV
+from consilium.storage.promise import PromiseStore
+from scripts.crash_matrix import system_faults
+chain = LevelKV(Path({str(tmp_path / "chain")!r}), create=True)
+promise = PromiseStore(Path({str(tmp_path / "promise")!r}), bytes(32), create=True)
+system_faults.{fault}()
+for write in 2 * [lambda: chain.write([(b"key", b"")], sync=True), lambda: promise.save(b"votes")]:
+    try:
+        write()
+    except InvariantBroken as broken:
+        print(f"halted: {{broken.code}}: {{broken}}", file=sys.stderr)
+os._exit(0)
+"""
+    done = subprocess.run(
+        [sys.executable, "-c", script], cwd=PROJECT, capture_output=True, text=True, timeout=60, check=False
+    )
+    lines = done.stderr.splitlines()
+    assert [stopped_with(line, FAULT_CODES[kind], tmp_path) for line in lines] == [True] * 4, done.stderr
+    assert not stopped_with(done.stderr, DAMAGE_CODES, tmp_path)
+    assert not stopped_with(done.stderr, FAULT_CODES[kind], tmp_path / "another")
+
+
+def test_a_warning_about_the_disk_does_not_excuse_another_halt() -> None:
+    log = '{"reason": "store.full: the store in /node/vault failed"}\nhalted: cli.internal: /node: a task ended\n'
+    assert not stopped_with(log, FAULT_CODES["no-space"], Path("/node"))
 
 
 def test_damage_is_done_and_undone(tmp_path: Path) -> None:
