@@ -16,7 +16,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from consilium.client.rpc import BEFORE_ALL, RpcClient
+from consilium.client.events import events_of
+from consilium.client.rpc import RpcClient
 from consilium.client.wallet.file import Wallet
 from consilium.client.wallet.recovery_words import key_entry
 from consilium.contracts.people.identity import (
@@ -30,7 +31,6 @@ from consilium.ledger.execution import EVENT_BYTES_MAX
 
 LOOK_UPS_MAX: Final = 8
 """At a time."""
-EVENTS_PER_CALL: Final = 1_000
 
 _TAG: Final = Tag("consilium/wallet-pseudonym/1")
 
@@ -50,13 +50,9 @@ def pseudonym(wallet: Wallet, chain_id: bytes, institution: bytes) -> Wallet:
 
 async def institutions_of(rpc: RpcClient) -> list[bytes]:
     """Every institution of the network, in the order in which they joined, by the node's word. Reads all enrolments."""
-    found: list[bytes] = []
-    after = BEFORE_ALL
-    while page := await rpc.events(after, EVENTS_PER_CALL, [ENROLLED.name]):
-        told = [codec.decode(one.event.data, Enrolled, EVENT_BYTES_MAX) for one in page]
-        found += [one.identity for one in told if one.kind == INSTITUTION]
-        after = page[-1].cursor
-    return found
+    events = events_of(rpc, [ENROLLED.name], None)
+    enrolled = (codec.decode(item.event.data, Enrolled, EVENT_BYTES_MAX) async for item in events)
+    return [one.identity async for one in enrolled if one.kind == INSTITUTION]
 
 
 async def discover(

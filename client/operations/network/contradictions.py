@@ -8,8 +8,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from consilium.client.operations.network.governance import EVENTS_PER_CALL, ProposalLine, proposals
-from consilium.client.rpc import BEFORE_ALL, RpcClient
+from consilium.client.events import events_of
+from consilium.client.operations.network.governance import ProposalLine, proposals
+from consilium.client.rpc import RpcClient
 from consilium.consensus.evidence import VoteKind, verify_evidence
 from consilium.contracts.network import ballot
 from consilium.contracts.network.ballot import (
@@ -70,16 +71,11 @@ async def contradictions(rpc: RpcClient, chain_id: bytes, time_ms: int) -> list[
     """
     removals = [one for one in await proposals(rpc) if isinstance(one.value.change, RemoveValidator)]
     found: list[Contradiction] = []
-    after = BEFORE_ALL
-    while True:
-        page = await rpc.events(after, EVENTS_PER_CALL, [ballot.EVIDENCE.name])
-        for item in page:
-            one = await _read(rpc, chain_id, item.event, removals, time_ms)
-            if one is not None:
-                found.append(one)
-        if len(page) < EVENTS_PER_CALL:
-            return found
-        after = page[-1].cursor
+    async for item in events_of(rpc, [ballot.EVIDENCE.name], None):
+        one = await _read(rpc, chain_id, item.event, removals, time_ms)
+        if one is not None:
+            found.append(one)
+    return found
 
 
 async def _read(

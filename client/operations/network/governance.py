@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from consilium.client.operations.network.history import events_of
-from consilium.client.rpc import BEFORE_ALL, RpcClient
+from consilium.client.rpc import RpcClient
 from consilium.client.session import Session, new_id
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel import settings
@@ -33,7 +33,6 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX, RESULT_BYTES_MAX
 from consilium.ledger.transaction import identity_of
 
-EVENTS_PER_CALL: Final = 1_000
 _WHOLE: Final = {ballot.ChangeSettings: settings.CHANGED, ballot.ChangeQuotas: quotas.CHANGED}
 """Changes that state all of something, and what tells that it was changed."""
 
@@ -102,17 +101,12 @@ async def _require_current(session: Session, proposal: bytes) -> None:
 async def proposals(rpc: RpcClient) -> list[ProposalLine]:
     """All proposals that were made, oldest first: the node's word, of what a header has certified."""
     lines: list[ProposalLine] = []
-    after = BEFORE_ALL
-    while True:
-        found = await rpc.events(after, EVENTS_PER_CALL, [ballot.PROPOSED.name])
-        for item in found:
-            identifier = codec.decode(item.event.data, VoteCounted, EVENT_BYTES_MAX).proposal
-            raw, _ = await rpc.state(ballot.PROPOSALS.key(identifier))
-            if raw is not None:
-                lines.append(ProposalLine(identifier, ballot.PROPOSALS.decode(raw)))
-        if len(found) < EVENTS_PER_CALL:
-            return lines
-        after = found[-1].cursor
+    async for item in events_of(rpc, [ballot.PROPOSED.name], None):
+        identifier = codec.decode(item.event.data, VoteCounted, EVENT_BYTES_MAX).proposal
+        raw, _ = await rpc.state(ballot.PROPOSALS.key(identifier))
+        if raw is not None:
+            lines.append(ProposalLine(identifier, ballot.PROPOSALS.decode(raw)))
+    return lines
 
 
 def admitted(change: AdmitInstitution) -> bytes:

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple, TypeVar
 import msgspec
 
 from consilium.client.certified_state import CertifiedState
+from consilium.client.events import EventCursor, events_of as events_of
 from consilium.client.rpc import BEFORE_ALL, Cursor, EventAt, RpcClient
 from consilium.contracts.access import (
     accounting,
@@ -21,7 +22,7 @@ from consilium.contracts.access import (
     delegation,
 )
 from consilium.contracts.erasure import forgetting
-from consilium.contracts.kernel.operation import ID_BYTES, EventKind
+from consilium.contracts.kernel.operation import EventKind
 from consilium.contracts.records import (
     records,
     takeover,
@@ -32,7 +33,6 @@ from consilium.ledger import codec
 from consilium.ledger.execution import EVENT_BYTES_MAX, Event
 from consilium.ledger.state import StateReader
 
-EVENTS_PER_CALL: Final = 1_000
 READS_AT_ONCE: Final = 16
 """Questions that are asked of a node at the same time."""
 
@@ -152,35 +152,17 @@ async def in_parts(items: Iterable[_T], ask: Callable[[_T], Awaitable[_R]]) -> l
     return found
 
 
-async def events_of(
-    rpc: RpcClient, kinds: Sequence[str], subject: bytes | None, after: Cursor = BEFORE_ALL
-) -> AsyncIterator[EventAt]:
-    """All events of these kinds about a subject (None: about anybody) after a cursor, from the first to the newest."""
-    while True:
-        found = await rpc.events(after, EVENTS_PER_CALL, kinds, subject)
-        for item in found:
-            yield item
-        if len(found) < EVENTS_PER_CALL:
-            return
-        after = found[-1].cursor
-
-
 async def certified_events_of(
     rpc: RpcClient, kinds: Sequence[str], subject: bytes | None, after: Cursor = BEFORE_ALL
 ) -> AsyncIterator[EventAt]:
-    """As `events_of`, as far as certified state has what they did. It is a block behind the newest event: who keeps a
-    cursor, and looks up in state what an event names, would find nothing and pass it over for good."""
-    height = await certified_height(rpc)
-    async for item in events_of(rpc, kinds, subject, after):
-        if item.cursor.height > height:
-            return
+    """Yield the certified events after a position. This is the released name of `EventCursor.read`."""
+    async for item in EventCursor(rpc, kinds, subject, after=after).read():
         yield item
 
 
 async def certified_height(rpc: RpcClient) -> int:
-    """Up to which block state is read."""
-    _, height = await rpc.state(records.RECORDS.key(bytes(ID_BYTES)))
-    return height
+    """Return the height of certified state. This is the released name of `RpcClient.certified_height`."""
+    return await rpc.certified_height()
 
 
 async def said_last(

@@ -107,11 +107,10 @@ class DirectRpc:
         """The only node has every write."""
 
     async def certified_height(self, at_least: int = 0) -> int:
-        self._called("certified_height")
         async with asyncio.timeout(20):
             while True:
                 next_block = self.service._waiters.next_block
-                if (height := (await self.service.state(b"\0"))[1]) >= at_least:
+                if (height := (await self.state(b"\0"))[1]) >= at_least:
                     return height
                 await next_block.wait()
 

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from consilium.client import events
 from consilium.client.operations.network import contradictions as told_of
 from consilium.client.operations.network.contradictions import contradictions
 from consilium.client.rpc import Cursor
@@ -71,7 +72,7 @@ class Told:
         value = Proposal(change, BERT, expires_ms, [BERT], [], outcome)
         self.entries[ballot.PROPOSALS.key(proposal)] = codec.encode(value)
 
-    async def events(self, after: Cursor, limit: int, kinds: Sequence[str]) -> list[EventAt]:
+    async def events(self, after: Cursor, limit: int, kinds: Sequence[str], subject: None) -> list[EventAt]:
         return [one for one in self.items if one.cursor > after and one.event.kind in kinds][:limit]
 
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
@@ -108,7 +109,7 @@ async def test_two_claims_for_one_view_are_told_as_claims() -> None:
 
 @pytest.mark.parametrize("count", range(5))
 async def test_all_pages_are_read(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(told_of, "EVENTS_PER_CALL", 2)
+    monkeypatch.setattr(events, "EVENTS_PER_CALL", 2)
     node = Told()
     for height in range(count):
         node.proved(sealed_twice(height))

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from consilium.client import events
 from consilium.client.operations.network import governance
 from consilium.client.rpc import Cursor
 from consilium.client.rpc.answers import EventAt
@@ -39,7 +40,7 @@ class Told:
             value = Proposal(SuspendInstitution(BERT), ANNA, 10, [ANNA], [], "open")
             self.entries[ballot.PROPOSALS.key(proposal)] = codec.encode(value)
 
-    async def events(self, after: Cursor, limit: int, kinds: Sequence[str]) -> list[EventAt]:
+    async def events(self, after: Cursor, limit: int, kinds: Sequence[str], subject: None) -> list[EventAt]:
         assert kinds == [ballot.PROPOSED.name]
         return [one for one in self.items if one.cursor > after][:limit]
 
@@ -48,7 +49,7 @@ class Told:
 
 
 async def test_all_pages_are_read(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(governance, "EVENTS_PER_CALL", 2)
+    monkeypatch.setattr(events, "EVENTS_PER_CALL", 2)
     for count in range(6):
         told: Any = Told(count)
         found = await governance.proposals(told)

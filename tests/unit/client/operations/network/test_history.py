@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from consilium.client import events
 from consilium.client.operations.consent import consent as consenting, representation
 from consilium.client.operations.network import history
 from consilium.client.rpc import BEFORE_ALL, Cursor
@@ -87,7 +88,7 @@ async def test_records_are_visible_with_the_last_of_their_bundle() -> None:
 
 
 async def test_all_pages_are_read(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(history, "EVENTS_PER_CALL", 3)
+    monkeypatch.setattr(events, "EVENTS_PER_CALL", 3)
     told = Told()
     _bundle(told, 1, count=8, anchored=8)
     assert len(await history.records_of(told, ADA)) == 8  # type: ignore[arg-type]

@@ -1,0 +1,161 @@
+"""Read the ledger's events consistently with its state.
+
+A node shows a block's events as soon as it commits the block, but shows the resulting state one block later. A caller
+that looks up what a new event names may find nothing, and would skip that event permanently if it then stored its
+position. `EventCursor` therefore returns an event only once the client's reads include it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import aclosing
+from typing import Final
+
+from consilium.client.rpc import BEFORE_ALL, Cursor, EventAt, RpcClient
+from consilium.client.rpc.own_writes import BEHIND
+from consilium.ledger.errors import Refused
+
+EVENTS_PER_CALL: Final = 1_000
+VISIBLE_TIMEOUT_S: Final = 60.0
+
+
+class EventCursor:
+    """A resumable reader of certified events.
+
+    After the cursor has returned an event, every read through `rpc` includes that event's block, also after a failover.
+    An event counts as handled when the caller asks for the next one. If the caller fails before that, it receives the
+    event again.
+
+    Args:
+        rpc: The client through which the caller also reads state.
+        kinds: The names of the events to read.
+        subject: If given, only events about this subject are read.
+        after: The stored position, as a `Cursor` or as its text. None starts before the first event.
+        save: Awaited with the position's text after each handled event. A caller with a database can instead store
+            `str(cursor.position)` in the same transaction as its results.
+
+    Raises:
+        ValueError: `after` is not the text of a position.
+    """
+
+    def __init__(
+        self,
+        rpc: RpcClient,
+        kinds: Sequence[str],
+        subject: bytes | None = None,
+        *,
+        after: Cursor | str | None = None,
+        save: Callable[[str], Awaitable[object]] | None = None,
+    ) -> None:
+        self._rpc = rpc
+        self._kinds = kinds
+        self._subject = subject
+        self._save = save
+        self.position: Cursor = Cursor.parse(after) if isinstance(after, str) else after or BEFORE_ALL
+        """The position of the last handled event."""
+
+    @classmethod
+    async def from_now(
+        cls, rpc: RpcClient, kinds: Sequence[str], subject: bytes | None = None
+    ) -> EventCursor:
+        """Return a cursor that starts after the events that certified state already includes."""
+        return cls(rpc, kinds, subject, after=Cursor(await rpc.certified_height() + 1, -1))
+
+    async def read(self) -> AsyncIterator[EventAt]:
+        """Yield the events that are certified now, then stop.
+
+        Raises:
+            Refused: `rpc.behind` if no node has reached the stored position, and other `rpc.*` codes.
+        """
+        # A position with index -1 lies before a block that need not exist yet.
+        height = await self._rpc.certified_height(self.position.height if self.position.index >= 0 else 0)
+        async for item in events_of(self._rpc, self._kinds, self._subject, self.position):
+            if item.cursor.height > height:
+                return
+            yield item
+            await self._advance(item)
+
+    async def follow(self) -> AsyncGenerator[EventAt, None]:
+        """Yield each event as soon as it is certified, without end and across lost connections.
+
+        Raises:
+            Refused: as `RpcClient.subscribe` and `wait_until_visible` do. Call it again to resume.
+        """
+        visible = -1
+        async with aclosing(self._rpc.subscribe(self.position, self._kinds, self._subject)) as events:
+            async for item in events:
+                if item.cursor.height > visible:
+                    visible = item.cursor.height
+                    await wait_until_visible(self._rpc, height=visible)
+                yield item
+                await self._advance(item)
+
+    async def _advance(self, item: EventAt) -> None:
+        if self._save is not None:
+            await self._save(str(item.cursor))
+        self.position = item.cursor
+
+
+async def wait_until_visible(
+    *clients: RpcClient, height: int | None = None, timeout_s: float = VISIBLE_TIMEOUT_S
+) -> None:
+    """Wait until the reads of each client include a block. They keep including it after a failover.
+
+    Args:
+        clients: The clients that will read.
+        height: The block, such as `Committed.height` or an event's height. The default is the newest block with
+            transactions that any of the clients' nodes has committed.
+        timeout_s: The limit for the whole wait.
+
+    Raises:
+        Refused: `rpc.behind` after `timeout_s`, and other `rpc.*` codes if a client reaches no node.
+    """
+    if height is None:
+        height = max([await _last_change(rpc) for rpc in clients], default=0)
+    try:
+        async with asyncio.timeout(timeout_s):
+            for rpc in clients:
+                await _reach(rpc, height)
+    except TimeoutError:
+        raise Refused(BEHIND, f"block {height} was not certified within {timeout_s:g} s") from None
+
+
+async def _last_change(rpc: RpcClient) -> int:
+    """Return the height that must be certified for state to be current. An empty block changes nothing, and an idle
+    network certifies it only with the next heartbeat."""
+    tip = int((await rpc.status())["height"])
+    return tip if (await rpc.block(tip)).transactions else tip - 1
+
+
+async def _reach(rpc: RpcClient, height: int) -> None:
+    while True:
+        try:
+            await rpc.certified_height(height)
+        except Refused as refusal:
+            if refusal.code != BEHIND:
+                raise
+        else:
+            return
+
+
+async def events_of(
+    rpc: RpcClient, kinds: Sequence[str], subject: bytes | None, after: Cursor = BEFORE_ALL
+) -> AsyncIterator[EventAt]:
+    """Yield all committed events of these kinds after a position, about one subject or (None) about any.
+
+    State may not include the newest of them yet. Use `EventCursor` if you store a position.
+    """
+    while True:
+        found = await rpc.events(after, EVENTS_PER_CALL, kinds, subject)
+        for item in found:
+            yield item
+        if len(found) < EVENTS_PER_CALL:
+            return
+        after = found[-1].cursor
+
+
+async def first_position(rpc: RpcClient) -> Cursor:
+    """Return the position before the node's oldest event. A node that started from a snapshot has no earlier ones."""
+    base = int(((await rpc.status()).get("sync") or {}).get("base_height", 0))
+    return Cursor(base + 1, -1) if base else BEFORE_ALL
