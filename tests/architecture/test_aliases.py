@@ -1,0 +1,52 @@
+"""Module paths that a release documented lead to today's modules, and the project itself does not use them."""
+
+from __future__ import annotations
+
+import ast
+import importlib
+import subprocess
+import sys
+
+import pytest
+
+from consilium._aliases import ALIASES, PACKAGES
+from tests.architecture.rules import PROJECT, parse, product_files
+from tests.tables import for_each
+
+
+@for_each("alias", sorted(ALIASES))
+def test_an_alias_is_its_target(alias):
+    target = importlib.import_module(f"consilium.{ALIASES[alias]}")
+    assert importlib.import_module(f"consilium.{alias}") is target
+    assert target.__name__ == target.__spec__.name == f"consilium.{ALIASES[alias]}"
+    parent, _, name = f"consilium.{alias}".rpartition(".")
+    assert getattr(__import__(parent, fromlist=[name]), name) is target
+
+
+@for_each("alias", sorted({*ALIASES, *PACKAGES}))
+def test_no_alias_hides_a_module(alias):
+    path = PROJECT.joinpath(*alias.split("."))
+    assert not path.with_suffix(".py").exists()
+    assert not (path / "__init__.py").exists()
+
+
+def test_an_unknown_module_of_an_aliased_package_is_not_found():
+    with pytest.raises(ModuleNotFoundError):
+        importlib.import_module("consilium.client.terminal.no_such_module")
+
+
+def test_python_runs_an_alias_as_a_program():
+    command = [sys.executable, "-P", "-m", "consilium.node.cli.main", "--version"]
+    assert subprocess.run(command, capture_output=True, text=True, check=True).stdout.startswith("consilium ")
+
+
+def test_the_product_imports_no_alias():
+    aliases = {f"consilium.{name}" for name in (*ALIASES, *PACKAGES)}
+    found = [
+        f"{path.relative_to(PROJECT)}:{node.lineno}"
+        for path in product_files()
+        for node in ast.walk(parse(path))
+        if isinstance(node, ast.ImportFrom)
+        and aliases & {node.module, *(f"{node.module}.{one.name}" for one in node.names)}
+    ]
+    assert found == []
