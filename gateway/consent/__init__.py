@@ -1,4 +1,4 @@
-"""What the ledger decides and the endpoint lets ask for: consents, who read, and emergencies.
+"""Consents, accountings of disclosures and emergencies as FHIR resources, and their routes.
 
 The endpoint signs for nobody. What a patient or a second person must sign leaves it as a file that waits for their
 signature (`drafts`, `emergency`), and takes effect when they submitted it. What the ledger knows already is served as

@@ -1,9 +1,6 @@
-"""HL7 v2 messages as a hospital's systems send them, over MLLP: each becomes a delivery on the road, and is answered.
+"""The MLLP listener, which receives HL7 v2 messages and passes their records to the ingestion queue.
 
-    listening   connections, and who may make them
-    frames      bytes  ->  messages                    header   what a message says of itself
-    changes     a message  ->  what became of which record, with `standing`, which knows what was said before
-    taking      one message  ->  the road  ->  its answer (`answers`)
-
-A sender is told *accepted* once the road has the delivery on disk.
+`listener` admits connections and `frames` splits them into messages. `handler` processes one message: `changes` works
+out which records it creates or retracts, using the earlier messages in `message_store`. The sender receives an
+acknowledgement only after the queue has stored the records on disk.
 """

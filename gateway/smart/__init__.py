@@ -5,7 +5,7 @@
                   → staff          the practitioner that this person is on the ledger
                   → shifts         a session key that speaks for them, so that the ledger names the person
     the app       → server         a code, exchanged for tokens by Authlib's rules
-    each request  → askers         a token, and whom it stands for
+    each request  → requesters     a token, and whom it stands for
 
 Nothing here decides what somebody may read: the ledger does, in the person's name. Tokens are random, and kept as
 digests; who finds the file has none.

@@ -1,12 +1,9 @@
-"""Subscriptions: news reaches who waits for it, and says no more than a request would.
+"""FHIR subscriptions. A notification discloses no more than the subscriber could read with a request.
 
-    hearing      the ledger's events, by cursor; what may concern a subscription waits on the disk
-    sources      what is new, looked at as the subscriber, at the moment in which it is told
-    sending      one notification after another, to each hook, until it was taken
-    hooks        where notifications may go
-    routes       `Subscription` over HTTP
+`hearing` follows the ledger's events and queues the relevant ones on disk. `sources` checks the subscriber's access at
+the time of sending, and `sender` delivers notifications in order to the addresses that `webhooks` allows.
 
-An event gets its number when it is told. So numbers have no gap for what somebody was not to know of.
+An event is numbered when it is sent, so gaps do not reveal events that the subscriber may not see.
 
 Source: Subscriptions R5 Backport 1.1.0 (hl7.org/fhir/uv/subscriptions-backport), for FHIR R4.
 """

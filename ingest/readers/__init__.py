@@ -1,8 +1,5 @@
-"""The forms in which hospitals have health records, and how each becomes charts.
+"""Readers that turn a hospital's files into one FHIR R4 chart for each patient.
 
-    a file's bytes  ->  its content  ->  documents  ->  resources  ->  one chart for each patient
-                        content.py       a `Form`       checking.py    charts.py
-
-`form.py` is what every form provides; `ingest/readers/registry.py` lists them. Another form is one module and a line
-there.
+`content` unpacks and decodes a file, a reader splits it into resources, `resource_checks` validates them, and `charts`
+groups them by patient. To support another format, implement the interface in `reader` and list it in `registry`.
 """

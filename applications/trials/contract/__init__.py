@@ -3,10 +3,10 @@
 Each subject has a file, and what stands there is agreed on as what stands here:
 
     trial          who runs it, by which rules, how far it is
-    papers         protocols, forms of consent, registrations: approved before they are used
+    documents      protocols, forms of consent, registrations: approved before they are used
     participants   consent, enrolment, leaving
-    drawing        seeds, the list's root, places, emergencies, what the monitors see
-    recording      data, lock, reports, reactions
+    randomisation  seeds, the list's root, places, emergencies, what the monitors see
+    data           data, lock, reports, reactions
     recruitment    how many would fit, whom their institutions ask, and who says yes
 
 Nothing of a person is on the chain: a participant is a key that was made for one trial, and what is recorded of them is

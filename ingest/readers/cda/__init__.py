@@ -1,4 +1,4 @@
-"""Clinical documents (HL7 CDA, above all C-CDA: CCD, discharge summary, referral) as a form of health records.
+"""The reader of HL7 CDA documents, mainly C-CDA.
 
-scan.py  one pass within limits: is it safe, how confidential  ->  converting.py  FHIR by `ccda-to-fhir`  ->  form.py
+`scan` checks the size, safety and confidentiality of a document before `conversion` passes it to `ccda-to-fhir`.
 """
