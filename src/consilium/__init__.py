@@ -5,6 +5,6 @@ PYTEST_DONT_REWRITE: a program may import this package before it runs pytest, wh
 
 from consilium import _aliases
 
-__version__ = "0.1.0"
+__version__ = "0.3.0"
 
 _aliases.install()
