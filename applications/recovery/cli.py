@@ -6,7 +6,6 @@ from pathlib import Path
 from typing import Annotated
 
 import msgspec
-import typer
 from msgspec.structs import astuple
 
 from consilium.appkit.cli import options
@@ -15,6 +14,7 @@ from consilium.appkit.cli.inputs import exact, open_wallet, when
 from consilium.appkit.cli.naming import Whole
 from consilium.appkit.cli.nodes import require_known
 from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Made, anybody, committed, person, signed, unsigned
 from consilium.applications.recovery import client
 from consilium.applications.recovery.contract import ProposeRecovery
@@ -37,9 +37,7 @@ class Offer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def _offered(
-    offer_file: Annotated[
-        Path, typer.Argument(metavar="OFFER", help="What the patient wrote.", show_default=False)
-    ],
+    offer_file: Annotated[Path, argument("OFFER", "What the patient wrote.")],
 ) -> ProposeRecovery:
     return ProposeRecovery(*map(bytes, astuple(read_json(offer_file, Offer))))
 
@@ -48,12 +46,7 @@ def _fresh(wallet_file: options.Wallet, passphrase_file: options.PassphraseFile 
     return open_wallet(wallet_file, passphrase_file)
 
 
-KeyArgument = Annotated[
-    bytes,
-    typer.Argument(
-        metavar="KEY", parser=exact(KEY_BYTES, "a key"), help="The proposed key.", show_default=False
-    ),
-]
+KeyArgument = Annotated[bytes, argument("KEY", "The proposed key.", parser=exact(KEY_BYTES, "a key"))]
 
 
 @app.command(
@@ -67,7 +60,7 @@ async def offer(
     session: Session,
     patient: options.Patient,
     fresh: Annotated[Wallet, Made(_fresh)],
-    out: Annotated[Path, typer.Option("--out", metavar="FILE", help="Where it goes.", show_default=False)],
+    out: Annotated[Path, option("--out FILE", "Where it goes.")],
 ) -> Answer:
     """Write what a guardian proposes: the public keys of the patient's fresh wallet, signed for by it."""
     made = await client.offer(session, patient, fresh)

@@ -20,6 +20,7 @@ from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identifier, identity_id, when
 from consilium.appkit.cli.nodes import require_known
 from consilium.appkit.cli.output import Answer, Report, error_value, example, reporting, table
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Made, onlooker, person, signed
 from consilium.cli.context.display_names import get_to_know
 from consilium.client.documents import accounting_files
@@ -79,14 +80,7 @@ app = group()
 async def log(
     session: Session,
     subject: Annotated[
-        bytes,
-        typer.Option(
-            "--patient",
-            metavar="ID",
-            parser=identity_id,
-            help="The patient; or a reader: what they asked for.",
-            show_default=False,
-        ),
+        bytes, option("--patient ID", "The patient; or a reader: what they asked for.", parser=identity_id)
     ],
 ) -> Answer:
     """Show every verdict, allow and deny: when, who, for what purpose, on what basis; and what was released on it.
@@ -164,14 +158,9 @@ class Verbatim:
 
 
 def _kept(
-    out: Annotated[
-        Path | None,
-        typer.Option(
-            "--out", metavar="DIR", help="Write CSV, FHIR and the proof of both.", show_default=False
-        ),
-    ] = None,
+    out: Annotated[Path | None, option("--out DIR", "Write CSV, FHIR and the proof of both.")] = None,
     receipts: Annotated[
-        bool, typer.Option("--receipts", help="With --out: the receipt of each line's transaction too.")
+        bool, option("--receipts", "With --out: the receipt of each line's transaction too.")
     ] = False,
 ) -> tuple[Path | None, bool]:
     if receipts and out is None:
@@ -191,27 +180,16 @@ async def show_accounting(
     report: Report,
     patient: Annotated[
         bytes | None,
-        typer.Option(
-            "--patient",
-            metavar="ID",
-            parser=identity_id,
-            help="Whose accounting.",
-            show_default="the wallet's own patient",
+        option(
+            "--patient ID", "Whose accounting.", parser=identity_id, show_default="the wallet's own patient"
         ),
     ] = None,
     credential: Annotated[
         bytes | None,
-        typer.Option(
-            "--credential",
-            metavar="ID",
-            parser=identifier("a credential's id"),
-            help="An auditor's credential.",
-            show_default=False,
-        ),
+        option("--credential ID", "An auditor's credential.", parser=identifier("a credential's id")),
     ] = None,
     form: Annotated[
-        Format | None,
-        typer.Option("--format", help="Print CSV or FHIR AuditEvents.", show_default="a table"),
+        Format | None, option("--format", "Print CSV or FHIR AuditEvents.", show_default="a table")
     ] = None,
     kept: Annotated[tuple[Path | None, bool], Made(_kept)] = (None, False),
 ) -> Answer:
@@ -304,13 +282,8 @@ def _show(found: Accounting, console: Console) -> None:
 
 @app.command("check", epilog=example("consilium access check disclosures --genesis demo/genesis.json"))
 def check(
-    folder: Annotated[
-        Path, typer.Argument(metavar="DIR", help="What `access accounting` wrote.", show_default=False)
-    ],
-    genesis: Annotated[
-        Path,
-        typer.Option("--genesis", metavar="FILE", help="The network's genesis file.", show_default=False),
-    ],
+    folder: Annotated[Path, argument("DIR", "What `access accounting` wrote.")],
+    genesis: Annotated[Path, option("--genesis FILE", "The network's genesis file.")],
     as_json: options.Json = False,
 ) -> None:
     """Check an exported accounting offline: every line, that none is missing, and that the files say the same.

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from typing import Annotated
 
-import typer
-
-from consilium.appkit.cli import completion, options
+from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identifier, identity_id, purpose_code, when
 from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import anybody, committed, signed
 from consilium.client.operations.consent import consent as consenting
 from consilium.client.session import Session
@@ -27,39 +26,23 @@ app = group()
 async def pass_(
     session: Session,
     consent: Annotated[
-        bytes,
-        typer.Argument(
-            metavar="CONSENT",
-            parser=identifier("a consent's id"),
-            help="A transferable consent.",
-            show_default=False,
-        ),
+        bytes, argument("CONSENT", "A transferable consent.", parser=identifier("a consent's id"))
     ],
-    actor: Annotated[
-        bytes,
-        typer.Option(
-            "--actor", metavar="ID", parser=identity_id, help="Who may read on it too.", show_default=False
-        ),
-    ],
+    actor: Annotated[bytes, option("--actor ID", "Who may read on it too.", parser=identity_id)],
     until: options.Until,
     purposes: Annotated[
         list[str] | None,
-        typer.Option(
-            "--purpose",
-            parser=purpose_code,
-            autocompletion=completion.purposes,
-            help="What for; may be given again.",
-            show_default="the consent's",
+        option(
+            "--purpose", "What for; may be given again.", parser=purpose_code, show_default="the consent's"
         ),
     ] = None,
     compartments: Annotated[
         list[bytes] | None,
-        typer.Option(
-            "--compartment",
-            metavar="ID",
+        option(
+            "--compartment ID",
+            "What; may be given again.",
             parser=identifier("a compartment's id"),
             show_default="the consent's",
-            help="What; may be given again.",
         ),
     ] = None,
 ) -> Answer:

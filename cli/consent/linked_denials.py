@@ -5,11 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated, Any
 
-import typer
-
 from consilium.appkit.cli import options
 from consilium.appkit.cli.inputs import open_wallet
 from consilium.appkit.cli.output import Report
+from consilium.appkit.cli.parameters import option
 from consilium.appkit.cli.signing import Made
 from consilium.client.linking.accounts import as_patient
 from consilium.client.linking.document import Linked
@@ -20,13 +19,7 @@ from consilium.client.wallet import Wallet
 from consilium.ledger.errors import Refused
 
 LinkedWallet = Annotated[
-    Path | None,
-    typer.Option(
-        "--linked-wallet",
-        metavar="FILE",
-        help="The wallet of the linked account, where it is here.",
-        show_default=False,
-    ),
+    Path | None, option("--linked-wallet FILE", "The wallet of the linked account, where it is here.")
 ]
 
 

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from typing import Annotated
 
-import typer
-
-from consilium.appkit.cli import completion, options
+from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identifier, identity_id, purpose_code
 from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Second, committed, institution, signed
 from consilium.client.operations.consent import mandates
 from consilium.client.session import Session
@@ -30,34 +29,17 @@ async def issue(
     second: Second,
     patient: options.Patient,
     reader: Annotated[
-        bytes,
-        typer.Option(
-            "--reader",
-            metavar="ID",
-            parser=identity_id,
-            help="An institution, or one practitioner.",
-            show_default=False,
-        ),
+        bytes, option("--reader ID", "An institution, or one practitioner.", parser=identity_id)
     ],
-    purposes: Annotated[
-        list[str],
-        typer.Option(
-            "--purpose",
-            parser=purpose_code,
-            autocompletion=completion.purposes,
-            help="What for; may be given again.",
-            show_default=False,
-        ),
-    ],
+    purposes: Annotated[list[str], option("--purpose", "What for; may be given again.", parser=purpose_code)],
     until: options.Until,
     compartments: Annotated[
         list[bytes] | None,
-        typer.Option(
-            "--compartment",
-            metavar="ID",
+        option(
+            "--compartment ID",
+            "What it opens; may be given again.",
             parser=identifier("a compartment's id"),
             show_default="all",
-            help="What it opens; may be given again.",
         ),
     ] = None,
 ) -> Answer:
@@ -76,12 +58,7 @@ async def issue(
 @signed(by=institution)
 async def withdraw(
     session: Session,
-    mandate: Annotated[
-        bytes,
-        typer.Argument(
-            metavar="MANDATE", parser=identifier("a mandate's id"), help="Its id.", show_default=False
-        ),
-    ],
+    mandate: Annotated[bytes, argument("MANDATE", "Its id.", parser=identifier("a mandate's id"))],
 ) -> Answer:
     """Withdraw a mandate, as the node's institution, which issued it."""
     done = await mandates.withdraw(session, mandate)

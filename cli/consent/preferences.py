@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from typing import Annotated, Any
 
-import typer
-
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.nodes import require_known
 from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.parameters import option
 from consilium.appkit.cli.signing import committed, person, signed, unsigned
 from consilium.client.operations.consent import preferences
 from consilium.client.session import Session
@@ -26,24 +25,22 @@ async def set_(
     session: Session,
     emergency_deny: Annotated[
         bool | None,
-        typer.Option(
+        option(
             "--emergency-deny/--emergency-allow",
+            "Nobody breaks the glass, and no summary is opened.",
             show_default="as it is",
-            help="Nobody breaks the glass, and no summary is opened.",
         ),
     ] = None,
     opt_out: Annotated[
         bool | None,
-        typer.Option(
-            "--opt-out/--opt-in", show_default="as it is", help="The network's policy opens nothing."
-        ),
+        option("--opt-out/--opt-in", "The network's policy opens nothing.", show_default="as it is"),
     ] = None,
     summary_opt_out: Annotated[
         bool | None,
-        typer.Option(
+        option(
             "--summary-opt-out/--summary-opt-in",
+            "No emergency summary is kept or opened.",
             show_default="as it is",
-            help="No emergency summary is kept or opened.",
         ),
     ] = None,
 ) -> Answer:

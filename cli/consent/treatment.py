@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from typing import Annotated
 
-import typer
-
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identifier, identity_id
 from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Second, anybody, committed, institution, signed
 from consilium.client.operations.consent import treatment
 from consilium.client.session import Session
@@ -31,12 +30,11 @@ async def attest(
     until: options.Until,
     practitioners: Annotated[
         list[bytes] | None,
-        typer.Option(
-            "--practitioner",
-            metavar="ID",
+        option(
+            "--practitioner ID",
+            "Who treats; may be given again.",
             parser=identity_id,
             show_default="all of its staff",
-            help="Who treats; may be given again.",
         ),
     ] = None,
 ) -> Answer:
@@ -56,13 +54,7 @@ async def attest(
 async def end(
     session: Session,
     relationship: Annotated[
-        bytes,
-        typer.Argument(
-            metavar="RELATIONSHIP",
-            parser=identifier("a relationship's id"),
-            help="Its id.",
-            show_default=False,
-        ),
+        bytes, argument("RELATIONSHIP", "Its id.", parser=identifier("a relationship's id"))
     ],
 ) -> Answer:
     """End a treatment relationship, as the institution or the patient."""

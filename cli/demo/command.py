@@ -11,6 +11,7 @@ import typer
 
 from consilium import applications
 from consilium.appkit.cli.output import Report, example, reporting
+from consilium.appkit.cli.parameters import argument, option
 from consilium.ledger.errors import Refused
 
 EPILOG = example(
@@ -29,44 +30,35 @@ def that_show_themselves(typed: str) -> list[str]:
 def demo(
     name: Annotated[
         str | None,
-        typer.Argument(
-            metavar="[NAME]",
+        argument(
+            "[NAME]",
+            "An application that shows itself, and leaves nothing behind.",
             autocompletion=that_show_themselves,
             show_default="the story of the four hospitals",
-            help="An application that shows itself, and leaves nothing behind.",
         ),
     ] = None,
-    stop: Annotated[bool, typer.Option("--stop", help="Take the network away, with its folder.")] = False,
+    stop: Annotated[bool, option("--stop", "Take the network away, with its folder.")] = False,
     folder: Annotated[
-        Path | None,
-        typer.Option(
-            "--folder", metavar="DIR", show_default="~/consilium-demo", help="Where the network is."
-        ),
+        Path | None, option("--folder DIR", "Where the network is.", show_default="~/consilium-demo")
     ] = None,
     once: Annotated[
-        bool,
-        typer.Option(
-            "--once", help="Show everything, proofs and a broken node too, and leave nothing behind."
-        ),
+        bool, option("--once", "Show everything, proofs and a broken node too, and leave nothing behind.")
     ] = False,
     data: Annotated[
         Path | None,
-        typer.Option(
-            "--data",
-            metavar="DIR",
+        option(
+            "--data DIR",
+            "As --once, with the FHIR R4 transaction bundles of a folder.",
             show_default="invented patients",
-            help="As --once, with the FHIR R4 transaction bundles of a folder.",
         ),
     ] = None,
     patients: Annotated[
         int | None,
-        typer.Option(
-            "--patients", min=1, show_default="4", help="As --once, with so many invented patients."
-        ),
+        option("--patients", "As --once, with so many invented patients.", min=1, show_default="4"),
     ] = None,
-    seed: Annotated[int, typer.Option("--seed", help="With --once: of the invented patients.")] = 1,
+    seed: Annotated[int, option("--seed", "With --once: of the invented patients.")] = 1,
     as_json: Annotated[
-        bool, typer.Option("--json", help="As --once, and end with one JSON value on standard output.")
+        bool, option("--json", "As --once, and end with one JSON value on standard output.")
     ] = False,
 ) -> None:
     """See what this is for: four hospitals on this computer, and the records of an invented patient.

@@ -5,12 +5,11 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Annotated
 
-import typer
-
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identifier, when
 from consilium.appkit.cli.output import Answer, ExitStatus, example, table
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Second, anybody, committed, institution, person, signed, unsigned
 from consilium.cli.emergency import notices
 from consilium.client.operations.consent import emergency
@@ -21,13 +20,7 @@ from consilium.client.session import Session
 app = group()
 
 GlassArgument = Annotated[
-    bytes,
-    typer.Argument(
-        metavar="EMERGENCY",
-        parser=identifier("an emergency's id"),
-        help="The emergency's id.",
-        show_default=False,
-    ),
+    bytes, argument("EMERGENCY", "The emergency's id.", parser=identifier("an emergency's id"))
 ]
 
 
@@ -59,25 +52,23 @@ async def declare(
     session: Session,
     second: Second,
     patient: options.Patient,
-    reason: Annotated[Reason, typer.Option("--reason", help="Why.", show_default=False)],
+    reason: Annotated[Reason, option("--reason", "Why.")],
     until: options.Until,
     licence: Annotated[
         bytes | None,
-        typer.Option(
-            "--licence",
-            metavar="ID",
+        option(
+            "--licence ID",
+            "The clinician's, bound to the wallet's key.",
             parser=identifier("a credential's id"),
-            help="The clinician's, bound to the wallet's key.",
             show_default="the one that is",
         ),
     ] = None,
     second_licence: Annotated[
         bytes | None,
-        typer.Option(
-            "--second-licence",
-            metavar="ID",
+        option(
+            "--second-licence ID",
+            "The second person's, bound likewise.",
             parser=identifier("a credential's id"),
-            help="The second person's, bound likewise.",
             show_default="the one that is, with --second-wallet",
         ),
     ] = None,
@@ -119,7 +110,7 @@ async def close(session: Session, glass: GlassArgument) -> Answer:
 async def review(
     session: Session,
     glass: GlassArgument,
-    outcome: Annotated[Outcome, typer.Option("--outcome", help="What was found.", show_default=False)],
+    outcome: Annotated[Outcome, option("--outcome", "What was found.")],
 ) -> Answer:
     """Review an emergency, as the node's institution: neither the clinician's nor the second person's."""
     done = await emergency.review(session, glass, outcome.value)

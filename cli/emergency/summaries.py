@@ -7,13 +7,13 @@ from pathlib import Path
 from typing import Annotated
 
 import msgspec
-import typer
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identifier, identity_id, open_wallet
 from consilium.appkit.cli.key_files import unless_refused, write_secrets
 from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Made, anybody, committed, institution, signed
 from consilium.cli.context.nodes import Target, target
 from consilium.cli.emergency.commands import Reason
@@ -33,14 +33,7 @@ app = group()
 _licence = identifier("a credential's id")
 
 InstitutionOption = Annotated[
-    bytes,
-    typer.Option(
-        "--institution",
-        metavar="ID",
-        parser=identity_id,
-        help="Who may open it in an emergency.",
-        show_default=False,
-    ),
+    bytes, option("--institution ID", "Who may open it in an emergency.", parser=identity_id)
 ]
 
 
@@ -61,18 +54,9 @@ async def key(
     session: Session,
     report: Report,
     holders: Annotated[
-        list[bytes],
-        typer.Option(
-            "--holder",
-            metavar="ID",
-            parser=identity_id,
-            help="An employed practitioner; twice at least.",
-            show_default=False,
-        ),
+        list[bytes], option("--holder ID", "An employed practitioner; twice at least.", parser=identity_id)
     ],
-    folder: Annotated[
-        Path, typer.Option("--out", metavar="DIR", help="Where the shares go.", show_default=False)
-    ],
+    folder: Annotated[Path, option("--out DIR", "Where the shares go.")],
 ) -> Answer:
     """Make the emergency key of the node's institution: any two of the holders open summaries together.
 
@@ -97,9 +81,7 @@ async def key(
 
 
 def _payload(
-    file: Annotated[
-        Path, typer.Argument(metavar="FILE", help="The summary, such as a FHIR IPS.", show_default=False)
-    ],
+    file: Annotated[Path, argument("FILE", "The summary, such as a FHIR IPS.")],
 ) -> bytes:
     return read_bounded(file, SUMMARY_BYTES_MAX)
 
@@ -115,21 +97,10 @@ async def place(
     session: Session,
     payload: Annotated[bytes, Made(_payload)],
     institution: InstitutionOption,
-    at: Annotated[
-        Target,
-        typer.Option(
-            "--at", metavar="DIR|URL", parser=target, help="That institution's node.", show_default=False
-        ),
-    ],
+    at: Annotated[Target, option("--at DIR|URL", "That institution's node.", parser=target)],
     patient: Annotated[
         bytes | None,
-        typer.Option(
-            "--patient",
-            metavar="ID",
-            parser=identity_id,
-            show_default="who signs",
-            help="Whose, where another signs.",
-        ),
+        option("--patient ID", "Whose, where another signs.", parser=identity_id, show_default="who signs"),
     ] = None,
 ) -> Answer:
     """Seal a summary to an institution's emergency key, place it on the chain, hand it to that institution's node.
@@ -172,27 +143,11 @@ def _copy_beside(out: Path) -> Path:
 
 def _persons(
     wallet_file: options.Wallet,
-    share: Annotated[
-        Path, typer.Option("--share", metavar="FILE", help="The first's share.", show_default=False)
-    ],
-    licence: Annotated[
-        bytes,
-        typer.Option(
-            "--licence", metavar="ID", parser=_licence, help="The first's licence.", show_default=False
-        ),
-    ],
-    second_wallet: Annotated[
-        Path, typer.Option("--second-wallet", metavar="FILE", help="The second's.", show_default=False)
-    ],
-    second_share: Annotated[
-        Path, typer.Option("--second-share", metavar="FILE", help="The second's.", show_default=False)
-    ],
-    second_licence: Annotated[
-        bytes,
-        typer.Option(
-            "--second-licence", metavar="ID", parser=_licence, help="The second's.", show_default=False
-        ),
-    ],
+    share: Annotated[Path, option("--share FILE", "The first's share.")],
+    licence: Annotated[bytes, option("--licence ID", "The first's licence.", parser=_licence)],
+    second_wallet: Annotated[Path, option("--second-wallet FILE", "The second's.")],
+    second_share: Annotated[Path, option("--second-share FILE", "The second's.")],
+    second_licence: Annotated[bytes, option("--second-licence ID", "The second's.", parser=_licence)],
     speaks_for: options.As = None,
     second_as: options.SecondAs = None,
     passphrase_file: options.PassphraseFile = None,
@@ -220,18 +175,9 @@ async def open_(
     session: Session,
     report: Report,
     patient: options.Patient,
-    reason: Annotated[Reason, typer.Option("--reason", help="Why.", show_default=False)],
+    reason: Annotated[Reason, option("--reason", "Why.")],
     persons: Annotated[tuple[Person, Person], Made(_persons)],
-    out: Annotated[
-        Path,
-        typer.Option(
-            "--out",
-            metavar="FILE",
-            parser=_free_for_two,
-            help="Where the summary goes.",
-            show_default=False,
-        ),
-    ],
+    out: Annotated[Path, option("--out FILE", "Where the summary goes.", parser=_free_for_two)],
 ) -> Answer:
     """Open a patient's summary while no quorum answers: two holders, at the institution's own node.
 
@@ -258,9 +204,7 @@ async def open_(
 
 
 def _copied(
-    copy: Annotated[
-        Path, typer.Argument(metavar="OPENING", help="The copy of the entry.", show_default=False)
-    ],
+    copy: Annotated[Path, argument("OPENING", "The copy of the entry.")],
 ) -> Given:
     given = read_json(copy, CopyFile)
     return Given(b"", summaries.entry_from(given.entry), bytes(given.institution_key), bytes(given.signature))

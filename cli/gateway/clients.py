@@ -6,12 +6,12 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import msgspec
-import typer
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id
 from consilium.appkit.cli.output import Answer, example, reporting, table
+from consilium.appkit.cli.parameters import argument, option
 from consilium.cli.context.nodes import node_config
 from consilium.gateway.core.settings import FOLDER
 from consilium.gateway.smart.clients import SERVICE_SCOPE, STANDARD_SCOPE, Client, Clients
@@ -21,15 +21,8 @@ from consilium.runtime.files import read_bounded
 
 app = group()
 
-NodeFolder = Annotated[
-    Path,
-    typer.Option(
-        "--node", metavar="DIR", envvar="CONSILIUM_NODE", help="The node's folder.", show_default=False
-    ),
-]
-IdArgument = Annotated[
-    str, typer.Argument(metavar="ID", help="What it calls itself (client_id).", show_default=False)
-]
+NodeFolder = Annotated[Path, option("--node DIR", "The node's folder.", envvar="CONSILIUM_NODE")]
+IdArgument = Annotated[str, argument("ID", "What it calls itself (client_id).")]
 
 
 def _clients(node: Path) -> Clients:
@@ -48,69 +41,52 @@ def _clients(node: Path) -> Clients:
 def add(
     identifier: IdArgument,
     node: NodeFolder,
-    name: Annotated[str, typer.Option("--name", help="What people call it.", show_default=False)],
+    name: Annotated[str, option("--name", "What people call it.")],
     redirect: Annotated[
-        list[str] | None,
-        typer.Option(
-            "--redirect",
-            metavar="URL",
-            help="Where people come back to. May be repeated.",
-            show_default=False,
-        ),
+        list[str] | None, option("--redirect URL", "Where people come back to. May be repeated.")
     ] = None,
-    launch: Annotated[
-        str, typer.Option("--launch", metavar="URL", help="Where an EHR opens it.", show_default=False)
-    ] = "",
+    launch: Annotated[str, option("--launch URL", "Where an EHR opens it.")] = "",
     keys: Annotated[
         str,
-        typer.Option(
-            "--keys",
-            metavar="FILE|URL",
-            help="Its public keys, a JWK set. Without them it runs where it can keep no key, as in a browser.",
-            show_default=False,
+        option(
+            "--keys FILE|URL",
+            "Its public keys, a JWK set. Without them it runs where it can keep no key, as in a browser.",
         ),
     ] = "",
     answers: Annotated[
         bytes | None,
-        typer.Option(
-            "--answers",
-            metavar="ID",
+        option(
+            "--answers ID",
+            "Of a service that nobody sits at: the practitioner in whose name it reads.",
             parser=identity_id,
-            help="Of a service that nobody sits at: the practitioner in whose name it reads.",
-            show_default=False,
         ),
     ] = None,
     application: Annotated[
         bytes | None,
-        typer.Option(
-            "--application",
-            metavar="ID",
+        option(
+            "--application ID",
+            "Its identity on the ledger, to be named in the access log.",
             parser=identity_id,
-            help="Its identity on the ledger, to be named in the access log.",
-            show_default=False,
         ),
     ] = None,
     scope: Annotated[
         str,
-        typer.Option(
+        option(
             "--scope",
-            help="What it may ask for at most, in SMART's words. Without this: to read, and to draft consents.",
-            show_default=False,
+            "What it may ask for at most, in SMART's words. Without this: to read, and to draft consents.",
         ),
     ] = "",
     purpose: Annotated[
         list[str] | None,
-        typer.Option(
-            "--purpose",
-            help="For what it reads, HL7's code; the first is the usual one. Without this: TREAT.",
-            show_default=False,
+        option(
+            "--purpose", "For what it reads, HL7's code; the first is the usual one. Without this: TREAT."
         ),
     ] = None,
     opens: Annotated[
-        bool, typer.Option("--opens", help="It may open other applications for a patient, as an EHR does.")
+        bool, option("--opens", "It may open other applications for a patient, as an EHR does.")
     ] = False,
     checks: Annotated[
-        bool, typer.Option("--checks", help="It may ask what anybody's token is good for, as a proxy does.")
+        bool, option("--checks", "It may ask what anybody's token is good for, as a proxy does.")
     ] = False,
     as_json: options.Json = False,
 ) -> None:

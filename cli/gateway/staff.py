@@ -7,13 +7,12 @@ from contextlib import closing
 from pathlib import Path
 from typing import Annotated
 
-import typer
-
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id
 from consilium.appkit.cli.nodes import Node, folder_of
 from consilium.appkit.cli.output import Answer, example, reporting, table
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import institution, signed
 from consilium.cli.context.nodes import node_config
 from consilium.cli.gateway.clients import NodeFolder
@@ -27,10 +26,7 @@ from consilium.runtime.clock import wall_ms
 
 app = group()
 
-SubjectArgument = Annotated[
-    str,
-    typer.Argument(metavar="SUBJECT", help="What the hospital's login calls them.", show_default=False),
-]
+SubjectArgument = Annotated[str, argument("SUBJECT", "What the hospital's login calls them.")]
 
 
 def _folder(node: Path) -> Path:
@@ -44,15 +40,9 @@ async def add(
     chosen: Node,
     subject: SubjectArgument,
     practitioner: Annotated[
-        bytes,
-        typer.Argument(
-            metavar="ID",
-            parser=identity_id,
-            help="The practitioner, whom the institution enrolled.",
-            show_default=False,
-        ),
+        bytes, argument("ID", "The practitioner, whom the institution enrolled.", parser=identity_id)
     ],
-    name: Annotated[str, typer.Option("--name", help="What people call them.", show_default=False)] = "",
+    name: Annotated[str, option("--name", "What people call them.")] = "",
 ) -> Answer:
     """Say which practitioner somebody is who logs in at the FHIR endpoint. What was said before no longer holds."""
     known = await session.identity_of(practitioner)

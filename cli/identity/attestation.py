@@ -5,12 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated, Any
 
-import typer
-
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import open_wallet
 from consilium.appkit.cli.output import Answer, example, reporting
+from consilium.appkit.cli.parameters import argument
 from consilium.appkit.cli.signing import Made, anybody, committed, signed
 from consilium.client.format_version import with_unknown
 from consilium.client.operations.identity import attestation
@@ -22,9 +21,7 @@ from consilium.runtime.edited_files import read_edited
 app = group()
 
 
-DraftArgument = Annotated[
-    Path, typer.Argument(metavar="DRAFT", help="The file that --draft wrote.", show_default=False)
-]
+DraftArgument = Annotated[Path, argument("DRAFT", "The file that --draft wrote.")]
 
 
 def _raw(draft_file: Path) -> bytes:

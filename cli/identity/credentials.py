@@ -13,6 +13,7 @@ from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identifier, identity_id, open_wallet, when
 from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Made, committed, institution, person, signed, unsigned
 from consilium.client.operations.network import credentials as credentialing
 from consilium.client.operations.network.credentials import Holder
@@ -26,22 +27,11 @@ from consilium.ledger.errors import Refused
 app = group()
 
 CredentialArgument = Annotated[
-    bytes,
-    typer.Argument(
-        metavar="CREDENTIAL",
-        parser=identifier("a credential's id"),
-        help="The credential's id.",
-        show_default=False,
-    ),
+    bytes, argument("CREDENTIAL", "The credential's id.", parser=identifier("a credential's id"))
 ]
 
 
-SubjectOption = Annotated[
-    bytes,
-    typer.Option(
-        "--subject", metavar="ID", parser=identity_id, help="Of whom it speaks.", show_default=False
-    ),
-]
+SubjectOption = Annotated[bytes, option("--subject ID", "Of whom it speaks.", parser=identity_id)]
 
 
 class Kind(StrEnum):
@@ -73,24 +63,16 @@ def _bound(
     subject: SubjectOption,
     holder_wallet: Annotated[
         Path | None,
-        typer.Option(
-            "--holder-wallet",
-            metavar="FILE",
-            show_default=False,
-            help="Bind it to this wallet's key: the person is here, and types the passphrase.",
+        option(
+            "--holder-wallet FILE",
+            "Bind it to this wallet's key: the person is here, and types the passphrase.",
         ),
     ] = None,
     proof_file: Annotated[
-        Path | None,
-        typer.Option(
-            "--proof", metavar="FILE", show_default=False, help="Bind it to the key that signed this file."
-        ),
+        Path | None, option("--proof FILE", "Bind it to the key that signed this file.")
     ] = None,
     holder_passphrase_file: Annotated[
-        Path | None,
-        typer.Option(
-            "--holder-passphrase-file", metavar="FILE", show_default=False, help="As --passphrase-file."
-        ),
+        Path | None, option("--holder-passphrase-file FILE", "As --passphrase-file.")
     ] = None,
 ) -> Bound | None:
     if holder_wallet is not None and proof_file is not None:
@@ -118,7 +100,7 @@ async def issue(
     subject: SubjectOption,
     until: options.Until,
     bound: Annotated[Bound | None, Made(_bound)],
-    kind: Annotated[Kind, typer.Option("--kind", help="What it says.")] = Kind.licence,
+    kind: Annotated[Kind, option("--kind", "What it says.")] = Kind.licence,
 ) -> Answer:
     """Issue a credential, as the node's institution, which must be an issuer and not the subject's employer.
 
@@ -149,13 +131,8 @@ async def issue(
 @signed(by=person)
 async def prove(
     session: Session,
-    issuer: Annotated[
-        bytes,
-        typer.Option(
-            "--issuer", metavar="ID", parser=identity_id, help="Who is to issue it.", show_default=False
-        ),
-    ],
-    out: Annotated[Path, typer.Option("--out", metavar="FILE", help="Where it goes.", show_default=False)],
+    issuer: Annotated[bytes, option("--issuer ID", "Who is to issue it.", parser=identity_id)],
+    out: Annotated[Path, option("--out FILE", "Where it goes.")],
 ) -> Answer:
     """Sign for a credential to come, with the key that it is to be bound to, and hand the file to its issuer."""
     credential, subject = new_id(), session.identity

@@ -6,13 +6,13 @@ import asyncio
 from pathlib import Path
 from typing import Annotated
 
-import typer
 from rich.text import Text
 
 from consilium.appkit.cli import naming, options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id, open_wallet, wall_ms
 from consilium.appkit.cli.output import Answer, example, reporting, table
+from consilium.appkit.cli.parameters import argument, option
 from consilium.cli.context.display_names import get_to_know_readers
 from consilium.cli.context.nodes import Target, target
 from consilium.client.address_book import AddressBook, book_path
@@ -40,12 +40,10 @@ def _whom(text: str) -> bytes:
 def list_(
     node: Annotated[
         str | None,
-        typer.Option(
-            "--node",
-            metavar="DIR|URL",
+        option(
+            "--node DIR|URL",
+            "Also whom this node knows: its folder, or its RPC's address.",
             envvar=naming.NODE_VARIABLE,
-            show_default=False,
-            help="Also whom this node knows: its folder, or its RPC's address.",
         ),
     ] = None,
     wallet_file: options.Onlooker = None,
@@ -80,13 +78,8 @@ def list_(
     ),
 )
 def add(
-    name: Annotated[str, typer.Argument(metavar="NAME", help="What you call them.", show_default=False)],
-    whom: Annotated[
-        bytes,
-        typer.Argument(
-            metavar="ID|CARD", parser=_whom, help="Their id, or their founding card.", show_default=False
-        ),
-    ],
+    name: Annotated[str, argument("NAME", "What you call them.")],
+    whom: Annotated[bytes, argument("ID|CARD", "Their id, or their founding card.", parser=_whom)],
     as_json: options.Json = False,
 ) -> None:
     """Call somebody by a name of your own, in place of an earlier one. It stays in your address book on this computer.
@@ -102,9 +95,7 @@ def add(
 
 @app.command("remove", epilog=example("consilium names remove 'Dr Lee'"))
 def remove(
-    whom: Annotated[
-        bytes, typer.Argument(metavar="NAME|ID", parser=identity_id, help="Whom.", show_default=False)
-    ],
+    whom: Annotated[bytes, argument("NAME|ID", "Whom.", parser=identity_id)],
     as_json: options.Json = False,
 ) -> None:
     """Take a name out of your address book."""

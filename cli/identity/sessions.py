@@ -6,13 +6,12 @@ import asyncio
 from pathlib import Path
 from typing import Annotated, NamedTuple
 
-import typer
-
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import digits, identity_id, passphrase, when
 from consilium.appkit.cli.key_files import unless_refused
 from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Made, anybody, committed, institution, signed
 from consilium.client import wallet as wallets
 from consilium.client.operations.identity import sessions
@@ -23,10 +22,7 @@ from consilium.ledger.errors import Refused
 
 app = group()
 
-PractitionerOption = Annotated[
-    bytes,
-    typer.Option("--practitioner", metavar="ID", parser=identity_id, help="Who works.", show_default=False),
-]
+PractitionerOption = Annotated[bytes, option("--practitioner ID", "Who works.", parser=identity_id)]
 
 
 class Shift(NamedTuple):
@@ -38,9 +34,7 @@ class Shift(NamedTuple):
 
 
 def _new_shift(
-    out: Annotated[
-        Path, typer.Option("--out", metavar="FILE", help="The shift's new wallet.", show_default=False)
-    ],
+    out: Annotated[Path, option("--out FILE", "The shift's new wallet.")],
     passphrase_file: options.PassphraseFile = None,
 ) -> Shift:
     if out.exists():
@@ -88,12 +82,7 @@ async def begin(
 @signed(by=anybody)
 async def end(
     session: Session,
-    key: Annotated[
-        bytes,
-        typer.Argument(
-            metavar="KEY", parser=digits(KEY_BYTES, "a key"), help="The shift's key.", show_default=False
-        ),
-    ],
+    key: Annotated[bytes, argument("KEY", "The shift's key.", parser=digits(KEY_BYTES, "a key"))],
     practitioner: PractitionerOption,
 ) -> Answer:
     """End a session key before its time, as the employer or the practitioner."""

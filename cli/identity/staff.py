@@ -5,12 +5,11 @@ from __future__ import annotations
 import asyncio
 from typing import Annotated
 
-import typer
-
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id
 from consilium.appkit.cli.nodes import Node, folder_of
 from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.parameters import argument
 from consilium.appkit.cli.signing import committed, institution, signed
 from consilium.client.operations.identity import identity
 from consilium.client.session import Session
@@ -21,12 +20,7 @@ from consilium.runtime.display_names import cleaned
 
 app = group()
 
-WhoArgument = Annotated[
-    bytes,
-    typer.Argument(
-        metavar="ID", parser=identity_id, help="A practitioner or application.", show_default=False
-    ),
-]
+WhoArgument = Annotated[bytes, argument("ID", "A practitioner or application.", parser=identity_id)]
 
 
 @app.command("name", epilog=example("consilium staff name 9f3e… 'Dr. Ada Miller' --node demo/node-1"))
@@ -35,12 +29,7 @@ async def name(
     session: Session,
     chosen: Node,
     who: WhoArgument,
-    text: Annotated[
-        str,
-        typer.Argument(
-            metavar="NAME", help="What patients read; left out, it is taken back.", show_default=False
-        ),
-    ] = "",
+    text: Annotated[str, argument("NAME", "What patients read; left out, it is taken back.")] = "",
 ) -> Answer:
     """Say what a practitioner of the node's institution is called: to patients whose records they asked for.
 

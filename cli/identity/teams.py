@@ -5,28 +5,19 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Annotated
 
-import typer
-
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identifier, identity_id
 from consilium.appkit.cli.nodes import require_known
 from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import anybody, committed, institution, signed
 from consilium.client.operations.identity import teams
 from consilium.client.session import Session
 
 app = group()
 
-TeamArgument = Annotated[
-    bytes,
-    typer.Argument(
-        metavar="TEAM", parser=identifier("a team's id"), help="The team's id.", show_default=False
-    ),
-]
-MemberOption = Annotated[
-    bytes,
-    typer.Option("--member", metavar="ID", parser=identity_id, help="A practitioner.", show_default=False),
-]
+TeamArgument = Annotated[bytes, argument("TEAM", "The team's id.", parser=identifier("a team's id"))]
+MemberOption = Annotated[bytes, option("--member ID", "A practitioner.", parser=identity_id)]
 
 
 class Kind(StrEnum):
@@ -40,7 +31,7 @@ class Kind(StrEnum):
 @signed(by=institution)
 async def form(
     session: Session,
-    kind: Annotated[Kind, typer.Option("--kind", help="A role of own staff, or a care team with guests.")],
+    kind: Annotated[Kind, option("--kind", "A role of own staff, or a care team with guests.")],
 ) -> Answer:
     """Form a team of the node's institution. What it is for stays off the chain."""
     team, done = await teams.form(session, kind.value)

@@ -13,6 +13,7 @@ import typer
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.output import example, reporting
+from consilium.appkit.cli.parameters import argument, option
 from consilium.ledger.errors import Refused
 
 EPILOG = example("consilium inspect demo/node-0/genesis.json", "consilium inspect demo/node-0 --height 1")
@@ -23,15 +24,12 @@ _FOREIGN: Final = re.compile(r"[^\x20-\x7e\n]")
 def inspect(
     what: Annotated[
         str,
-        typer.Argument(
-            metavar="FILE|-|NODE",
-            help="A file, `-` for standard input, or a node: its folder, or its RPC's address.",
-            show_default=False,
+        argument(
+            "FILE|-|NODE", "A file, `-` for standard input, or a node: its folder, or its RPC's address."
         ),
     ],
     height: Annotated[
-        int | None,
-        typer.Option("--height", min=0, help="Of a node: which block.", show_default="the newest"),
+        int | None, option("--height", "Of a node: which block.", min=0, show_default="the newest")
     ] = None,
     as_json: options.Json = False,
 ) -> None:

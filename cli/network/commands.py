@@ -16,6 +16,7 @@ from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id, moment, when
 from consilium.appkit.cli.output import Answer, example, reporting, table
+from consilium.appkit.cli.parameters import argument, option
 from consilium.cli.context.nodes import node_config
 from consilium.cli.network.governance import Role
 from consilium.client.user_files import SECRET_MODE, require_free, write_new
@@ -38,38 +39,25 @@ app = group()
     epilog=example("consilium network found a.json b.json c.json --name west --out genesis.json"),
 )
 def found(
-    cards: Annotated[
-        list[Path], typer.Argument(metavar="CARD...", help="A card of each founder.", show_default=False)
-    ],
-    out: Annotated[
-        Path, typer.Option("--out", metavar="FILE", help="Where the genesis goes.", show_default=False)
-    ],
-    name: Annotated[str, typer.Option("--name", help="What people call the network.")] = "consilium",
+    cards: Annotated[list[Path], argument("CARD...", "A card of each founder.")],
+    out: Annotated[Path, option("--out FILE", "Where the genesis goes.")],
+    name: Annotated[str, option("--name", "What people call the network.")] = "consilium",
     issuers: Annotated[
         list[str] | None,
-        typer.Option(
-            "--issuer",
-            metavar="NAME|ID",
-            show_default=False,
-            help="A founder that issues credentials, by its card's name or its id; may be given again.",
+        option(
+            "--issuer NAME|ID",
+            "A founder that issues credentials, by its card's name or its id; may be given again.",
         ),
     ] = None,
     authorities: Annotated[
         list[str] | None,
-        typer.Option(
-            "--authority",
-            metavar="NAME|ID",
-            show_default=False,
-            help="A founder that issues legal mandates; may be given again.",
-        ),
+        option("--authority NAME|ID", "A founder that issues legal mandates; may be given again."),
     ] = None,
     settings_file: Annotated[
         Path | None,
-        typer.Option(
-            "--settings",
-            metavar="FILE",
-            show_default=False,
-            help="Settings of the network that differ from the defaults, as TOML: `review_ms = 86400000`.",
+        option(
+            "--settings FILE",
+            "Settings of the network that differ from the defaults, as TOML: `review_ms = 86400000`.",
         ),
     ] = None,
     as_json: options.Json = False,
@@ -119,9 +107,7 @@ def _founder(text: str, cards: Sequence[ceremony.FoundingCard]) -> bytes:
 
 @app.command("show", epilog=example("consilium network show genesis.json"))
 def show(
-    genesis_file: Annotated[
-        Path, typer.Argument(metavar="GENESIS", help="The genesis file.", show_default=False)
-    ],
+    genesis_file: Annotated[Path, argument("GENESIS", "The genesis file.")],
     as_json: options.Json = False,
 ) -> None:
     """Show a genesis: its chain id, when it begins, and who founds the network."""
@@ -166,43 +152,24 @@ def show(
     ),
 )
 def invite(
-    folder: Annotated[
-        Path, typer.Argument(metavar="DIR", help="The folder of your institution's node.", show_default=False)
-    ],
-    name: Annotated[
-        str | None, typer.Option("--name", help="What the newcomer is called.", show_default=False)
-    ] = None,
-    out: Annotated[
-        Path | None,
-        typer.Option("--out", metavar="FILE", help="Where the invitation goes.", show_default=False),
-    ] = None,
+    folder: Annotated[Path, argument("DIR", "The folder of your institution's node.")],
+    name: Annotated[str | None, option("--name", "What the newcomer is called.")] = None,
+    out: Annotated[Path | None, option("--out FILE", "Where the invitation goes.")] = None,
     observer: Annotated[
-        bool, typer.Option("--observer", help="Its node is to follow the chain, and not to vote.")
+        bool, option("--observer", "Its node is to follow the chain, and not to vote.")
     ] = False,
     roles: Annotated[
         list[Role] | None,
-        typer.Option(
-            "--role", help="What it is to be; may be given again.", show_default="author, custodian, manager"
-        ),
+        option("--role", "What it is to be; may be given again.", show_default="author, custodian, manager"),
     ] = None,
-    until: Annotated[
-        str, typer.Option("--until", metavar="TIME", help="When it ends, if nobody has used it.")
-    ] = "7d",
+    until: Annotated[str, option("--until TIME", "When it ends, if nobody has used it.")] = "7d",
     address: Annotated[
         str | None,
-        typer.Option(
-            "--address",
-            metavar="HOST:PORT",
-            help="Where the newcomer reaches your node.",
-            show_default="as its card says",
+        option(
+            "--address HOST:PORT", "Where the newcomer reaches your node.", show_default="as its card says"
         ),
     ] = None,
-    take_back: Annotated[
-        str | None,
-        typer.Option(
-            "--take-back", metavar="NAME", help="End the invitation with this name.", show_default=False
-        ),
-    ] = None,
+    take_back: Annotated[str | None, option("--take-back NAME", "End the invitation with this name.")] = None,
     as_json: options.Json = False,
 ) -> None:
     """Invite an institution: makes the one file with which it joins, by `consilium node join FILE`.

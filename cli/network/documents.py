@@ -6,12 +6,11 @@ import re
 from pathlib import Path
 from typing import Annotated, Final
 
-import typer
-
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import digits, identity_id, when
 from consilium.appkit.cli.listing import plain
 from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import committed, institution, signed, unsigned
 from consilium.client.operations.network import documents
 from consilium.client.session import Session
@@ -33,13 +32,7 @@ MEDIA_TYPES: Final[dict[str, MediaType]] = {
 FHIR: Final[MediaType] = "application/fhir+json"
 
 DigestArgument = Annotated[
-    bytes,
-    typer.Argument(
-        metavar="DIGEST",
-        parser=digits(DIGEST_BYTES, "a digest"),
-        help="The document's digest.",
-        show_default=False,
-    ),
+    bytes, argument("DIGEST", "The document's digest.", parser=digits(DIGEST_BYTES, "a digest"))
 ]
 
 
@@ -78,27 +71,16 @@ def _content(file: Path) -> bytes:
 async def publish(
     session: Session,
     file: Annotated[
-        Path,
-        typer.Argument(
-            metavar="FILE",
-            help=f"At most {DOCUMENT_BYTES_MAX:,} bytes: {', '.join(MEDIA_TYPES)}.",
-            show_default=False,
-        ),
+        Path, argument("FILE", f"At most {DOCUMENT_BYTES_MAX:,} bytes: {', '.join(MEDIA_TYPES)}.")
     ],
     name: Annotated[
         str,
-        typer.Option(
-            "--name",
-            metavar="NAME",
-            parser=_name,
-            help="The same for all versions: small letters, digits, dots and hyphens.",
-            show_default=False,
+        option(
+            "--name NAME", "The same for all versions: small letters, digits, dots and hyphens.", parser=_name
         ),
     ],
-    version: Annotated[
-        int, typer.Option("--version", min=1, help="Higher than that of the newest.", show_default=False)
-    ],
-    is_fhir: Annotated[bool, typer.Option("--fhir", help="The file is a FHIR resource in JSON.")] = False,
+    version: Annotated[int, option("--version", "Higher than that of the newest.", min=1)],
+    is_fhir: Annotated[bool, option("--fhir", "The file is a FHIR resource in JSON.")] = False,
 ) -> Answer:
     """Publish a file for everybody, as the node's institution: all nodes serve it, without a token. Never publish
     anything of a patient: you can withdraw a document, but not take it back from who has it."""
@@ -115,12 +97,9 @@ async def publish(
 async def list_(
     session: Session,
     publisher: Annotated[
-        bytes | None,
-        typer.Option("--by", metavar="ID", parser=identity_id, help="The institution.", show_default="all"),
+        bytes | None, option("--by ID", "The institution.", parser=identity_id, show_default="all")
     ] = None,
-    name: Annotated[
-        str | None, typer.Option("--name", metavar="NAME", help="The name.", show_default="all")
-    ] = None,
+    name: Annotated[str | None, option("--name NAME", "The name.", show_default="all")] = None,
 ) -> Answer:
     """List published documents, each in its newest version."""
     found = await documents.find(session.rpc, publisher, name)
@@ -144,10 +123,7 @@ async def list_(
 async def get(
     session: Session,
     digest: DigestArgument,
-    out: Annotated[
-        Path,
-        typer.Option("--out", metavar="FILE", parser=free_path, help="Where it goes.", show_default=False),
-    ],
+    out: Annotated[Path, option("--out FILE", "Where it goes.", parser=free_path)],
 ) -> Answer:
     """Fetch a document from any node, and check that it is what the digest stands for."""
     about, content = await documents.fetch(session.rpc, digest)
@@ -170,19 +146,18 @@ async def adopt(
     session: Session,
     name: Annotated[
         str,
-        typer.Argument(
-            metavar="NAME",
+        argument(
+            "NAME",
+            "What it is for, as programs look for it: small letters, digits, dots and hyphens.",
             parser=_name,
-            help="What it is for, as programs look for it: small letters, digits, dots and hyphens.",
-            show_default=False,
         ),
     ],
     digest: Annotated[
         bytes | None,
-        typer.Argument(
-            metavar="[DIGEST]",
+        argument(
+            "[DIGEST]",
+            "The document's digest.",
             parser=digits(DIGEST_BYTES, "a digest"),
-            help="The document's digest.",
             show_default="no document any more",
         ),
     ] = None,

@@ -16,6 +16,7 @@ from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import digits, identifier, identity_id, when
 from consilium.appkit.cli.output import Answer, example, reporting, table
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Made, institution, signed, unsigned
 from consilium.cli.context.nodes import node_config, wallet_of
 from consilium.cli.network import upgrades
@@ -45,13 +46,7 @@ app.add_typer(writing.network)
 
 _key = digits(KEY_BYTES, "a validator's key")
 ProposalArgument = Annotated[
-    bytes,
-    typer.Argument(
-        metavar="PROPOSAL",
-        parser=identifier("a proposal's id"),
-        help="The proposal's id.",
-        show_default=False,
-    ),
+    bytes, argument("PROPOSAL", "The proposal's id.", parser=identifier("a proposal's id"))
 ]
 
 
@@ -77,17 +72,11 @@ class Application(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 @app.command("apply", epilog=example("consilium governance apply ./node --out st-anna.application"))
 def apply(
-    folder: Annotated[
-        Path, typer.Argument(metavar="DIR", help="The newcomer's folder, joined.", show_default=False)
-    ],
-    out: Annotated[
-        Path, typer.Option("--out", metavar="FILE", help="Where the application goes.", show_default=False)
-    ],
+    folder: Annotated[Path, argument("DIR", "The newcomer's folder, joined.")],
+    out: Annotated[Path, option("--out FILE", "Where the application goes.")],
     roles: Annotated[
         list[Role] | None,
-        typer.Option(
-            "--role", help="What it is to be; may be given again.", show_default="author, custodian, manager"
-        ),
+        option("--role", "What it is to be; may be given again.", show_default="author, custodian, manager"),
     ] = None,
     as_json: options.Json = False,
 ) -> None:
@@ -142,73 +131,51 @@ def _validator(path: str) -> ballot.AddValidator:
 def _change(
     admit: Annotated[
         ballot.AdmitInstitution | None,
-        typer.Option(
-            "--admit", metavar="FILE", parser=_admission, help="Admit an institution: its application."
-        ),
+        option("--admit FILE", "Admit an institution: its application.", parser=_admission),
     ] = None,
     add: Annotated[
         ballot.AddValidator | None,
-        typer.Option(
-            "--add-validator",
-            metavar="CARD",
-            parser=_validator,
-            help="Make a node a validator: its founding card.",
-        ),
+        option("--add-validator CARD", "Make a node a validator: its founding card.", parser=_validator),
     ] = None,
     remove: Annotated[
         ballot.RemoveValidator | None,
-        typer.Option(
-            "--remove-validator",
-            metavar="KEY",
+        option(
+            "--remove-validator KEY",
+            "By the key of its node.",
             parser=lambda text: ballot.RemoveValidator(_key(text)),
-            help="By the key of its node.",
         ),
     ] = None,
     suspend: Annotated[
         ballot.SuspendInstitution | None,
-        typer.Option(
-            "--suspend",
-            metavar="ID",
+        option(
+            "--suspend ID",
+            "An institution, and the staff it enrolled.",
             parser=lambda text: ballot.SuspendInstitution(identity_id(text)),
-            help="An institution, and the staff it enrolled.",
         ),
     ] = None,
     reinstate: Annotated[
         ballot.ReinstateInstitution | None,
-        typer.Option(
-            "--reinstate",
-            metavar="ID",
+        option(
+            "--reinstate ID",
+            "A suspended institution.",
             parser=lambda text: ballot.ReinstateInstitution(identity_id(text)),
-            help="A suspended institution.",
         ),
     ] = None,
     change_roles: Annotated[
         bytes | None,
-        typer.Option(
-            "--change-roles",
-            metavar="ID",
-            parser=identity_id,
-            help="An institution: it is then what --role says.",
-        ),
+        option("--change-roles ID", "An institution: it is then what --role says.", parser=identity_id),
     ] = None,
     roles: Annotated[
-        list[Role] | None, typer.Option("--role", help="With --change-roles: all that it is to be.")
+        list[Role] | None, option("--role", "With --change-roles: all that it is to be.")
     ] = None,
     settings_file: Annotated[
-        Path | None,
-        typer.Option(
-            "--settings", metavar="FILE", help="Change settings of the network: those that differ, as TOML."
-        ),
+        Path | None, option("--settings FILE", "Change settings of the network: those that differ, as TOML.")
     ] = None,
     member_quota: Annotated[
-        int | None,
-        typer.Option("--member-quota", metavar="BYTES", help="Of state, that a member adds in a day."),
+        int | None, option("--member-quota BYTES", "Of state, that a member adds in a day.")
     ] = None,
     patient_quota: Annotated[
-        int | None,
-        typer.Option(
-            "--patient-quota", metavar="BYTES", help="Of state, that a patient adds in thirty days."
-        ),
+        int | None, option("--patient-quota BYTES", "Of state, that a patient adds in thirty days.")
     ] = None,
 ) -> ballot.Change | Amendment:
     """The one change that the options name. What is to stay of settings and quotas only the node can tell."""
@@ -277,7 +244,7 @@ async def propose(session: Session, wanted: Annotated[ballot.Change | Amendment,
 async def vote(
     session: Session,
     proposal: ProposalArgument,
-    reject: Annotated[bool, typer.Option("--reject", help="Vote against it.")] = False,
+    reject: Annotated[bool, option("--reject", "Vote against it.")] = False,
 ) -> Answer:
     """Approve or reject a proposal, as the node's institution. Its last vote counts while the proposal is open."""
     return _counted(proposal, await governance.vote(session, proposal, approve=not reject))
@@ -310,7 +277,7 @@ def _counted(proposal: bytes, counted: ballot.VoteCounted) -> Answer:
 @unsigned
 async def list_(
     session: Session,
-    everything: Annotated[bool, typer.Option("--all", help="Also those that are decided or lapsed.")] = False,
+    everything: Annotated[bool, option("--all", "Also those that are decided or lapsed.")] = False,
 ) -> Answer:
     """List the proposals that are open: what each would change, and who approves."""
     lines, time_ms = await governance.proposals(session.rpc), await session.tip_ms()
@@ -388,12 +355,7 @@ async def evidence(
     session: Session,
     validator: Annotated[
         bytes | None,
-        typer.Argument(
-            metavar="[KEY]",
-            parser=_key,
-            help="A validator's key: shows what it signed, with the signatures.",
-            show_default=False,
-        ),
+        argument("[KEY]", "A validator's key: shows what it signed, with the signatures.", parser=_key),
     ] = None,
 ) -> Answer:
     """List the validators that are proved to have contradicted themselves, where, and whether that was acted upon.

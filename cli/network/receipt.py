@@ -14,6 +14,7 @@ from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import exact, hexadecimal, transaction_id, when
 from consilium.appkit.cli.naming import Whole
 from consilium.appkit.cli.output import Answer, example, reporting
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Made, unsigned
 from consilium.client.session import Session
 from consilium.client.user_files import write_over
@@ -55,17 +56,12 @@ class Ground(NamedTuple):
 
 
 def _fact(
-    subject: Annotated[
-        str,
-        typer.Argument(metavar="ID", help="A transaction's id; for state, the key.", show_default=False),
-    ],
+    subject: Annotated[str, argument("ID", "A transaction's id; for state, the key.")],
     kind: Annotated[
-        Kind,
-        typer.Option("--kind", help="What became of a transaction; that it is in a block; or a state entry."),
+        Kind, option("--kind", "What became of a transaction; that it is in a block; or a state entry.")
     ] = Kind.verdict,
     height: Annotated[
-        int | None,
-        typer.Option("--height", min=0, help="For state: as of this height.", show_default="newest"),
+        int | None, option("--height", "For state: as of this height.", min=0, show_default="newest")
     ] = None,
 ) -> Fact:
     if kind is not Kind.state:
@@ -80,23 +76,16 @@ def _fact(
 def _ground(
     since: Annotated[
         int | None,
-        typer.Option(
-            "--since",
-            metavar="HEIGHT",
+        option(
+            "--since HEIGHT",
+            "Of a header that the verifier trusts: rest on it.",
             min=0,
-            help="Of a header that the verifier trusts: rest on it.",
             show_default="genesis",
         ),
     ] = None,
     header: Annotated[
         bytes | None,
-        typer.Option(
-            "--trusted-header",
-            metavar="HASH",
-            parser=_header_hash,
-            help="The hash of the header at --since.",
-            show_default=False,
-        ),
+        option("--trusted-header HASH", "The hash of the header at --since.", parser=_header_hash),
     ] = None,
 ) -> Ground:
     if (since is None) != (header is None):
@@ -105,12 +94,8 @@ def _ground(
 
 
 def _place(
-    out: Annotated[
-        Path, typer.Option("--out", metavar="FILE", help="Where the receipt goes.", show_default=False)
-    ],
-    force: Annotated[
-        bool, typer.Option("--force", help="Overwrite the file if it is there already.")
-    ] = False,
+    out: Annotated[Path, option("--out FILE", "Where the receipt goes.")],
+    force: Annotated[bool, option("--force", "Overwrite the file if it is there already.")] = False,
 ) -> Path:
     if out.exists() and not force:
         raise Refused("cli.unwritable", f"{out} exists: --force overwrites it")
@@ -137,7 +122,7 @@ async def get(
 
 
 def _old(
-    file: Annotated[Path, typer.Argument(metavar="FILE", help="The receipt.", show_default=False)],
+    file: Annotated[Path, argument("FILE", "The receipt.")],
 ) -> tuple[bytes, Statement]:
     raw = _bytes_of(file)
     try:
@@ -159,10 +144,7 @@ async def extend(
     out: Annotated[Path, Made(_place)],
     old: Annotated[tuple[bytes, Statement], Made(_old)],
     to_height: Annotated[
-        int | None,
-        typer.Option(
-            "--to", metavar="HEIGHT", min=0, help="Of the header to hang it from.", show_default="newest"
-        ),
+        int | None, option("--to HEIGHT", "Of the header to hang it from.", min=0, show_default="newest")
     ] = None,
 ) -> Answer:
     """Let a node hang a receipt's fact from a later header, or from one that the verifier trusts."""
@@ -182,17 +164,14 @@ def _kept(out: Path, raw: bytes, proved: Proved) -> Answer:
 
 @app.command("verify", epilog=example("consilium receipt verify decision.receipt --genesis genesis.json"))
 def verify(
-    file: Annotated[Path, typer.Argument(metavar="FILE", help="The receipt.", show_default=False)],
-    genesis_file: Annotated[
-        Path, typer.Option("--genesis", metavar="FILE", help="The network's genesis.", show_default=False)
-    ],
+    file: Annotated[Path, argument("FILE", "The receipt.")],
+    genesis_file: Annotated[Path, option("--genesis FILE", "The network's genesis.")],
     trusted: Annotated[
         bytes | None,
-        typer.Option(
-            "--trusted-header",
-            metavar="HASH",
+        option(
+            "--trusted-header HASH",
+            "Demand that it rests on this header, whose hash you know from elsewhere.",
             parser=_header_hash,
-            help="Demand that it rests on this header, whose hash you know from elsewhere.",
             show_default="genesis alone is trusted",
         ),
     ] = None,

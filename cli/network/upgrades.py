@@ -10,6 +10,7 @@ from consilium import applications
 from consilium.appkit.cli.commands import Subject
 from consilium.appkit.cli.inputs import time_from_now, when
 from consilium.appkit.cli.output import Answer, Report, example, table
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import institution, signed, unsigned
 from consilium.client.operations.network import rules
 from consilium.client.operations.network.rules import Overview
@@ -56,26 +57,21 @@ async def show(session: Session) -> Answer:
 async def switch(
     session: Session,
     report: Report,
-    name: Annotated[
-        str, typer.Argument(metavar="NAME", help="An application, or shared.", show_default=False)
-    ],
+    name: Annotated[str, argument("NAME", "An application, or shared.")],
     version: Annotated[
         int | None,
-        typer.Option(
-            "--version", min=1, help="Of its rules.", show_default="the newest that this program has"
-        ),
+        option("--version", "Of its rules.", min=1, show_default="the newest that this program has"),
     ] = None,
     from_ms: Annotated[
         int | None,
-        typer.Option(
-            "--from",
-            metavar="TIME",
+        option(
+            "--from TIME",
+            "When it is to come into force: 7d, a date (its end, UTC), or 2026-12-31T18:00:00+01:00.",
             parser=time_from_now,
-            help="When it is to come into force: 7d, a date (its end, UTC), or 2026-12-31T18:00:00+01:00.",
             show_default="when others proposed it for",
         ),
     ] = None,
-    off: Annotated[bool, typer.Option("--off", help="Switch it off.")] = False,
+    off: Annotated[bool, option("--off", "Switch it off.")] = False,
 ) -> Answer:
     """Propose other rules from a time on, as the node's institution, or approve what others proposed."""
     seen = await rules.overview(session.rpc)

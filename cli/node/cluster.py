@@ -19,6 +19,7 @@ from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import beginning, duration, when
 from consilium.appkit.cli.output import Answer, example, reporting, table
+from consilium.appkit.cli.parameters import argument, option
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import terms
 from consilium.runtime.clock import wall_ms
@@ -32,14 +33,9 @@ COLUMNS: Final = ("node", "pid", "height", "age", "view", "primary", "peers", "k
 
 app = group()
 
-FolderArgument = Annotated[
-    Path, typer.Argument(metavar="DIR", help="The cluster's folder.", show_default=False)
-]
+FolderArgument = Annotated[Path, argument("DIR", "The cluster's folder.")]
 OnlyOption = Annotated[
-    list[int] | None,
-    typer.Option(
-        "--only", metavar="N", min=0, help="This node only; may be given again.", show_default="all"
-    ),
+    list[int] | None, option("--only N", "This node only; may be given again.", min=0, show_default="all")
 ]
 
 
@@ -51,35 +47,28 @@ OnlyOption = Annotated[
 )
 def create(
     folder: FolderArgument,
-    nodes: Annotated[int, typer.Option("--nodes", min=1, max=60, help="How many institutions.")] = 4,
-    network: Annotated[str, typer.Option("--name", help="What people call the network.")] = "local",
+    nodes: Annotated[int, option("--nodes", "How many institutions.", min=1, max=60)] = 4,
+    network: Annotated[str, option("--name", "What people call the network.")] = "local",
     hosts: Annotated[
         str | None,
-        typer.Option(
-            "--hosts",
-            metavar="TEMPLATE",
-            show_default="all on this computer",
-            help="For containers: each node's host name, {} for its number. Nodes listen on all interfaces there, "
+        option(
+            "--hosts TEMPLATE",
+            "For containers: each node's host name, {} for its number. Nodes listen on all interfaces there, "
             f"port {clusters.HOST_P2P_PORT} for nodes and {clusters.HOST_RPC_PORT} for the RPC.",
+            show_default="all on this computer",
         ),
     ] = None,
     settings_file: Annotated[
         Path | None,
-        typer.Option(
-            "--settings",
-            metavar="FILE",
-            show_default=False,
-            help="Settings of the network that differ, as TOML: `review_ms = 60000`.",
-        ),
+        option("--settings FILE", "Settings of the network that differ, as TOML: `review_ms = 60000`."),
     ] = None,
     begins_ms: Annotated[
         int | None,
-        typer.Option(
-            "--begins",
-            metavar="TIME",
+        option(
+            "--begins TIME",
+            "What time it is for the network at first: its clock goes on from there. On this computer alone.",
             parser=beginning,
             show_default="now",
-            help="What time it is for the network at first: its clock goes on from there. On this computer alone.",
         ),
     ] = None,
     as_json: options.Json = False,
@@ -120,7 +109,7 @@ def start(
     folder: FolderArgument,
     only: OnlyOption = None,
     timeout_s: Annotated[
-        float, typer.Option("--timeout", min=1, max=3_600, help="Seconds until every node must be healthy.")
+        float, option("--timeout", "Seconds until every node must be healthy.", min=1, max=3_600)
     ] = clusters.START_TIMEOUT_S,
     as_json: options.Json = False,
 ) -> None:
@@ -142,7 +131,7 @@ def start(
 )
 def status(
     folder: FolderArgument,
-    watch: Annotated[bool, typer.Option("--watch", help="Show it live until Ctrl-C.")] = False,
+    watch: Annotated[bool, option("--watch", "Show it live until Ctrl-C.")] = False,
     as_json: options.Json = False,
 ) -> None:
     """Show every node: its process, how far it has come, whom it reaches. Status 1: a node is not healthy."""
@@ -163,7 +152,7 @@ def stop(
     folder: FolderArgument,
     only: OnlyOption = None,
     timeout_s: Annotated[
-        float, typer.Option("--timeout", min=0, max=3_600, help="Seconds until a node is forced to end.")
+        float, option("--timeout", "Seconds until a node is forced to end.", min=0, max=3_600)
     ] = clusters.STOP_TIMEOUT_S,
     as_json: options.Json = False,
 ) -> None:
@@ -187,14 +176,7 @@ def stop(
 def clock(
     folder: FolderArgument,
     forward_ms: Annotated[
-        int,
-        typer.Option(
-            "--forward",
-            metavar="DURATION",
-            parser=duration,
-            help="How much time passes.",
-            show_default="none",
-        ),
+        int, option("--forward DURATION", "How much time passes.", parser=duration, show_default="none")
     ] = 0,
     as_json: options.Json = False,
 ) -> None:

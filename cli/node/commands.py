@@ -19,6 +19,7 @@ from consilium.appkit.cli import naming, options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import passphrase, when
 from consilium.appkit.cli.output import Answer, example, reporting, say, table
+from consilium.appkit.cli.parameters import argument, option
 from consilium.cli.context.nodes import node_config, target
 from consilium.cli.node import keys, storage
 from consilium.cli.node.join import NODE_FOLDER, join_by_invitation, rpc_port
@@ -43,7 +44,7 @@ GC_THRESHOLDS: Final = (50_000, 20, 50)
 
 app = group()
 
-FolderArgument = Annotated[Path, typer.Argument(metavar="DIR", help="The node's folder.", show_default=False)]
+FolderArgument = Annotated[Path, argument("DIR", "The node's folder.")]
 
 
 @app.command(
@@ -54,40 +55,28 @@ FolderArgument = Annotated[Path, typer.Argument(metavar="DIR", help="The node's 
 )
 def init(
     folder: FolderArgument,
-    name: Annotated[
-        str, typer.Option("--name", help="The institution's name, for people.", show_default=False)
-    ],
-    address: Annotated[
-        str,
-        typer.Option(
-            "--address", metavar="HOST:PORT", help="Where other nodes reach this one.", show_default=False
-        ),
-    ],
+    name: Annotated[str, option("--name", "The institution's name, for people.")],
+    address: Annotated[str, option("--address HOST:PORT", "Where other nodes reach this one.")],
     listen: Annotated[
         str | None,
-        typer.Option(
-            "--listen",
-            metavar="HOST:PORT",
-            help="Where it listens for nodes.",
+        option(
+            "--listen HOST:PORT",
+            "Where it listens for nodes.",
             show_default="all interfaces, at the address's port",
         ),
     ] = None,
     rpc: Annotated[
         str | None,
-        typer.Option(
-            "--rpc",
-            metavar="HOST:PORT",
-            help="Where its RPC listens.",
+        option(
+            "--rpc HOST:PORT",
+            "Where its RPC listens.",
             show_default=f"{THIS_MACHINE}:{HOST_RPC_PORT}, or the next port that is free",
         ),
     ] = None,
-    observer: Annotated[bool, typer.Option("--observer", help="Follow the chain, and do not vote.")] = False,
+    observer: Annotated[bool, option("--observer", "Follow the chain, and do not vote.")] = False,
     passphrase_file: options.PassphraseFile = None,
     generate: Annotated[
-        bool,
-        typer.Option(
-            "--generate-passphrase", help=f"Make a passphrase, and keep it in DIR/{GENERATED_FILE}."
-        ),
+        bool, option("--generate-passphrase", f"Make a passphrase, and keep it in DIR/{GENERATED_FILE}.")
     ] = False,
     as_json: options.Json = False,
 ) -> None:
@@ -131,47 +120,29 @@ def init(
     ),
 )
 def join(
-    folder: Annotated[
-        Path,
-        typer.Argument(
-            metavar="INVITE|DIR",
-            help="The invitation, or with --genesis the node's folder.",
-            show_default=False,
-        ),
-    ],
+    folder: Annotated[Path, argument("INVITE|DIR", "The invitation, or with --genesis the node's folder.")],
     cards: Annotated[
         list[Path] | None,
-        typer.Argument(
-            metavar="DIR|CARD...",
-            help="Where the node's folder is to be, or with --genesis founding cards of the other nodes.",
+        argument(
+            "DIR|CARD...",
+            "Where the node's folder is to be, or with --genesis founding cards of the other nodes.",
             show_default=f"{NODE_FOLDER}, with an invitation",
         ),
     ] = None,
     address: Annotated[
-        str | None,
-        typer.Option(
-            "--address",
-            metavar="HOST:PORT",
-            help="With an invitation: where other nodes reach this one.",
-            show_default=False,
-        ),
+        str | None, option("--address HOST:PORT", "With an invitation: where other nodes reach this one.")
     ] = None,
     passphrase_file: options.PassphraseFile = None,
     start_it: Annotated[
-        bool, typer.Option("--start", help="With an invitation: run the node then, until it is stopped.")
+        bool, option("--start", "With an invitation: run the node then, until it is stopped.")
     ] = False,
-    genesis_file: Annotated[
-        Path | None,
-        typer.Option("--genesis", metavar="FILE", help="The network's genesis.", show_default=False),
-    ] = None,
+    genesis_file: Annotated[Path | None, option("--genesis FILE", "The network's genesis.")] = None,
     newcomer: Annotated[
-        bool, typer.Option("--newcomer", help="The node is to become a validator by the network's decision.")
+        bool, option("--newcomer", "The node is to become a validator by the network's decision.")
     ] = False,
     data_lost: Annotated[
         bool,
-        typer.Option(
-            "--data-lost", help="The node's data is gone for good, and there is no backup: make empty stores."
-        ),
+        option("--data-lost", "The node's data is gone for good, and there is no backup: make empty stores."),
     ] = False,
     as_json: options.Json = False,
 ) -> None:
@@ -239,8 +210,7 @@ def join(
 def start(
     folder: FolderArgument,
     stop_on_eof: Annotated[
-        bool,
-        typer.Option("--stop-on-eof", help="End when standard input ends: for programs that own the node."),
+        bool, option("--stop-on-eof", "End when standard input ends: for programs that own the node.")
     ] = False,
     as_json: options.Json = False,
 ) -> None:
@@ -274,12 +244,7 @@ def _collect_seldom() -> None:
 def set_keys(
     folder: FolderArgument,
     changes: Annotated[
-        list[str],
-        typer.Argument(
-            metavar="KEY=VALUE...",
-            help="Such as rpc.port=7201; without a value: the default.",
-            show_default=False,
-        ),
+        list[str], argument("KEY=VALUE...", "Such as rpc.port=7201; without a value: the default.")
     ],
     as_json: options.Json = False,
 ) -> None:
@@ -302,10 +267,7 @@ def set_keys(
 @app.command("status", epilog=example("consilium node status demo/node-0"))
 def status(
     node: Annotated[
-        str,
-        typer.Argument(
-            metavar="[DIR|URL]", help="The node's folder, or its RPC's address.", show_default="where you are"
-        ),
+        str, argument("[DIR|URL]", "The node's folder, or its RPC's address.", show_default="where you are")
     ] = ".",
     as_json: options.Json = False,
 ) -> None:

@@ -11,6 +11,7 @@ import typer
 from consilium.appkit.cli import options
 from consilium.appkit.cli.inputs import wall_ms
 from consilium.appkit.cli.output import Answer, example, reporting
+from consilium.appkit.cli.parameters import argument
 from consilium.cli.context.nodes import node_config, target, wallet_of
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
@@ -29,7 +30,7 @@ def add_to(app: typer.Typer) -> None:
 
 
 def new_key(
-    folder: Annotated[Path, typer.Argument(metavar="DIR", help="The node's folder.", show_default=False)],
+    folder: Annotated[Path, argument("DIR", "The node's folder.")],
     as_json: options.Json = False,
 ) -> None:
     """Give a running validator another key, by which it votes and other nodes know it: after a theft, or once a year.

@@ -14,6 +14,7 @@ import typer
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.output import Answer, Report, example, reporting
+from consilium.appkit.cli.parameters import argument, option
 from consilium.cli.context.nodes import node_config, target
 from consilium.client.rpc.streaming import download
 from consilium.config.loader import Config
@@ -23,7 +24,7 @@ from consilium.runtime import files
 PART_SUFFIX: Final = ".part"
 MIB: Final = 1024 * 1024
 
-FolderArgument = Annotated[Path, typer.Argument(metavar="DIR", help="The node's folder.", show_default=False)]
+FolderArgument = Annotated[Path, argument("DIR", "The node's folder.")]
 
 
 def add_to(app: typer.Typer) -> None:
@@ -37,7 +38,7 @@ def add_to(app: typer.Typer) -> None:
 
 def backup(
     folder: FolderArgument,
-    to: Annotated[Path, typer.Option("--to", metavar="FILE", help="The file to write.", show_default=False)],
+    to: Annotated[Path, option("--to FILE", "The file to write.")],
     as_json: options.Json = False,
 ) -> None:
     """Copy a node's data, running or not, into one signed file. Its keys and wallet are not in it: copy these too.
@@ -53,7 +54,7 @@ def backup(
 
 def restore(
     folder: FolderArgument,
-    archive: Annotated[Path, typer.Argument(metavar="FILE", help="The backup.", show_default=False)],
+    archive: Annotated[Path, argument("FILE", "The backup.")],
     as_json: options.Json = False,
 ) -> None:
     """Put a backup in place of a node's missing data; everything in it is checked first.
@@ -79,12 +80,10 @@ def restore(
 def resync(
     folder: FolderArgument,
     snapshot: Annotated[
-        bool,
-        typer.Option("--snapshot", help="Begin with a snapshot of the state, however short the chain."),
+        bool, option("--snapshot", "Begin with a snapshot of the state, however short the chain.")
     ] = False,
     even_if_sound: Annotated[
-        bool,
-        typer.Option("--even-if-sound", help="Set the chain aside though nothing is damaged."),
+        bool, option("--even-if-sound", "Set the chain aside though nothing is damaged.")
     ] = False,
     as_json: options.Json = False,
 ) -> None:

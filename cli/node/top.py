@@ -8,13 +8,13 @@ from collections import deque
 from collections.abc import Mapping
 from typing import Annotated, Any, Final
 
-import typer
 from rich.console import Console, Group, RenderableType
 from rich.live import Live
 from rich.text import Text
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.output import Answer, example, reporting, table
+from consilium.appkit.cli.parameters import argument
 from consilium.cli.context.nodes import target
 from consilium.cli.node.commands import summary
 from consilium.ledger.errors import Refused
@@ -30,10 +30,7 @@ GIB: Final = 1024**3
 
 def top(
     node: Annotated[
-        str,
-        typer.Argument(
-            metavar="[DIR|URL]", help="The node's folder, or its RPC's address.", show_default="where you are"
-        ),
+        str, argument("[DIR|URL]", "The node's folder, or its RPC's address.", show_default="where you are")
     ] = ".",
     as_json: options.Json = False,
 ) -> None:

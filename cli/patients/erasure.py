@@ -13,6 +13,7 @@ from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identifier, identity_id, time_from_now, when
 from consilium.appkit.cli.nodes import require_known
 from consilium.appkit.cli.output import Answer, ExitStatus, example, reporting, table
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Made, anybody, institution, signed, unsigned
 from consilium.cli.context.nodes import target
 from consilium.cli.patients.erasure_output import (
@@ -41,36 +42,24 @@ COPIES: Final = (
 app = group()
 
 ErasureArgument = Annotated[
-    bytes,
-    typer.Argument(
-        metavar="ERASURE",
-        parser=identifier("an erasure's id"),
-        help="The erasure's id.",
-        show_default=False,
-    ),
+    bytes, argument("ERASURE", "The erasure's id.", parser=identifier("an erasure's id"))
 ]
-PatientOption = Annotated[
-    bytes,
-    typer.Option("--patient", metavar="ID", parser=identity_id, help="Whose.", show_default=False),
-]
+PatientOption = Annotated[bytes, option("--patient ID", "Whose.", parser=identity_id)]
 
 
 def _place(
     compartment: Annotated[
         bytes | None,
-        typer.Option(
-            "--compartment",
-            metavar="ID",
+        option(
+            "--compartment ID",
+            "A compartment.",
             parser=identifier("a compartment's id"),
-            help="A compartment.",
             show_default="everything",
         ),
     ] = None,
     epoch: Annotated[
         int | None,
-        typer.Option(
-            "--epoch", min=0, help="With --compartment: through this.", show_default="its current one"
-        ),
+        option("--epoch", "With --compartment: through this.", min=0, show_default="its current one"),
     ] = None,
 ) -> tuple[bytes | None, int | None]:
     if epoch is not None and compartment is None:
@@ -88,21 +77,19 @@ def _place(
 @signed(by=anybody)
 async def request(
     session: Session,
-    basis: Annotated[ErasureBasis, typer.Option("--basis", help="The ground.", show_default=False)],
+    basis: Annotated[ErasureBasis, option("--basis", "The ground.")],
     records: Annotated[
         list[bytes] | None,
-        typer.Option(
-            "--record",
-            metavar="ID",
+        option(
+            "--record ID",
+            "A record; may be given again.",
             parser=identifier("a record's id"),
-            help="A record; may be given again.",
             show_default="everything",
         ),
     ] = None,
     place: Annotated[tuple[bytes | None, int | None], Made(_place)] = (None, None),
     patient: Annotated[
-        bytes | None,
-        typer.Option("--patient", metavar="ID", parser=identity_id, help="Whose.", show_default="who signs"),
+        bytes | None, option("--patient ID", "Whose.", parser=identity_id, show_default="who signs")
     ] = None,
 ) -> Answer:
     """Order the erasure of records, of a compartment, or of everything of a patient's.
@@ -144,30 +131,18 @@ async def enact(session: Session, erasure: ErasureArgument) -> Answer:
 async def hold(
     session: Session,
     patient: PatientOption,
-    basis: Annotated[HoldBasis, typer.Option("--basis", help="The ground.", show_default=False)],
-    until: Annotated[
-        int,
-        typer.Option(
-            "--until",
-            metavar="TIME",
-            parser=time_from_now,
-            help="When it ends by itself.",
-            show_default=False,
-        ),
-    ],
+    basis: Annotated[HoldBasis, option("--basis", "The ground.")],
+    until: Annotated[int, option("--until TIME", "When it ends by itself.", parser=time_from_now)],
     compartment: Annotated[
         bytes | None,
-        typer.Option(
-            "--compartment",
-            metavar="ID",
+        option(
+            "--compartment ID",
+            "In this compartment.",
             parser=identifier("a compartment's id"),
-            help="In this compartment.",
             show_default="all",
         ),
     ] = None,
-    everything: Annotated[
-        bool, typer.Option("--everything", help="As an authority: whoever authored it.")
-    ] = False,
+    everything: Annotated[bool, option("--everything", "As an authority: whoever authored it.")] = False,
 ) -> Answer:
     """Keep what this node's institution authored of a patient's, whatever is ordered, until then."""
     held, done = await erasing.hold(
@@ -183,12 +158,7 @@ async def hold(
 @signed(by=institution)
 async def lift(
     session: Session,
-    held: Annotated[
-        bytes,
-        typer.Argument(
-            metavar="HOLD", parser=identifier("a hold's id"), help="The hold's id.", show_default=False
-        ),
-    ],
+    held: Annotated[bytes, argument("HOLD", "The hold's id.", parser=identifier("a hold's id"))],
 ) -> Answer:
     """Lift a hold of this node's institution before its time."""
     return _became("is lifted", held, await erasing.lift(session, held))
@@ -223,10 +193,7 @@ async def list_(session: Session, patient: PatientOption) -> Answer:
 async def certificate(
     session: Session,
     erasure: ErasureArgument,
-    out: Annotated[
-        Path,
-        typer.Option("--out", metavar="FILE", parser=free_path, help="Where it goes.", show_default=False),
-    ],
+    out: Annotated[Path, option("--out FILE", "Where it goes.", parser=free_path)],
 ) -> Answer:
     """Make the certificate of an erasure as of now, and check it. It verifies without any node.
 
@@ -240,11 +207,8 @@ async def certificate(
 
 @app.command("verify", epilog=example("consilium erasure verify ada.erasure --genesis demo/genesis.json"))
 def verify(
-    file: Annotated[Path, typer.Argument(metavar="FILE", help="The certificate.", show_default=False)],
-    genesis: Annotated[
-        Path,
-        typer.Option("--genesis", metavar="FILE", help="The network's genesis file.", show_default=False),
-    ],
+    file: Annotated[Path, argument("FILE", "The certificate.")],
+    genesis: Annotated[Path, option("--genesis FILE", "The network's genesis file.")],
     as_json: options.Json = False,
 ) -> None:
     """Check a certificate with the genesis file alone, and say what it proves. Status 1: it proves nothing."""
@@ -264,11 +228,9 @@ def unlink(
     patient: PatientOption,
     patients: Annotated[
         Path | None,
-        typer.Option(
-            "--patients",
-            metavar="DIR",
-            show_default=False,
-            help="A folder of patients' wallets that `records import` was given, beside [intake] patients_folder.",
+        option(
+            "--patients DIR",
+            "A folder of patients' wallets that `records import` was given, beside [intake] patients_folder.",
         ),
     ] = None,
     as_json: options.Json = False,

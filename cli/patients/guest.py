@@ -16,6 +16,7 @@ from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identifier, time_from_now, wall_ms, when
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, Report, example, reporting, table
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import committed, person, signed
 from consilium.cli.consent.commands import class_codes
 from consilium.cli.context.nodes import Target, target
@@ -33,12 +34,7 @@ LINE_CHARS_MAX: Final = 1_024
 
 app = group()
 
-GuestArgument = Annotated[
-    bytes,
-    typer.Argument(
-        metavar="GUEST", parser=identifier("a guest's id"), help="The guest's id.", show_default=False
-    ),
-]
+GuestArgument = Annotated[bytes, argument("GUEST", "The guest's id.", parser=identifier("a guest's id"))]
 
 
 @app.command(
@@ -49,35 +45,23 @@ GuestArgument = Annotated[
 async def invite(
     session: Session,
     report: Report,
-    label: Annotated[
-        str,
-        typer.Argument(metavar="LABEL", help="Whom the link is for, in your words.", show_default=False),
-    ],
-    until: Annotated[
-        int,
-        typer.Option("--for", metavar="DURATION", parser=time_from_now, help="For how long, up to 90d."),
-    ] = "7d",  # type: ignore[assignment]
+    label: Annotated[str, argument("LABEL", "Whom the link is for, in your words.")],
+    until: Annotated[int, option("--for DURATION", "For how long, up to 90d.", parser=time_from_now)] = "7d",  # type: ignore[assignment]
     classes: Annotated[
         list[str] | None,
-        typer.Option(
-            "--class",
-            metavar="NAME",
+        option(
+            "--class NAME",
+            f"Which records: {', '.join(NAMES.values())}, or all; may be given again.",
             autocompletion=completion.classes,
             show_default="general",
-            help=f"Which records: {', '.join(NAMES.values())}, or all; may be given again.",
         ),
     ] = None,
     passcode: Annotated[
-        bool, typer.Option("--passcode/--no-passcode", help="Whether it takes six digits beside the link.")
+        bool, option("--passcode/--no-passcode", "Whether it takes six digits beside the link.")
     ] = True,
     name: Annotated[
         str | None,
-        typer.Option(
-            "--name",
-            metavar="TEXT",
-            help="Who shares, as the guest reads it.",
-            show_default="the wallet's label",
-        ),
+        option("--name TEXT", "Who shares, as the guest reads it.", show_default="the wallet's label"),
     ] = None,
     *,
     chosen: Node,
@@ -151,24 +135,19 @@ async def dismiss(session: Session, guest: GuestArgument) -> Answer:
 )
 def open_link(
     node: options.Node,
-    out: Annotated[
-        Path, typer.Option("--out", metavar="DIR", help="Where the records go.", show_default=False)
-    ],
+    out: Annotated[Path, option("--out DIR", "Where the records go.")],
     link: Annotated[
         str | None,
-        typer.Argument(
-            metavar="LINK",
-            help="The link, or what stands behind `#/open/`.",
-            show_default="read from standard input",
+        argument(
+            "LINK", "The link, or what stands behind `#/open/`.", show_default="read from standard input"
         ),
     ] = None,
     custodian: options.Custodian = None,
     passcode_file: Annotated[
         Path | None,
-        typer.Option(
-            "--passcode-file",
-            metavar="FILE",
-            help="Where the passcode stands.",
+        option(
+            "--passcode-file FILE",
+            "Where the passcode stands.",
             show_default="the next line of standard input",
         ),
     ] = None,

@@ -7,10 +7,9 @@ import hashlib
 from pathlib import Path
 from typing import Annotated
 
-import typer
-
 from consilium.appkit.cli import options
 from consilium.appkit.cli.output import Answer, example, reporting
+from consilium.appkit.cli.parameters import argument, option
 from consilium.client.user_files import write_new
 from consilium.ledger.errors import Refused
 
@@ -22,26 +21,17 @@ EPILOG = example(
 
 
 def portal(
-    node: Annotated[
-        Path | None, typer.Argument(metavar="[NODE]", help="The node's folder.", show_default=False)
-    ] = None,
+    node: Annotated[Path | None, argument("[NODE]", "The node's folder.")] = None,
     save: Annotated[
         Path | None,
-        typer.Option(
-            "--save",
-            metavar="FILE",
-            help="Save the page as one file, to be opened from disk or served elsewhere, and say its SHA-256.",
-            show_default=False,
+        option(
+            "--save FILE",
+            "Save the page as one file, to be opened from disk or served elsewhere, and say its SHA-256.",
         ),
     ] = None,
     check: Annotated[
         Path | None,
-        typer.Option(
-            "--check",
-            metavar="FILE",
-            help="Say whether a saved page is the one of this version, byte for byte.",
-            show_default=False,
-        ),
+        option("--check FILE", "Say whether a saved page is the one of this version, byte for byte."),
     ] = None,
     as_json: options.Json = False,
 ) -> None:

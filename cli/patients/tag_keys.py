@@ -9,6 +9,7 @@ import typer
 
 from consilium.appkit.cli.inputs import identity_id
 from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Signer, signed
 from consilium.client.crypto.sharing import CUSTODIANS_MAX
 from consilium.client.crypto.tag_keys import DEAL_BYTES_MAX, Deal
@@ -36,31 +37,13 @@ def join(app: typer.Typer) -> None:
 @signed(by=lambda node: Signer(node.institution()))
 async def deal(
     session: Session,
-    member: Annotated[
-        list[str],
-        typer.Option(
-            "--member", metavar="ID", help="An institution, all of them in turn.", show_default=False
-        ),
-    ],
+    member: Annotated[list[str], option("--member ID", "An institution, all of them in turn.")],
     threshold: Annotated[
-        int,
-        typer.Option(
-            "--threshold",
-            min=1,
-            max=CUSTODIANS_MAX,
-            help="How many answer a question together.",
-            show_default=False,
-        ),
+        int, option("--threshold", "How many answer a question together.", min=1, max=CUSTODIANS_MAX)
     ],
-    out: Annotated[
-        Path,
-        typer.Option(
-            "--out", metavar="FILE", parser=free_path, help="Where the deal goes.", show_default=False
-        ),
-    ],
+    out: Annotated[Path, option("--out FILE", "Where the deal goes.", parser=free_path)],
     fresh: Annotated[
-        bool,
-        typer.Option("--fresh", help="Make another secret: whoever is registered must be registered again."),
+        bool, option("--fresh", "Make another secret: whoever is registered must be registered again.")
     ] = False,
 ) -> Answer:
     """Make this institution's part of the key behind the tags of numbers, for all members.
@@ -77,11 +60,9 @@ async def deal(
 @signed(by=lambda node: Signer(node.institution()))
 async def install(
     session: Session,
-    deals: Annotated[
-        list[Path], typer.Argument(metavar="DEAL...", help="The same at every member.", show_default=False)
-    ],
+    deals: Annotated[list[Path], argument("DEAL...", "The same at every member.")],
     replace: Annotated[
-        bool, typer.Option("--replace", help="In place of a key with another secret, whose tags are lost.")
+        bool, option("--replace", "In place of a key with another secret, whose tags are lost.")
     ] = False,
 ) -> Answer:
     """Give the institution's node the key that these deals make. Compare its name with the other members."""

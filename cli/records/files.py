@@ -9,12 +9,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any, Final
 
-import typer
-
 from consilium.appkit.cli import completion, options
 from consilium.appkit.cli.commands import Subject
 from consilium.appkit.cli.inputs import when
 from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import anybody, signed
 from consilium.client.operations.charts import files
 from consilium.client.operations.charts.access import Asked
@@ -52,29 +51,21 @@ def class_code(text: str) -> int:
 async def send(
     session: Session,
     report: Report,
-    file: Annotated[
-        Path, typer.Argument(metavar="FILE", help="An image, a PDF, an export: any file.", show_default=False)
-    ],
+    file: Annotated[Path, argument("FILE", "An image, a PDF, an export: any file.")],
     patient: options.Patient,
     kind: Annotated[
         int | None,
-        typer.Option(
-            "--class",
-            metavar="NAME",
+        option(
+            "--class NAME",
+            f"What it is of: {', '.join(NAMES.values())}.",
             parser=class_code,
             autocompletion=completion.classes,
-            help=f"What it is of: {', '.join(NAMES.values())}.",
             show_default=NAMES[GENERAL],
         ),
     ] = None,
     scratch: Annotated[
         Path | None,
-        typer.Option(
-            "--scratch",
-            metavar="DIR",
-            help="A folder with room for the file once more.",
-            show_default="the file's own",
-        ),
+        option("--scratch DIR", "A folder with room for the file once more.", show_default="the file's own"),
     ] = None,
 ) -> Answer:
     """Record a file of any size, as it is: seal it, store it at the node, anchor it. Limit: 60 GiB.

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from typing import Annotated, Any
 
-import typer
-
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id, when
 from consilium.appkit.cli.nodes import require_known
 from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.parameters import option
 from consilium.appkit.cli.signing import unsigned
 from consilium.cli.context.write_reasons import reason_value
 from consilium.client.operations.network.history import RecordLine, records_of
@@ -23,17 +22,8 @@ app = group()
 @unsigned
 async def list_(
     session: Session,
-    patient: Annotated[
-        bytes,
-        typer.Option(
-            "--patient",
-            metavar="ID",
-            parser=identity_id,
-            help="The patient's id or did:key.",
-            show_default=False,
-        ),
-    ],
-    hidden: Annotated[bool, typer.Option("--hidden", help="Also what the patient hid.")] = False,
+    patient: Annotated[bytes, option("--patient ID", "The patient's id or did:key.", parser=identity_id)],
+    hidden: Annotated[bool, option("--hidden", "Also what the patient hid.")] = False,
 ) -> Answer:
     """List a patient's records: ids and commitments. What they are about, only their readers know.
 

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from typing import Annotated
 
-import typer
-
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import Subject
 from consilium.appkit.cli.inputs import identifier, identity_id, when
 from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import anybody, committed, institution, signed, unsigned
 from consilium.client.operations.records import corrections, writing
 from consilium.client.session import Session
@@ -19,15 +18,7 @@ charts = Subject()
 network = Subject()
 """Commands of `consilium governance`."""
 
-Record = Annotated[
-    bytes,
-    typer.Argument(
-        metavar="RECORD",
-        parser=identifier("a record's id"),
-        help="One of its records.",
-        show_default=False,
-    ),
-]
+Record = Annotated[bytes, argument("RECORD", "One of its records.", parser=identifier("a record's id"))]
 
 
 @charts.command(
@@ -39,14 +30,7 @@ async def order(
     session: Session,
     patient: options.Patient,
     author: Annotated[
-        bytes,
-        typer.Option(
-            "--author",
-            metavar="ID",
-            parser=identity_id,
-            help="Who is to record: a laboratory, say.",
-            show_default=False,
-        ),
+        bytes, option("--author ID", "Who is to record: a laboratory, say.", parser=identity_id)
     ],
     until: options.Until,
 ) -> Answer:
@@ -88,21 +72,9 @@ async def hide(session: Session, record: Record) -> Answer:
 @signed(by=anybody)
 async def correct(
     session: Session,
-    record: Annotated[
-        bytes,
-        typer.Argument(
-            metavar="RECORD", parser=identifier("a record's id"), help="What is outdated.", show_default=False
-        ),
-    ],
+    record: Annotated[bytes, argument("RECORD", "What is outdated.", parser=identifier("a record's id"))],
     by: Annotated[
-        bytes,
-        typer.Option(
-            "--by",
-            metavar="ID",
-            parser=identifier("a record's id"),
-            help="The record that takes its place.",
-            show_default=False,
-        ),
+        bytes, option("--by ID", "The record that takes its place.", parser=identifier("a record's id"))
     ],
 ) -> Answer:
     """Have a record take the place of another, and tell who read that: by the institution that recorded both.
@@ -151,9 +123,7 @@ async def unfounded(session: Session) -> Answer:
 @signed(by=institution)
 async def stop(
     session: Session,
-    author: Annotated[
-        bytes, typer.Argument(metavar="ID", parser=identity_id, help="The institution.", show_default=False)
-    ],
+    author: Annotated[bytes, argument("ID", "The institution.", parser=identity_id)],
 ) -> Answer:
     """Say, as the node's institution, that another is to record nothing without a reason for 90 days.
 

@@ -16,6 +16,7 @@ from rich.console import Console
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.output import example, reporting, say, table
+from consilium.appkit.cli.parameters import option
 from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:
@@ -37,17 +38,13 @@ def support(
         ),
     ] = Path(),
     out: Annotated[
-        Path | None,
-        typer.Option(
-            "--out", metavar="FILE", help="The file to write.", show_default="consilium-support-TIME.tar.gz"
-        ),
+        Path | None, option("--out FILE", "The file to write.", show_default="consilium-support-TIME.tar.gz")
     ] = None,
     log: Annotated[
         Path | None,
-        typer.Option(
-            "--log",
-            metavar="FILE|-",
-            help="The node's log, or `-` for standard input.",
+        option(
+            "--log FILE|-",
+            "The node's log, or `-` for standard input.",
             show_default="node.log in its folder",
         ),
     ] = None,

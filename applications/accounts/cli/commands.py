@@ -8,12 +8,13 @@ from typing import Annotated, Final, Literal, cast
 
 import typer
 
-from consilium.appkit.cli import completion, naming, options
+from consilium.appkit.cli import naming, options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.idempotency import Keep
 from consilium.appkit.cli.inputs import hexadecimal, identifier, identity_id, when
 from consilium.appkit.cli.nodes import Node, require_known
 from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Made, anybody, committed, signed, unsigned
 from consilium.applications.accounts import client, contract
 from consilium.applications.accounts.cli import output, parsers
@@ -55,12 +56,11 @@ app.elsewhere = dict.fromkeys(WAITING, _waiting)
 
 Who = Annotated[
     bytes | None,
-    typer.Argument(
-        metavar="WHO",
+    argument(
+        "WHO",
+        "Whose account: an institution's.",
         parser=identity_id,
-        autocompletion=completion.names,
         show_default="the institution of the node's folder",
-        help="Whose account: an institution's.",
     ),
 ]
 
@@ -75,18 +75,8 @@ Who = Annotated[
 @signed(by=anybody)
 async def open_(
     session: Session,
-    code: Annotated[
-        str,
-        typer.Argument(
-            metavar="CODE", parser=money.currency_code, show_default=False, help="Of ISO 4217: USD, EUR."
-        ),
-    ],
-    limit: Annotated[
-        str,
-        typer.Option(
-            "--limit", metavar="AMOUNT", show_default=False, help="So much of it is out at a time, at most."
-        ),
-    ],
+    code: Annotated[str, argument("CODE", "Of ISO 4217: USD, EUR.", parser=money.currency_code)],
+    limit: Annotated[str, option("--limit AMOUNT", "So much of it is out at a time, at most.")],
 ) -> Answer:
     """Open a currency, as an institution with the role issuer, which stands for it; said again, with another limit.
 
@@ -111,7 +101,7 @@ async def open_(
 @signed(by=anybody)
 async def start(
     session: Session,
-    name: Annotated[str, typer.Argument(metavar="NAME", show_default=False, help="What everybody calls it.")],
+    name: Annotated[str, argument("NAME", "What everybody calls it.")],
     until: options.Until,
 ) -> Answer:
     """Start a programme of your institution, with accounts of its own; said again, with another end.
@@ -170,29 +160,15 @@ async def transfer(
 def _awaited(
     fact: Annotated[
         str | None,
-        typer.Option(
-            "--fact",
-            metavar="KIND",
-            show_default=False,
-            help="Let the receiver take it once this has happened: prescription.filled, claims.confirmed.",
+        option(
+            "--fact KIND",
+            "Let the receiver take it once this has happened: prescription.filled, claims.confirmed.",
         ),
     ] = None,
-    about: Annotated[
-        bytes | None,
-        typer.Option(
-            "--about", metavar="ID", parser=identifier("a fact's id"), show_default=False, help="To what."
-        ),
-    ] = None,
+    about: Annotated[bytes | None, option("--about ID", "To what.", parser=identifier("a fact's id"))] = None,
     seen_by: Annotated[
         bytes | None,
-        typer.Option(
-            "--seen-by",
-            metavar="WHO",
-            parser=identity_id,
-            autocompletion=completion.names,
-            show_default="the receiver",
-            help="Who tells the ledger so.",
-        ),
+        option("--seen-by WHO", "Who tells the ledger so.", parser=identity_id, show_default="the receiver"),
     ] = None,
 ) -> tuple[str, bytes, bytes | None] | None:
     if fact is None and about is None and seen_by is None:
@@ -221,8 +197,7 @@ async def hold(
     until: options.Until,
     programme: TheirProgramme = None,
     decides: Annotated[
-        Literal["payer", "receiver"],
-        typer.Option("--decides", help="On whose word the money goes on."),
+        Literal["payer", "receiver"], option("--decides", "On whose word the money goes on.")
     ] = "payer",
     fact: Annotated[tuple[str, bytes, bytes | None] | None, Made(_awaited)] = None,
     source: Source = None,
@@ -287,28 +262,18 @@ async def give(
     report: Report,
     asked: Asked,
     until: options.Until,
-    count: Annotated[
-        int,
-        typer.Option("--count", metavar="N", min=1, max=client.VOUCHERS_MAX, help="For so many people."),
-    ] = 1,
+    count: Annotated[int, option("--count N", "For so many people.", min=1, max=client.VOUCHERS_MAX)] = 1,
     each: Annotated[
         str | None,
-        typer.Option(
-            "--each",
-            metavar="AMOUNT",
+        option(
+            "--each AMOUNT",
+            "Several small ones a person, of so much: each can be spent elsewhere.",
             show_default="one voucher a person",
-            help="Several small ones a person, of so much: each can be spent elsewhere.",
         ),
     ] = None,
     print_to: Annotated[
         Path | None,
-        typer.Option(
-            "--print",
-            metavar="FILE",
-            parser=free_path,
-            show_default=False,
-            help="Write the vouchers to print, as a page for browsers.",
-        ),
+        option("--print FILE", "Write the vouchers to print, as a page for browsers.", parser=free_path),
     ] = None,
     source: Source = None,
     issuer: Issuer = None,
@@ -359,16 +324,14 @@ async def take(
     report: Report,
     held: Annotated[
         bytes | Voucher,
-        typer.Argument(
-            metavar="VOUCHER|HOLD",
+        argument(
+            "VOUCHER|HOLD",
+            "The code or link that somebody shows, a file with it, or a hold's id.",
             parser=parsers.held,
-            show_default=False,
-            help="The code or link that somebody shows, a file with it, or a hold's id.",
         ),
     ],
     amount: Annotated[
-        str | None,
-        typer.Option("--amount", metavar="AMOUNT", show_default="all that is left", help="So much of it."),
+        str | None, option("--amount AMOUNT", "So much of it.", show_default="all that is left")
     ] = None,
     note: NoteOption = None,
 ) -> Answer:
@@ -409,16 +372,9 @@ async def take(
 @signed(by=anybody)
 async def release(
     session: Session,
-    held: Annotated[
-        list[str] | None,
-        typer.Argument(
-            metavar="HOLD",
-            show_default=False,
-            help="Holds that are for you, or that are over.",
-        ),
-    ] = None,
+    held: Annotated[list[str] | None, argument("HOLD", "Holds that are for you, or that are over.")] = None,
     over: Annotated[
-        bool, typer.Option("--over", help="All that is yours and over: vouchers that nobody used, too.")
+        bool, option("--over", "All that is yours and over: vouchers that nobody used, too.")
     ] = False,
 ) -> Answer:
     """Let held money go back to whom it came from: as its receiver at any time, as anybody once the hold is over."""
@@ -499,50 +455,28 @@ async def statement(
     chosen: Node,
     report: Report,
     who: Who = None,
-    programme: Annotated[
-        str | None,
-        typer.Option("--programme", metavar="NAME", show_default=False, help="Which programme's account."),
-    ] = None,
+    programme: Annotated[str | None, option("--programme NAME", "Which programme's account.")] = None,
     currency: Annotated[
         str | None,
-        typer.Option(
-            "--currency",
-            metavar="CODE",
-            parser=money.currency_code,
-            show_default="the only one",
-            help="In which currency.",
+        option(
+            "--currency CODE", "In which currency.", parser=money.currency_code, show_default="the only one"
         ),
     ] = None,
     issuer: Issuer = None,
     since: Annotated[
-        int,
-        typer.Option(
-            "--since",
-            metavar="TIME",
-            parser=parsers.since,
-            show_default="the first entry",
-            help="From this day on.",
-        ),
+        int, option("--since TIME", "From this day on.", parser=parsers.since, show_default="the first entry")
     ] = 0,
     until: Annotated[
         int,
-        typer.Option(
-            "--until",
-            metavar="TIME",
+        option(
+            "--until TIME",
+            "To this day, which belongs to it (UTC).",
             parser=parsers.until,
             show_default="now",
-            help="To this day, which belongs to it (UTC).",
         ),
     ] = UINT_MAX,
     out: Annotated[
-        Path | None,
-        typer.Option(
-            "--out",
-            metavar="FILE",
-            parser=free_path,
-            show_default=False,
-            help="Write it for a spreadsheet: CSV.",
-        ),
+        Path | None, option("--out FILE", "Write it for a spreadsheet: CSV.", parser=free_path)
     ] = None,
 ) -> Answer:
     """Show what was booked on an account, and what there was before and after.

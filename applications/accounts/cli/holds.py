@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from typing import Annotated
 
-import typer
-
-from consilium.appkit.cli import completion, options
+from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.idempotency import Keep
 from consilium.appkit.cli.inputs import duration, identifier, identity_id, when
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import anybody, committed, signed, unsigned
 from consilium.applications.accounts import client, contract
 from consilium.applications.accounts.cli import output, parsers
@@ -27,21 +26,14 @@ from consilium.client.session import Session
 app = group()
 
 VoucherArgument = Annotated[
-    Voucher,
-    typer.Argument(
-        metavar="VOUCHER",
-        parser=parsers.shown_voucher,
-        show_default=False,
-        help="Its code or link, or a file with it.",
-    ),
+    Voucher, argument("VOUCHER", "Its code or link, or a file with it.", parser=parsers.shown_voucher)
 ]
 Thing = Annotated[
     bytes,
-    typer.Argument(
-        metavar="ID",
+    argument(
+        "ID",
+        "For what the money waits: a visit, a filling.",
         parser=identifier("the id of what money waits for"),
-        show_default=False,
-        help="For what the money waits: a visit, a filling.",
     ),
 ]
 
@@ -73,16 +65,8 @@ async def pledge(
     asked: Asked,
     to: To,
     until: options.Until,
-    fact: Annotated[
-        str,
-        typer.Option("--fact", metavar="KIND", show_default=False, help="What must happen: visit.owed."),
-    ],
-    about: Annotated[
-        bytes,
-        typer.Option(
-            "--about", metavar="ID", parser=identifier("a fact's id"), show_default=False, help="To what."
-        ),
-    ],
+    fact: Annotated[str, option("--fact KIND", "What must happen: visit.owed.")],
+    about: Annotated[bytes, option("--about ID", "To what.", parser=identifier("a fact's id"))],
 ) -> Answer:
     """Set some of a voucher aside for somebody, who gets it once something has happened, and not before.
 
@@ -166,32 +150,16 @@ async def _waiting(session: Session, thing: bytes) -> Pledged:
 @signed(by=anybody)
 async def bind(
     session: Session,
-    name: Annotated[str, typer.Argument(metavar="NAME", show_default=False, help="What everybody calls it.")],
+    name: Annotated[str, argument("NAME", "What everybody calls it.")],
     until: options.Until,
-    fact: Annotated[
-        str,
-        typer.Option(
-            "--fact",
-            metavar="KIND",
-            show_default=False,
-            help="By what people earn its money: rewards.earned.",
-        ),
-    ],
+    fact: Annotated[str, option("--fact KIND", "By what people earn its money: rewards.earned.")],
     at: Annotated[
         list[bytes],
-        typer.Option(
-            "--at",
-            metavar="WHO",
-            parser=identity_id,
-            autocompletion=completion.names,
-            show_default=False,
-            help="Which institution takes its vouchers; give it again for each.",
+        option(
+            "--at WHO", "Which institution takes its vouchers; give it again for each.", parser=identity_id
         ),
     ],
-    lifetime: Annotated[
-        int,
-        typer.Option("--lifetime", metavar="TIME", parser=duration, help="So long a voucher lasts."),
-    ] = "90d",  # type: ignore[assignment]
+    lifetime: Annotated[int, option("--lifetime TIME", "So long a voucher lasts.", parser=duration)] = "90d",  # type: ignore[assignment]
 ) -> Answer:
     """Begin a programme whose money goes to people who earn it, as vouchers, and to nobody else before its end.
 
@@ -220,20 +188,8 @@ async def grant(
     session: Session,
     earned: VoucherArgument,
     asked: Asked,
-    of: Annotated[
-        bytes,
-        typer.Option(
-            "--of",
-            metavar="WHO",
-            parser=identity_id,
-            autocompletion=completion.names,
-            show_default=False,
-            help="Whose programme it is.",
-        ),
-    ],
-    programme: Annotated[
-        str, typer.Option("--programme", metavar="NAME", show_default=False, help="Which programme.")
-    ],
+    of: Annotated[bytes, option("--of WHO", "Whose programme it is.", parser=identity_id)],
+    programme: Annotated[str, option("--programme NAME", "Which programme.")],
     issuer: Issuer = None,
 ) -> Answer:
     """Make the voucher that somebody earned, where your institution has told the ledger that they did.

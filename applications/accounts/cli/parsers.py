@@ -8,10 +8,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Annotated, Final, NamedTuple
 
-import typer
-
-from consilium.appkit.cli import completion, naming
+from consilium.appkit.cli import naming
 from consilium.appkit.cli.inputs import beginning, duration, hexadecimal, identity_id, moment, wall_ms, when
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.pasted_codes import codes_in
 from consilium.appkit.cli.signing import Made
 from consilium.applications.accounts import contract
@@ -35,33 +34,19 @@ UNKNOWN_OPTIONS: Final = {"ignore_unknown_options": True}
 _HOLD: Final = re.compile(r"[0-9a-f]{4,32}…?")
 _UNITS: Final = re.compile(r"\b([0-9]+)( of [0-9]+)? minor units")
 
-Amount = Annotated[
-    list[str],
-    typer.Argument(
-        metavar="AMOUNT",
-        show_default=False,
-        help="So much: 120.50, or with its currency, 1,234.50 USD.",
-    ),
-]
+Amount = Annotated[list[str], argument("AMOUNT", "So much: 120.50, or with its currency, 1,234.50 USD.")]
 Issuer = Annotated[
     bytes | None,
-    typer.Option(
-        "--issuer",
-        metavar="WHO",
+    option(
+        "--issuer WHO",
+        "Whose currency, where two issuers have one of the same code.",
         parser=identity_id,
-        autocompletion=completion.names,
         show_default="the one whose money is there",
-        help="Whose currency, where two issuers have one of the same code.",
     ),
 ]
 Source = Annotated[
     str | None,
-    typer.Option(
-        "--from",
-        metavar="PROGRAMME",
-        show_default="the institution's own account",
-        help="Which programme pays.",
-    ),
+    option("--from PROGRAMME", "Which programme pays.", show_default="the institution's own account"),
 ]
 
 
@@ -90,22 +75,9 @@ def sum_(amount: Amount) -> Sum:
 
 
 Asked = Annotated[Sum, Made(sum_)]
-To = Annotated[
-    bytes,
-    typer.Option(
-        "--to",
-        metavar="WHO",
-        parser=identity_id,
-        autocompletion=completion.names,
-        show_default=False,
-        help="Which institution gets it.",
-    ),
-]
+To = Annotated[bytes, option("--to WHO", "Which institution gets it.", parser=identity_id)]
 TheirProgramme = Annotated[
-    str | None,
-    typer.Option(
-        "--programme", metavar="NAME", show_default=False, help="Which programme of that institution gets it."
-    ),
+    str | None, option("--programme NAME", "Which programme of that institution gets it.")
 ]
 
 

@@ -14,6 +14,7 @@ from typing import Annotated, Final
 import typer
 
 from consilium.appkit.cli.nodes import Node, folder_of
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.pasted_codes import codes_in
 from consilium.applications.claims import client
 from consilium.applications.claims.cli.tables import Seen
@@ -38,20 +39,14 @@ DOCUMENTS: Final = (".json", ".ndjson", ".xml")
 
 BookOption = Annotated[
     Path | None,
-    typer.Option(
-        "--book",
-        metavar="FILE",
+    option(
+        "--book FILE",
+        "Where the institution keeps its claims.",
         show_default=f"`{BOOK_FILE}` in the node's folder, else here",
-        help="Where the institution keeps its claims.",
     ),
 ]
 ClaimArgument = Annotated[
-    str,
-    typer.Argument(
-        metavar="CLAIM",
-        show_default=False,
-        help="Its number, what your system calls it, or how its id on the ledger begins.",
-    ),
+    str, argument("CLAIM", "Its number, what your system calls it, or how its id on the ledger begins.")
 ]
 
 

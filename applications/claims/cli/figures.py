@@ -5,14 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated, Any
 
-import typer
 from msgspec.structs import asdict
 
-from consilium.appkit.cli import completion
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, ExitStatus, example, table
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import unsigned
 from consilium.applications.claims.model import figures as yearly
 from consilium.applications.claims.model.figures import FILE_BYTES_MAX, Figures, Row
@@ -33,28 +32,22 @@ app = group()
 async def figures(
     session: Session,
     chosen: Node,
-    year: Annotated[
-        int,
-        typer.Argument(metavar="YEAR", min=1970, max=9998, show_default=False, help="In which it was asked."),
-    ],
+    year: Annotated[int, argument("YEAR", "In which it was asked.", min=1970, max=9998)],
     payer: Annotated[
         bytes | None,
-        typer.Argument(
-            metavar="PAYER",
+        argument(
+            "PAYER",
+            "Whose figures: an institution's.",
             parser=identity_id,
-            autocompletion=completion.names,
             show_default="the institution of the node's folder",
-            help="Whose figures: an institution's.",
         ),
     ] = None,
     out: Annotated[
         Path | None,
-        typer.Option(
-            "--out",
-            metavar="FILE",
+        option(
+            "--out FILE",
+            "Write them to publish: as JSON where the name ends so, else as CSV.",
             parser=free_path,
-            show_default=False,
-            help="Write them to publish: as JSON where the name ends so, else as CSV.",
         ),
     ] = None,
 ) -> Answer:
@@ -77,9 +70,7 @@ async def figures(
 @unsigned
 async def check_figures(
     session: Session,
-    file: Annotated[
-        Path, typer.Argument(metavar="FILE", show_default=False, help="The file as the payer published it.")
-    ],
+    file: Annotated[Path, argument("FILE", "The file as the payer published it.")],
 ) -> Answer:
     """Hold a payer's published figures against the ledger. Status 1: they are not what follows from it."""
     told = await yearly.differing(session, read_given(file, FILE_BYTES_MAX))

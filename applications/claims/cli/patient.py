@@ -8,12 +8,12 @@ from pathlib import Path
 from typing import Annotated
 
 import msgspec
-import typer
 
-from consilium.appkit.cli import completion, naming
+from consilium.appkit.cli import naming
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id
 from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import unsigned
 from consilium.applications.claims import client
 from consilium.applications.claims.cli import context, parsers, tables
@@ -33,11 +33,7 @@ app = group()
 
 OwnCard = Annotated[
     str | None,
-    typer.Argument(
-        metavar="[CARD]",
-        show_default="you are asked",
-        help="The code that only you have, or a file with it.",
-    ),
+    argument("[CARD]", "The code that only you have, or a file with it.", show_default="you are asked"),
 ]
 
 
@@ -61,12 +57,10 @@ async def mine(
     card: OwnCard = None,
     fhir: Annotated[
         Path | None,
-        typer.Option(
-            "--fhir",
-            metavar="FILE",
+        option(
+            "--fhir FILE",
+            "Write what was answered for your own programs: ExplanationOfBenefit, as CARIN Blue Button has it.",
             parser=free_path,
-            show_default=False,
-            help="Write what was answered for your own programs: ExplanationOfBenefit, as CARIN Blue Button has it.",
         ),
     ] = None,
 ) -> Answer:
@@ -128,35 +122,20 @@ def _statements(found: Sequence[Mine]) -> bytes:
 @unsigned
 async def slip(
     session: Session,
-    provider: Annotated[
-        bytes,
-        typer.Option(
-            "--for",
-            metavar="WHO",
-            parser=identity_id,
-            autocompletion=completion.names,
-            show_default=False,
-            help="Who treated you.",
-        ),
-    ],
-    out: Annotated[
-        Path,
-        typer.Option("--out", metavar="FILE", parser=free_path, show_default=False, help="Where it goes."),
-    ],
+    provider: Annotated[bytes, option("--for WHO", "Who treated you.", parser=identity_id)],
+    out: Annotated[Path, option("--out FILE", "Where it goes.", parser=free_path)],
     card: OwnCard = None,
     day: Annotated[
-        date | None,
-        typer.Option("--day", metavar="DAY", parser=parsers.day, show_default="today", help="When it was."),
+        date | None, option("--day DAY", "When it was.", parser=parsers.day, show_default="today")
     ] = None,
     again: Annotated[
         int,
-        typer.Option(
-            "--again",
-            metavar="N",
+        option(
+            "--again N",
+            "The second, third… service of that day by the same provider.",
             min=1,
             max=SLIPS_OF_A_DAY,
             show_default=False,
-            help="The second, third… service of that day by the same provider.",
         ),
     ] = 1,
 ) -> Answer:

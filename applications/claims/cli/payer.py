@@ -10,14 +10,13 @@ from importlib.resources import files
 from pathlib import Path
 from typing import Annotated, Final
 
-import typer
-
 from consilium import applications
-from consilium.appkit.cli import completion, naming
+from consilium.appkit.cli import naming
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import hexadecimal, identity_id
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import anybody, signed
 from consilium.applications.claims.cli import batches, parsers, printout, tables
 from consilium.applications.claims.cli.batches import Outcome
@@ -64,29 +63,20 @@ async def plan(
     session: Session,
     what: Annotated[
         str,
-        typer.Argument(
-            metavar="FILE|EXAMPLE",
-            show_default=False,
-            help=f"The plan; or an example that comes with this program: {', '.join(examples())}.",
+        argument(
+            "FILE|EXAMPLE", f"The plan; or an example that comes with this program: {', '.join(examples())}."
         ),
     ],
     copy: Annotated[
         Path | None,
-        typer.Option(
-            "--copy",
-            metavar="FILE",
-            parser=free_path,
-            show_default=False,
-            help="Publish nothing: write it to a file, to be changed.",
-        ),
+        option("--copy FILE", "Publish nothing: write it to a file, to be changed.", parser=free_path),
     ] = None,
     name: Annotated[
         str | None,
-        typer.Option(
-            "--name",
-            metavar="NAME",
+        option(
+            "--name NAME",
+            "The same for all versions: small letters, digits, dots and hyphens.",
             show_default="what the plan is called",
-            help="The same for all versions: small letters, digits, dots and hyphens.",
         ),
     ] = None,
 ) -> Answer:
@@ -152,70 +142,42 @@ async def cover(
     chosen: Node,
     file: Annotated[
         Path | None,
-        typer.Argument(
-            metavar="[FILE]",
+        argument(
+            "[FILE]",
+            "Coverages as your system writes them: FHIR R4, JSON or XML.",
             show_default="what the options say",
-            help="Coverages as your system writes them: FHIR R4, JSON or XML.",
         ),
     ] = None,
     patient: Annotated[
         bytes | None,
-        typer.Option(
-            "--patient",
-            metavar="WHO",
+        option(
+            "--patient WHO",
+            "The patient's id on the network: the same for each of their insurers.",
             parser=identity_id,
-            autocompletion=completion.names,
             show_default="as before, or as the file says",
-            help="The patient's id on the network: the same for each of their insurers.",
         ),
     ] = None,
     name: Annotated[
         str | None,
-        typer.Option(
-            "--name",
-            metavar="NAME",
-            show_default="as before",
-            help="What the patient is called, for you and for clinics.",
+        option(
+            "--name NAME", "What the patient is called, for you and for clinics.", show_default="as before"
         ),
     ] = None,
     plan: Annotated[
         str | None,
-        typer.Option(
-            "--plan",
-            metavar="NAME|DIGEST",
-            show_default="as before",
-            help="The published plan that says what is paid.",
-        ),
+        option("--plan NAME|DIGEST", "The published plan that says what is paid.", show_default="as before"),
     ] = None,
     first_day: Annotated[
         date | None,
-        typer.Option(
-            "--from",
-            metavar="DAY",
-            parser=parsers.day,
-            show_default="as before, or today",
-            help="The first day.",
-        ),
+        option("--from DAY", "The first day.", parser=parsers.day, show_default="as before, or today"),
     ] = None,
     last_day: Annotated[
         date | None,
-        typer.Option(
-            "--until",
-            metavar="DAY",
-            parser=parsers.day,
-            show_default="as before, or none",
-            help="The last day.",
-        ),
+        option("--until DAY", "The last day.", parser=parsers.day, show_default="as before, or none"),
     ] = None,
     print_to: Annotated[
         Path | None,
-        typer.Option(
-            "--print",
-            metavar="FILE",
-            parser=free_path,
-            show_default=False,
-            help="Write the cards to print, as a page for browsers.",
-        ),
+        option("--print FILE", "Write the cards to print, as a page for browsers.", parser=free_path),
     ] = None,
     *,
     book: BookOption = None,
@@ -301,23 +263,18 @@ async def answer(
     chosen: Node,
     what: Annotated[
         list[str] | None,
-        typer.Argument(
-            metavar="[FILE|CLAIM]...",
-            show_default=False,
-            help="Answers as your system writes them: FHIR ClaimResponse. Or the claims that are answered as you say.",
+        argument(
+            "[FILE|CLAIM]...",
+            "Answers as your system writes them: FHIR ClaimResponse. Or the claims that are answered as you say.",
         ),
     ] = None,
-    everything: Annotated[bool, typer.Option("--all", help="All claims that wait for an answer.")] = False,
-    by_plan: Annotated[bool, typer.Option("--by-plan", help="As the published plan says.")] = False,
+    everything: Annotated[bool, option("--all", "All claims that wait for an answer.")] = False,
+    by_plan: Annotated[bool, option("--by-plan", "As the published plan says.")] = False,
     reviewed: Annotated[
-        bool,
-        typer.Option("--reviewed", help="You looked at it, and agree to what the plan leaves to you."),
+        bool, option("--reviewed", "You looked at it, and agree to what the plan leaves to you.")
     ] = False,
-    grant: Annotated[bool, typer.Option("--grant", help="All that is asked.")] = False,
-    deny: Annotated[
-        str | None,
-        typer.Option("--deny", metavar="REASON", show_default=False, help="Nothing, and why."),
-    ] = None,
+    grant: Annotated[bool, option("--grant", "All that is asked.")] = False,
+    deny: Annotated[str | None, option("--deny REASON", "Nothing, and why.")] = None,
     *,
     book: BookOption = None,
 ) -> Answer:
@@ -379,25 +336,18 @@ async def pay(
     session: Session,
     chosen: Node,
     file: Annotated[
-        Path | None,
-        typer.Argument(
-            metavar="[FILE]",
-            show_default=False,
-            help="Payments as your system writes them: FHIR PaymentReconciliation.",
-        ),
+        Path | None, argument("[FILE]", "Payments as your system writes them: FHIR PaymentReconciliation.")
     ] = None,
     everything: Annotated[
-        bool,
-        typer.Option("--all", help="All that was granted, less what comes back: a payment to each provider."),
+        bool, option("--all", "All that was granted, less what comes back: a payment to each provider.")
     ] = False,
     source: Annotated[
         str | None,
-        typer.Option(
-            "--from",
-            metavar="CURRENCY",
+        option(
+            "--from CURRENCY",
+            "Let the money move on the ledger in the same moment, from your account in this currency.",
             parser=money.currency_code,
             show_default="you pay outside",
-            help="Let the money move on the ledger in the same moment, from your account in this currency.",
         ),
     ] = None,
     *,

@@ -9,13 +9,12 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated, Any
 
-import typer
-
-from consilium.appkit.cli import completion, options
+from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import anybody, signed, unsigned
 from consilium.applications.claims import client
 from consilium.applications.claims.cli.context import BookOption, ClaimArgument, opened, whole_card
@@ -31,17 +30,9 @@ from consilium.ledger.receipt_format import RECEIPT_BYTES_MAX
 
 app = group()
 
-Out = Annotated[
-    Path,
-    typer.Option("--out", metavar="FILE", parser=free_path, show_default=False, help="The file to write."),
-]
-File = Annotated[Path, typer.Argument(metavar="FILE", show_default=False, help="The file that came.")]
-Coverage = Annotated[
-    str,
-    typer.Argument(
-        metavar="COVERAGE", show_default=False, help="The patient's coverage here, as its document calls it."
-    ),
-]
+Out = Annotated[Path, option("--out FILE", "The file to write.", parser=free_path)]
+File = Annotated[Path, argument("FILE", "The file that came.")]
+Coverage = Annotated[str, argument("COVERAGE", "The patient's coverage here, as its document calls it.")]
 
 
 # --- a patient changes payers -----------------------------------------------------------------------------------------
@@ -57,25 +48,9 @@ Coverage = Annotated[
 async def ask_move(
     session: Session,
     card: Annotated[
-        bytes,
-        typer.Argument(
-            metavar="CARD",
-            parser=whole_card,
-            show_default=False,
-            help="The file with the card's whole code, or the code itself.",
-        ),
+        bytes, argument("CARD", "The file with the card's whole code, or the code itself.", parser=whole_card)
     ],
-    to: Annotated[
-        bytes,
-        typer.Option(
-            "--to",
-            metavar="PAYER",
-            parser=identity_id,
-            autocompletion=completion.names,
-            show_default=False,
-            help="The new payer.",
-        ),
-    ],
+    to: Annotated[bytes, option("--to PAYER", "The new payer.", parser=identity_id)],
     until: options.Until,
     out: Out,
 ) -> Answer:
@@ -140,13 +115,7 @@ async def authorised(
     coverage: Coverage,
     out: Annotated[
         Path | None,
-        typer.Option(
-            "--out",
-            metavar="FILE",
-            parser=free_path,
-            show_default=False,
-            help="Write all that the last payer told, as a FHIR Bundle.",
-        ),
+        option("--out FILE", "Write all that the last payer told, as a FHIR Bundle.", parser=free_path),
     ] = None,
     book: BookOption = None,
 ) -> Answer:

@@ -8,12 +8,12 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Annotated, NamedTuple
 
-import typer
 from msgspec.structs import replace
 
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Made, anybody, committed, signed
 from consilium.applications.claims import client
 from consilium.applications.claims.cli import batches, context, parsers, tables
@@ -40,20 +40,17 @@ app = group()
 
 CardOption = Annotated[
     str | None,
-    typer.Option(
-        "--card",
-        metavar="CODE|FILE",
+    option(
+        "--card CODE|FILE",
+        "What the patient shows: a code, a link, or a file with either.",
         show_default="for a file those that were taken before, else you are asked",
-        help="What the patient shows: a code, a link, or a file with either.",
     ),
 ]
 SlipOption = Annotated[
     Path | None,
-    typer.Option(
-        "--slip",
-        metavar="FILE",
-        show_default=False,
-        help="The patient's word that the service was given: the claim rests on it, and needs no card.",
+    option(
+        "--slip FILE",
+        "The patient's word that the service was given: the claim rests on it, and needs no card.",
     ),
 ]
 
@@ -74,19 +71,16 @@ async def card(
     chosen: Node,
     code: Annotated[
         str | None,
-        typer.Argument(
-            metavar="[CODE|FILE]",
+        argument(
+            "[CODE|FILE]",
+            "What the patient shows: a code, a link, or a file with either.",
             show_default="you are asked: scan it, or type it",
-            help="What the patient shows: a code, a link, or a file with either.",
         ),
     ] = None,
     called: Annotated[
         list[str] | None,
-        typer.Option(
-            "--called",
-            metavar="NAME",
-            show_default=False,
-            help="What your own system calls this coverage in its claims; may be given again.",
+        option(
+            "--called NAME", "What your own system calls this coverage in its claims; may be given again."
         ),
     ] = None,
     *,
@@ -145,31 +139,25 @@ async def eligible(
     chosen: Node,
     file: Annotated[
         Path | None,
-        typer.Argument(
-            metavar="[FILE]",
+        argument(
+            "[FILE]",
+            "A question as your system writes it: FHIR CoverageEligibilityRequest.",
             show_default="what the options say",
-            help="A question as your system writes it: FHIR CoverageEligibilityRequest.",
         ),
     ] = None,
     card: CardOption = None,
     service: Annotated[
-        list[str] | None,
-        typer.Option(
-            "--service", metavar="CODE", show_default=False, help="What would it cost? May be given again."
-        ),
+        list[str] | None, option("--service CODE", "What would it cost? May be given again.")
     ] = None,
     day: Annotated[
-        date | None,
-        typer.Option("--day", metavar="DAY", parser=parsers.day, show_default="today", help="On which day."),
+        date | None, option("--day DAY", "On which day.", parser=parsers.day, show_default="today")
     ] = None,
     out: Annotated[
         Path | None,
-        typer.Option(
-            "--out",
-            metavar="FILE",
+        option(
+            "--out FILE",
+            "Write the answer for your system: FHIR CoverageEligibilityResponse.",
             parser=free_path,
-            show_default=False,
-            help="Write the answer for your system: FHIR CoverageEligibilityResponse.",
         ),
     ] = None,
     *,
@@ -234,57 +222,28 @@ class Asked(NamedTuple):
 
 def _asked(
     service: Annotated[
-        str | None,
-        typer.Option(
-            "--service",
-            metavar="CODE",
-            show_default=False,
-            help="What was done: SYSTEM|CODE, or a code of the plan.",
-        ),
+        str | None, option("--service CODE", "What was done: SYSTEM|CODE, or a code of the plan.")
     ] = None,
     units: Annotated[
-        Decimal,
-        typer.Option("--units", metavar="N", parser=parsers.units, show_default="1", help="So many of it."),
+        Decimal, option("--units N", "So many of it.", parser=parsers.units, show_default="1")
     ] = Decimal(1),
     day: Annotated[
-        date | None,
-        typer.Option(
-            "--day", metavar="DAY", parser=parsers.day, show_default="today", help="When it was done."
-        ),
+        date | None, option("--day DAY", "When it was done.", parser=parsers.day, show_default="today")
     ] = None,
     asked: Annotated[
         str | None,
-        typer.Option(
-            "--sum",
-            metavar="AMOUNT",
-            show_default="the plan's price",
-            help="What you ask for all of it: '120 USD'.",
-        ),
+        option("--sum AMOUNT", "What you ask for all of it: '120 USD'.", show_default="the plan's price"),
     ] = None,
     ask_first: Annotated[
-        bool,
-        typer.Option(
-            "--ask", help="It is still to come: ask whether the payer agrees, which takes up to a week."
-        ),
+        bool, option("--ask", "It is still to come: ask whether the payer agrees, which takes up to a week.")
     ] = False,
-    urgent: Annotated[bool, typer.Option("--urgent", help="As --ask, within 72 hours.")] = False,
+    urgent: Annotated[bool, option("--urgent", "As --ask, within 72 hours.")] = False,
     number: Annotated[
         str | None,
-        typer.Option(
-            "--number",
-            metavar="TEXT",
-            show_default="one that follows from the rest",
-            help="Your number for the claim.",
-        ),
+        option("--number TEXT", "Your number for the claim.", show_default="one that follows from the rest"),
     ] = None,
     authorisation: Annotated[
-        str | None,
-        typer.Option(
-            "--authorisation",
-            metavar="NUMBER",
-            show_default=False,
-            help="Under which the payer has agreed to it.",
-        ),
+        str | None, option("--authorisation NUMBER", "Under which the payer has agreed to it.")
     ] = None,
 ) -> Asked:
     use: Use = "urgent" if urgent else "standard" if ask_first else "claim"
@@ -306,11 +265,11 @@ async def submit(
     options: Annotated[Asked, Made(_asked)],
     what: Annotated[
         Path | str | None,
-        typer.Argument(
-            metavar="[FILE|CLAIM]",
+        argument(
+            "[FILE|CLAIM]",
+            "Claims as your system writes them: FHIR Claim. Or an answered one, for the patient's next payer.",
             parser=context.file_or_name,
             show_default="what the options say",
-            help="Claims as your system writes them: FHIR Claim. Or an answered one, for the patient's next payer.",
         ),
     ] = None,
     card: CardOption = None,
@@ -389,10 +348,7 @@ async def _take_back(office: Office, known: KnownClaim) -> None:
 @signed(by=anybody)
 async def confirm(
     session: Session,
-    slip: Annotated[
-        Path,
-        typer.Argument(metavar="SLIP", show_default=False, help="The file with the patient's word."),
-    ],
+    slip: Annotated[Path, argument("SLIP", "The file with the patient's word.")],
 ) -> Answer:
     """Hand in a patient's slip by itself, before its thirty days are over. The claim can follow: `submit --slip`."""
     handed = confirmations.read(read_given(slip, SLIP_BYTES_MAX))
@@ -424,9 +380,7 @@ async def appeal(
     session: Session,
     chosen: Node,
     claim: ClaimArgument,
-    reason: Annotated[
-        str, typer.Option("--reason", metavar="TEXT", show_default=False, help="Why: the payer reads it.")
-    ],
+    reason: Annotated[str, option("--reason TEXT", "Why: the payer reads it.")],
     *,
     book: BookOption = None,
 ) -> Answer:

@@ -11,6 +11,7 @@ import typer
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import anybody, signed
 from consilium.applications.claims import client
 from consilium.applications.claims.cli import tables
@@ -27,12 +28,8 @@ app = group()
 
 FhirOption = Annotated[
     Path | None,
-    typer.Option(
-        "--fhir",
-        metavar="FILE",
-        parser=free_path,
-        show_default=False,
-        help="Write what the other side sent for your own system, as FHIR R4.",
+    option(
+        "--fhir FILE", "Write what the other side sent for your own system, as FHIR R4.", parser=free_path
     ),
 ]
 
@@ -50,16 +47,14 @@ async def list_(
     session: Session,
     chosen: Node,
     everything: Annotated[
-        bool, typer.Option("--all", help="Also those with which nobody has anything left to do.")
+        bool, option("--all", "Also those with which nobody has anything left to do.")
     ] = False,
-    overdue: Annotated[bool, typer.Option("--overdue", help="Those whose payer is late.")] = False,
+    overdue: Annotated[bool, option("--overdue", "Those whose payer is late.")] = False,
     folder: Annotated[
         Path | None,
-        typer.Option(
-            "--fhir",
-            metavar="DIR",
-            show_default=False,
-            help="Write what the other side sent for your own system, as FHIR R4: a file each, none of them twice.",
+        option(
+            "--fhir DIR",
+            "Write what the other side sent for your own system, as FHIR R4: a file each, none of them twice.",
         ),
     ] = None,
     *,
@@ -135,10 +130,8 @@ async def remittance(
     chosen: Node,
     payment: Annotated[
         str | None,
-        typer.Argument(
-            metavar="[PAYMENT]",
-            show_default="list all",
-            help="What its id on the ledger begins with, or its number.",
+        argument(
+            "[PAYMENT]", "What its id on the ledger begins with, or its number.", show_default="list all"
         ),
     ] = None,
     fhir: FhirOption = None,

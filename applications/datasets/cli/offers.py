@@ -5,12 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated
 
-import typer
-
 from consilium.appkit.cli import completion, options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identifier, identity_id, when
 from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import committed, institution, signed, unsigned
 from consilium.applications.datasets import client
 from consilium.applications.datasets.cli import output
@@ -30,14 +29,7 @@ app = group()
 async def offers(
     session: Session,
     owner: Annotated[
-        bytes | None,
-        typer.Argument(
-            metavar="WHO",
-            parser=identity_id,
-            autocompletion=completion.names,
-            show_default="all institutions",
-            help="Whose.",
-        ),
+        bytes | None, argument("WHO", "Whose.", parser=identity_id, show_default="all institutions")
     ] = None,
 ) -> Answer:
     """List the data that institutions offer, with their terms."""
@@ -75,16 +67,13 @@ async def ask(
 @signed(by=institution)
 async def place(
     session: Session,
-    file: Annotated[
-        Path, typer.Argument(metavar="FILE", show_default=False, help="Mondo, or a table of diseases.")
-    ],
+    file: Annotated[Path, argument("FILE", "Mondo, or a table of diseases.")],
     below: Annotated[
         list[str] | None,
-        typer.Option(
-            "--below",
-            metavar="DISEASE",
+        option(
+            "--below DISEASE",
+            "Only this one and what is narrower; may be given again.",
             show_default="all of the file",
-            help="Only this one and what is narrower; may be given again.",
         ),
     ] = None,
 ) -> Answer:
@@ -109,41 +98,27 @@ async def place(
 @signed(by=institution)
 async def offer(
     session: Session,
-    file: Annotated[
-        Path,
-        typer.Argument(
-            metavar="FILE", show_default=False, help="What is offered: a JSON file, as the README has one."
-        ),
-    ],
+    file: Annotated[Path, argument("FILE", "What is offered: a JSON file, as the README has one.")],
     until: options.Until,
     again: Annotated[
         bytes | None,
-        typer.Option(
-            "--again",
-            metavar="OFFER",
+        option(
+            "--again OFFER",
+            "Say other terms of this offer, or another price. Orders that stand keep theirs.",
             parser=identifier("an offer's id"),
-            show_default=False,
-            help="Say other terms of this offer, or another price. Orders that stand keep theirs.",
         ),
     ] = None,
     checker: Annotated[
         list[str] | None,
-        typer.Option(
-            "--checker",
-            metavar="WHO",
+        option(
+            "--checker WHO",
+            "Whose word on researchers' visas counts; may be given again.",
             autocompletion=completion.names,
             show_default="this institution",
-            help="Whose word on researchers' visas counts; may be given again.",
         ),
     ] = None,
     data: Annotated[
-        Path | None,
-        typer.Option(
-            "--data",
-            metavar="FILE",
-            show_default=False,
-            help="The very file that is offered, if it is there.",
-        ),
+        Path | None, option("--data FILE", "The very file that is offered, if it is there.")
     ] = None,
     diseases: Diseases = None,
 ) -> Answer:

@@ -7,11 +7,10 @@ from functools import partial
 from pathlib import Path
 from typing import Annotated
 
-import typer
-
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id, when
 from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import committed, institution, signed
 from consilium.applications.datasets import client, contract
 from consilium.applications.datasets.cli import output
@@ -47,14 +46,7 @@ async def order(
     word: WordArgument,
     request: RequestArgument,
     deliveries: Annotated[
-        int,
-        typer.Option(
-            "--deliveries",
-            metavar="N",
-            min=1,
-            max=contract.DELIVERIES_MAX,
-            help="So many, one after the other.",
-        ),
+        int, option("--deliveries N", "So many, one after the other.", min=1, max=contract.DELIVERIES_MAX)
     ] = 1,
     diseases: Diseases = None,
 ) -> Answer:
@@ -85,9 +77,7 @@ async def renew(session: Session, word: WordArgument) -> Answer:
 async def decide(
     session: Session,
     order: OrderArgument,
-    allow: Annotated[
-        bool, typer.Option("--yes/--no", help="What this institution says.", show_default=False)
-    ],
+    allow: Annotated[bool, option("--yes/--no", "What this institution says.")],
 ) -> Answer:
     """Say yes or no to an order about which the terms leave it to a person. With a no the buyer has the money back."""
     done = await client.decide(session, order, allow)
@@ -105,21 +95,13 @@ async def decide(
 async def deliver(
     session: Session,
     order: OrderArgument,
-    data: Annotated[
-        Path,
-        typer.Argument(
-            metavar="DATA",
-            show_default=False,
-            help="A CSV file with the offered fields, and a column `patient`.",
-        ),
-    ],
+    data: Annotated[Path, argument("DATA", "A CSV file with the offered fields, and a column `patient`.")],
     out: Out,
     leave_out: Annotated[
-        bool, typer.Option("--leave-out", help="Deliver without those who do not let their data be used.")
+        bool, option("--leave-out", "Deliver without those who do not let their data be used.")
     ] = False,
     sensitive: Annotated[
-        bool,
-        typer.Option("--sensitive", help="The data have something of the sensitive classes: ask for all."),
+        bool, option("--sensitive", "The data have something of the sensitive classes: ask for all.")
     ] = False,
 ) -> Answer:
     """Deliver data: the ledger is asked for each patient whether they may be used now.
@@ -145,7 +127,7 @@ async def deliver(
 async def accept(
     session: Session,
     order: OrderArgument,
-    file: Annotated[Path, typer.Argument(metavar="FILE", show_default=False, help="What was delivered.")],
+    file: Annotated[Path, argument("FILE", "What was delivered.")],
     out: Out,
 ) -> Answer:
     """Open what was delivered, and accept it if it is the very file, with what was offered."""
@@ -171,12 +153,10 @@ async def earn(
     order: OrderArgument,
     vouchers: Annotated[
         Path | None,
-        typer.Option(
-            "--vouchers",
-            metavar="FILE",
+        option(
+            "--vouchers FILE",
+            "Where the codes for the patients go, one a line. Whoever has a code has the money.",
             parser=free_path,
-            show_default=False,
-            help="Where the codes for the patients go, one a line. Whoever has a code has the money.",
         ),
     ] = None,
 ) -> Answer:
@@ -220,10 +200,7 @@ async def take_back(session: Session, order: OrderArgument) -> Answer:
 async def rate(
     session: Session,
     offer: OfferArgument,
-    stars: Annotated[
-        int,
-        typer.Argument(metavar="STARS", min=1, max=contract.STARS_MAX, show_default=False, help="5 is best."),
-    ],
+    stars: Annotated[int, argument("STARS", "5 is best.", min=1, max=contract.STARS_MAX)],
 ) -> Answer:
     """Say for everybody what data are worth that were delivered to this institution. It does so once."""
     done = await client.rate(session, offer, stars)

@@ -5,12 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated
 
-import typer
-
-from consilium.appkit.cli import completion
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identifier, identity_id, when
 from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import institution, signed, unsigned
 from consilium.applications.datasets import client
 from consilium.applications.datasets.cli import output
@@ -39,18 +37,10 @@ app = group()
 @unsigned
 async def visas_(
     session: Session,
-    passport: Annotated[
-        Path, typer.Argument(metavar="PASSPORT", show_default=False, help="A researcher's GA4GH passport.")
-    ],
+    passport: Annotated[Path, argument("PASSPORT", "A researcher's GA4GH passport.")],
     issuers: IssuersOption,
     policies: Annotated[
-        Path | None,
-        typer.Option(
-            "--policies",
-            metavar="FILE",
-            show_default=False,
-            help="Policies, to see which views the visas open.",
-        ),
+        Path | None, option("--policies FILE", "Policies, to see which views the visas open.")
     ] = None,
 ) -> Answer:
     """Show which of a researcher's visas count now, and why the others do not."""
@@ -77,40 +67,26 @@ async def visas_(
 async def check(
     session: Session,
     offer: OfferArgument,
-    passport: Annotated[
-        Path, typer.Argument(metavar="PASSPORT", show_default=False, help="The researcher's GA4GH passport.")
-    ],
+    passport: Annotated[Path, argument("PASSPORT", "The researcher's GA4GH passport.")],
     request: RequestArgument,
     buyer: Annotated[
-        bytes,
-        typer.Option(
-            "--for",
-            metavar="WHO",
-            parser=identity_id,
-            autocompletion=completion.names,
-            show_default=False,
-            help="Which institution orders for the researcher.",
-        ),
+        bytes, option("--for WHO", "Which institution orders for the researcher.", parser=identity_id)
     ],
     issuers: IssuersOption,
     out: Out,
     terms: Annotated[
         Path | None,
-        typer.Option(
-            "--terms",
-            metavar="FILE",
-            show_default=False,
-            help="The offer's own file, where it names who is approved, or which visas it asks for.",
+        option(
+            "--terms FILE",
+            "The offer's own file, where it names who is approved, or which visas it asks for.",
         ),
     ] = None,
     order: Annotated[
         bytes | None,
-        typer.Option(
-            "--renew",
-            metavar="ORDER",
+        option(
+            "--renew ORDER",
+            "For an order that stands, whose permission ends.",
             parser=identifier("an order's id"),
-            show_default=False,
-            help="For an order that stands, whose permission ends.",
         ),
     ] = None,
     diseases: Diseases = None,

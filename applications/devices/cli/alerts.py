@@ -6,13 +6,12 @@ from functools import partial
 from secrets import token_bytes
 from typing import Annotated
 
-import typer
-
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import duration, identity_id
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import anybody, signed
 from consilium.applications.devices import client, contract
 from consilium.applications.devices.cli import context, output
@@ -27,7 +26,7 @@ from consilium.ledger.errors import Refused
 
 app = group()
 
-PlanArgument = Annotated[str, typer.Argument(metavar="PLAN", show_default=False, help="The plan's name.")]
+PlanArgument = Annotated[str, argument("PLAN", "The plan's name.")]
 
 
 @app.command(
@@ -44,19 +43,13 @@ async def plan(
     chosen: Node,
     name: PlanArgument,
     rules: Annotated[
-        list[str] | None,
-        typer.Argument(
-            metavar="[RULE]...", show_default=False, help="When somebody has to look, as a sentence."
-        ),
+        list[str] | None, argument("[RULE]...", "When somebody has to look, as a sentence.")
     ] = None,
     ask: WhoOption = (),  # type: ignore[assignment]
     within: Annotated[
-        int,
-        typer.Option(
-            "--within", metavar="TIME", parser=duration, help="How long each has before the next is asked."
-        ),
+        int, option("--within TIME", "How long each has before the next is asked.", parser=duration)
     ] = 15 * contract.MINUTE_MS,
-    end: Annotated[bool, typer.Option("--end", help="The plan ends.")] = False,
+    end: Annotated[bool, option("--end", "The plan ends.")] = False,
     *,
     book: BookOption = None,
 ) -> Answer:
@@ -110,13 +103,10 @@ async def watch(
     chosen: Node,
     name: PlanArgument,
     patient: Annotated[
-        list[bytes] | None,
-        typer.Option(
-            "--patient", metavar="ID", parser=identity_id, show_default=False, help="Who; may be given again."
-        ),
+        list[bytes] | None, option("--patient ID", "Who; may be given again.", parser=identity_id)
     ] = None,
-    everybody: Annotated[bool, typer.Option("--all", help="All patients who have a device now.")] = False,
-    ends: Annotated[bool, typer.Option("--stop", help="Not any more.")] = False,
+    everybody: Annotated[bool, option("--all", "All patients who have a device now.")] = False,
+    ends: Annotated[bool, option("--stop", "Not any more.")] = False,
     *,
     book: BookOption = None,
 ) -> Answer:
@@ -201,12 +191,7 @@ async def close(
     session: Session,
     chosen: Node,
     look: LooksArgument = None,
-    note: Annotated[
-        str,
-        typer.Option(
-            "--note", metavar="TEXT", show_default=False, help="What it was: it goes into the chart."
-        ),
-    ] = "",
+    note: Annotated[str, option("--note TEXT", "What it was: it goes into the chart.")] = "",
     everything: AllOption = False,
     *,
     book: BookOption = None,

@@ -9,11 +9,9 @@ from pathlib import Path
 from typing import Annotated, Final, NamedTuple
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-import typer
-
-from consilium.appkit.cli import completion
 from consilium.appkit.cli.inputs import identity_id
 from consilium.appkit.cli.nodes import Node, folder_of
+from consilium.appkit.cli.parameters import argument, option
 from consilium.applications.devices.errors import ANOTHERS_BOOK
 from consilium.applications.devices.model.readings import WORD_CHARS_MAX
 from consilium.applications.devices.store import alerts
@@ -28,11 +26,10 @@ LOCALTIME: Final = Path("/etc/localtime")
 
 BookOption = Annotated[
     Path | None,
-    typer.Option(
-        "--book",
-        metavar="FILE",
+    option(
+        "--book FILE",
+        "Where the institution keeps its devices and readings.",
         show_default=f"`{BOOK_FILE}` in the node's folder, else here",
-        help="Where the institution keeps its devices and readings.",
     ),
 ]
 
@@ -47,33 +44,23 @@ def device_name(text: str) -> str:
 
 DeviceArgument = Annotated[
     str,
-    typer.Argument(
-        metavar="DEVICE",
+    argument(
+        "DEVICE",
+        "Its serial number, as it is printed on the device, or what it calls itself when it sends.",
         parser=device_name,
-        show_default=False,
-        help="Its serial number, as it is printed on the device, or what it calls itself when it sends.",
     ),
 ]
 LooksArgument = Annotated[
     list[str] | None,
-    typer.Argument(
-        metavar="[LOOK]...",
-        show_default="the only one that waits",
-        help="Its id, or how that begins: see `looks`.",
-    ),
+    argument("[LOOK]...", "Its id, or how that begins: see `looks`.", show_default="the only one that waits"),
 ]
-AllOption = Annotated[
-    bool, typer.Option("--all", help="All that wait here: after a day without a network, say.")
-]
+AllOption = Annotated[bool, option("--all", "All that wait here: after a day without a network, say.")]
 WhoOption = Annotated[
     list[bytes],
-    typer.Option(
-        "--ask",
-        metavar="WHO",
+    option(
+        "--ask WHO",
+        "Who is asked: staff, a team, or an institution. Give it again for who is asked next.",
         parser=identity_id,
-        autocompletion=completion.names,
-        show_default=False,
-        help="Who is asked: staff, a team, or an institution. Give it again for who is asked next.",
     ),
 ]
 

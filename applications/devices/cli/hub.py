@@ -9,13 +9,12 @@ from functools import partial
 from pathlib import Path
 from typing import Annotated, Final
 
-import typer
-
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import digits, duration, identity_id, passphrase
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, Report, example, say
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import anybody, committed, institution, nobody, signed
 from consilium.applications.devices import client
 from consilium.applications.devices.cli import output
@@ -49,35 +48,24 @@ async def gateway(
     report: Report,
     files: Annotated[
         list[Path] | None,
-        typer.Argument(
-            metavar="[FILE]...",
+        argument(
+            "[FILE]...",
+            "Readings: one a line, FHIR R4, Open mHealth, or a table.",
             show_default="standard input",
-            help="Readings: one a line, FHIR R4, Open mHealth, or a table.",
         ),
     ] = None,
     listen: Annotated[
         int | None,
-        typer.Option(
-            "--listen",
-            metavar="PORT",
-            min=0,
-            max=65_535,
-            show_default=False,
-            help="Go on, and take lines from this port of this computer.",
-        ),
+        option("--listen PORT", "Go on, and take lines from this port of this computer.", min=0, max=65_535),
     ] = None,
-    device: Annotated[
-        str,
-        typer.Option("--device", metavar="DEVICE", show_default=False, help="Which device a table is of."),
-    ] = "",
+    device: Annotated[str, option("--device DEVICE", "Which device a table is of.")] = "",
     keep: Annotated[
         int,
-        typer.Option(
-            "--keep",
-            metavar="TIME",
+        option(
+            "--keep TIME",
+            "How long the book has what came, 35d at least: longer than your devices do.",
             parser=duration,
             show_default="400d",
-            help="How long the book has what came, 35d at least: longer than your devices do.",
         ),
     ] = KEPT_MS,
     *,
@@ -168,12 +156,7 @@ async def anchor(session: Session, chosen: Node, *, book: BookOption = None) -> 
 @signed(by=institution)
 async def enrol(
     session: Session,
-    out: Annotated[
-        Path,
-        typer.Argument(
-            metavar="FILE", parser=free_path, show_default=False, help="Where the gateway's new wallet goes."
-        ),
-    ],
+    out: Annotated[Path, argument("FILE", "Where the gateway's new wallet goes.", parser=free_path)],
     passphrase_file: options.PassphraseFile = None,
 ) -> Answer:
     """Make a key for a gateway that stands elsewhere, and let it anchor for this institution.
@@ -190,12 +173,7 @@ async def enrol(
 @signed(by=institution)
 async def revoke(
     session: Session,
-    gateway: Annotated[
-        bytes,
-        typer.Argument(
-            metavar="GATEWAY", parser=identity_id, show_default=False, help="Its id: see `gateways`."
-        ),
-    ],
+    gateway: Annotated[bytes, argument("GATEWAY", "Its id: see `gateways`.", parser=identity_id)],
 ) -> Answer:
     """End what a gateway may do: it was stolen, or is no longer needed. What it anchored stays."""
     done = await client.revoke(session, gateway)
@@ -224,20 +202,10 @@ async def prove(
     session: Session,
     chosen: Node,
     device: DeviceArgument,
-    number: Annotated[
-        int, typer.Argument(metavar="NUMBER", min=0, show_default=False, help="Of the reading.")
-    ],
-    out: Annotated[
-        Path,
-        typer.Option(
-            "--out", metavar="FILE", parser=free_path, show_default=False, help="Where the proof goes."
-        ),
-    ],
+    number: Annotated[int, argument("NUMBER", "Of the reading.", min=0)],
+    out: Annotated[Path, option("--out FILE", "Where the proof goes.", parser=free_path)],
     run: Annotated[
-        int | None,
-        typer.Option(
-            "--run", metavar="RUN", min=0, show_default="the newest", help="Of the device's counter."
-        ),
+        int | None, option("--run RUN", "Of the device's counter.", min=0, show_default="the newest")
     ] = None,
     *,
     book: BookOption = None,
@@ -256,15 +224,14 @@ async def prove(
 @signed(by=nobody)
 async def verify(
     session: Session,
-    file: Annotated[Path, typer.Argument(metavar="FILE", show_default=False, help="What `prove` wrote.")],
+    file: Annotated[Path, argument("FILE", "What `prove` wrote.")],
     trusted: Annotated[
         bytes | None,
-        typer.Option(
-            "--trusted-header",
-            metavar="HASH",
+        option(
+            "--trusted-header HASH",
+            "Demand that it rests on this header, whose hash you know from elsewhere.",
             parser=digits(32, "a header's hash"),
             show_default="the network's genesis",
-            help="Demand that it rests on this header, whose hash you know from elsewhere.",
         ),
     ] = None,
 ) -> Answer:

@@ -5,13 +5,12 @@ from __future__ import annotations
 from functools import partial
 from typing import Annotated, Any, Final
 
-import typer
-
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import duration, identity_id
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import anybody, signed
 from consilium.applications.devices.cli import output, plot_commands
 from consilium.applications.devices.cli.context import BookOption, DeviceArgument, opened
@@ -33,19 +32,9 @@ ROWS_MAX: Final = 500
 
 app = group()
 
-PatientOption = Annotated[
-    bytes | None,
-    typer.Option("--patient", metavar="ID", parser=identity_id, show_default=False, help="The patient's id."),
-]
+PatientOption = Annotated[bytes | None, option("--patient ID", "The patient's id.", parser=identity_id)]
 SinceOption = Annotated[
-    Past | None,
-    typer.Option(
-        "--since",
-        metavar="TIME",
-        parser=past,
-        show_default="now",
-        help=f"Since when: {past_times}",
-    ),
+    Past | None, option("--since TIME", f"Since when: {past_times}", parser=past, show_default="now")
 ]
 
 
@@ -61,13 +50,7 @@ async def list_(
     chosen: Node,
     silent: Annotated[
         int,
-        typer.Option(
-            "--silent",
-            metavar="TIME",
-            parser=duration,
-            show_default=False,
-            help="Only those silent for so long: 24h.",
-        ),
+        option("--silent TIME", "Only those silent for so long: 24h.", parser=duration, show_default=False),
     ] = 0,
     *,
     book: BookOption = None,
@@ -96,8 +79,7 @@ async def readings_(
     session: Session,
     chosen: Node,
     device: Annotated[
-        str | None,
-        typer.Argument(metavar="[DEVICE]", show_default="all of the patient's", help="Its serial number."),
+        str | None, argument("[DEVICE]", "Its serial number.", show_default="all of the patient's")
     ] = None,
     patient: PatientOption = None,
     since: SinceOption = None,
@@ -162,16 +144,10 @@ async def bind(
     patient: options.Patient,
     since: SinceOption = None,
     cleared: Annotated[
-        bool,
-        typer.Option(
-            "--cleared", help="Its memory was emptied, so nothing of another patient can come from it."
-        ),
+        bool, option("--cleared", "Its memory was emptied, so nothing of another patient can come from it.")
     ] = False,
     sensitivity: Annotated[
-        str,
-        typer.Option(
-            "--class", metavar="CLASS", help="Of which class its readings are, as records of this patient."
-        ),
+        str, option("--class CLASS", "Of which class its readings are, as records of this patient.")
     ] = classes.NAMES[classes.GENERAL],
     *,
     book: BookOption = None,
@@ -233,10 +209,7 @@ async def release(
     chosen: Node,
     device: DeviceArgument,
     at: Annotated[
-        Past | None,
-        typer.Option(
-            "--at", metavar="TIME", parser=past, show_default="now", help=f"When it came back: {past_times}"
-        ),
+        Past | None, option("--at TIME", f"When it came back: {past_times}", parser=past, show_default="now")
     ] = None,
     *,
     book: BookOption = None,

@@ -11,12 +11,11 @@ from pathlib import Path
 from typing import Annotated, Any, Final, Literal
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-import typer
-
 from consilium.appkit.cli import options
 from consilium.appkit.cli.inputs import wall_ms
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, reporting
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import anybody, signed
 from consilium.applications.devices.cli import plot_selection, plots
 from consilium.applications.devices.cli.context import BookOption, opened, zone_here
@@ -38,48 +37,22 @@ HOURS_ALONE_MS: Final = 6 * HOUR_MS
 _TARGET: Final = re.compile(r"([0-9]{1,4}(?:\.[0-9])?) ?- ?([0-9]{1,4}(?:\.[0-9])?)")
 
 OutOption = Annotated[
-    Path,
-    typer.Option(
-        "--out",
-        metavar="FILE",
-        parser=free_path,
-        show_default=False,
-        help="Where the picture goes: .png, or .svg for a page.",
-    ),
+    Path, option("--out FILE", "Where the picture goes: .png, or .svg for a page.", parser=free_path)
 ]
 WhatOption = Annotated[
-    str,
-    typer.Option(
-        "--what",
-        metavar="WHAT",
-        show_default="what was measured most",
-        help="Such as glucose, pressure, pulse.",
-    ),
+    str, option("--what WHAT", "Such as glucose, pressure, pulse.", show_default="what was measured most")
 ]
-SinceOption = Annotated[
-    Past | None,
-    typer.Option(
-        "--since",
-        metavar="TIME",
-        parser=past,
-        show_default=False,
-        help=f"From when on: {past_times}",
-    ),
-]
-DaysOption = Annotated[
-    int | None,
-    typer.Option("--days", metavar="DAYS", min=1, max=3_660, show_default=False, help="How many days."),
-]
+SinceOption = Annotated[Past | None, option("--since TIME", f"From when on: {past_times}", parser=past)]
+DaysOption = Annotated[int | None, option("--days DAYS", "How many days.", min=1, max=3_660)]
 TargetOption = Annotated[
     str,
-    typer.Option(
-        "--target",
-        metavar="LOW-HIGH",
+    option(
+        "--target LOW-HIGH",
+        "The range in which readings should lie.",
         show_default="70-180 mg/dL for glucose",
-        help="The range in which readings should lie.",
     ),
 ]
-DarkOption = Annotated[bool, typer.Option("--dark", help="For dark pages.")]
+DarkOption = Annotated[bool, option("--dark", "For dark pages.")]
 
 
 @signed(by=anybody)
@@ -113,25 +86,14 @@ async def plot(
 
 
 def plot_file(
-    file: Annotated[
-        Path,
-        typer.Argument(
-            metavar="FILE", show_default=False, help="Readings: FHIR R4, Open mHealth, or a table."
-        ),
-    ],
+    file: Annotated[Path, argument("FILE", "Readings: FHIR R4, Open mHealth, or a table.")],
     out: OutOption,
     what: WhatOption = "",
     since: SinceOption = None,
     days_: DaysOption = None,
     target: TargetOption = "",
     zone: Annotated[
-        str,
-        typer.Option(
-            "--zone",
-            metavar="ZONE",
-            show_default="this computer's",
-            help="Where the patient is: Europe/Berlin.",
-        ),
+        str, option("--zone ZONE", "Where the patient is: Europe/Berlin.", show_default="this computer's")
     ] = "",
     dark: DarkOption = False,
     as_json: options.Json = False,

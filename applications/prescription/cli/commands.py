@@ -6,13 +6,12 @@ from functools import partial
 from pathlib import Path
 from typing import Annotated
 
-import typer
-
-from consilium.appkit.cli import completion, options
+from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id, open_wallet, time_from_now, when
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Made, committed, signed
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.cli import printout
@@ -42,41 +41,23 @@ app = group()
 Asked = Annotated[str, Made(asked_slip)]
 AmountOption = Annotated[
     typed_orders.Amount | None,
-    typer.Option(
-        "--amount",
-        metavar="AMOUNT",
+    option(
+        "--amount AMOUNT",
+        "How much: 20, 20 capsules, 2.5 ml.",
         parser=typed_orders.amount,
         show_default="all that can be given now",
-        help="How much: 20, 20 capsules, 2.5 ml.",
     ),
 ]
-PharmacyArgument = Annotated[
-    bytes,
-    typer.Argument(
-        metavar="PHARMACY",
-        parser=identity_id,
-        autocompletion=completion.names,
-        help="Which pharmacy.",
-        show_default=False,
-    ),
-]
+PharmacyArgument = Annotated[bytes, argument("PHARMACY", "Which pharmacy.", parser=identity_id)]
 
 
 # --- the doctor's side ----------------------------------------------------------------------------------------------
 
 
 def _doctor(
-    doctor_wallet: Annotated[
-        Path,
-        typer.Option(
-            "--doctor", metavar="FILE", show_default=False, help="The doctor's wallet, which signs."
-        ),
-    ],
+    doctor_wallet: Annotated[Path, option("--doctor FILE", "The doctor's wallet, which signs.")],
     doctor_passphrase_file: Annotated[
-        Path | None,
-        typer.Option(
-            "--doctor-passphrase-file", metavar="FILE", show_default=False, help="As --passphrase-file."
-        ),
+        Path | None, option("--doctor-passphrase-file FILE", "As --passphrase-file.")
     ] = None,
 ) -> Wallet:
     return open_wallet(doctor_wallet, doctor_passphrase_file)
@@ -85,56 +66,35 @@ def _doctor(
 def _prescribed(
     prescription_file: Annotated[
         Path | None,
-        typer.Argument(
-            metavar="[FILE]",
+        argument(
+            "[FILE]",
+            "The prescription as your system writes it: FHIR R4, JSON or XML. Each medicine gets a slip.",
             show_default="what the options say",
-            help="The prescription as your system writes it: FHIR R4, JSON or XML. Each medicine gets a slip.",
         ),
     ] = None,
-    medicine: Annotated[
-        str | None,
-        typer.Option("--medicine", metavar="TEXT", show_default=False, help="Its name and strength."),
-    ] = None,
+    medicine: Annotated[str | None, option("--medicine TEXT", "Its name and strength.")] = None,
     amount: Annotated[
         typed_orders.Amount | None,
-        typer.Option(
-            "--amount",
-            metavar="AMOUNT",
+        option(
+            "--amount AMOUNT",
+            "How much is given at one time: 20 capsules, 150 ml.",
             parser=typed_orders.amount,
-            show_default=False,
-            help="How much is given at one time: 20 capsules, 150 ml.",
         ),
     ] = None,
     refills: Annotated[
-        int, typer.Option("--refills", min=0, max=99, show_default="none", help="How often so much again.")
+        int, option("--refills", "How often so much again.", min=0, max=99, show_default="none")
     ] = 0,
     every: Annotated[
-        int,
-        typer.Option(
-            "--every", metavar="DAYS", min=0, max=366, show_default="no wait", help="Days between refills."
-        ),
+        int, option("--every DAYS", "Days between refills.", min=0, max=366, show_default="no wait")
     ] = 0,
-    patient: Annotated[
-        str | None,
-        typer.Option(
-            "--for", metavar="NAME", show_default=False, help="The patient, as on an identity card."
-        ),
-    ] = None,
+    patient: Annotated[str | None, option("--for NAME", "The patient, as on an identity card.")] = None,
     code: Annotated[
         str | None,
-        typer.Option(
-            "--code",
-            metavar="SYSTEM|CODE",
-            show_default=False,
-            help="The medicine's code, such as http://www.whocc.no/atc|J01CA04.",
-        ),
+        option("--code SYSTEM|CODE", "The medicine's code, such as http://www.whocc.no/atc|J01CA04."),
     ] = None,
-    directions: Annotated[
-        str | None,
-        typer.Option("--directions", metavar="TEXT", show_default=False, help="How it is taken."),
-    ] = None,
+    directions: Annotated[str | None, option("--directions TEXT", "How it is taken.")] = None,
     exactly: Annotated[
-        bool, typer.Option("--exactly", help="No pharmacy gives another maker's product instead.")
+        bool, option("--exactly", "No pharmacy gives another maker's product instead.")
     ] = False,
 ) -> typed_orders.Order | Path:
     """A document's file, or what the options say. Raises Refused `cli.bad_value`."""
@@ -157,12 +117,11 @@ async def _issue(
 
 UntilOption = Annotated[
     int | None,
-    typer.Option(
-        "--until",
-        metavar="TIME",
+    option(
+        "--until TIME",
+        "The last day on which it is given: 30d, or a date.",
         parser=time_from_now,
         show_default="as the country's rules say",
-        help="The last day on which it is given: 30d, or a date.",
     ),
 ]
 
@@ -184,32 +143,19 @@ async def issue(
     prescribed: Annotated[typed_orders.Order | Path, Made(_prescribed)],
     until: UntilOption = None,
     replaces: Annotated[
-        str | None,
-        typer.Option(
-            "--replaces",
-            metavar="SLIP",
-            show_default=False,
-            help="The slip whose place it takes: that one ends.",
-        ),
+        str | None, option("--replaces SLIP", "The slip whose place it takes: that one ends.")
     ] = None,
     country: Annotated[
         str | None,
-        typer.Option(
-            "--country",
-            metavar="CODE",
+        option(
+            "--country CODE",
+            "Whose rules: DE, GB, US.",
             show_default="as the file shows, else what holds everywhere",
-            help="Whose rules: DE, GB, US.",
         ),
     ] = None,
     print_to: Annotated[
         Path | None,
-        typer.Option(
-            "--print",
-            metavar="FILE",
-            parser=free_path,
-            show_default=False,
-            help="Write a slip to print, as a page for browsers.",
-        ),
+        option("--print FILE", "Write a slip to print, as a page for browsers.", parser=free_path),
     ] = None,
     *,
     slips: Slips = None,
@@ -271,10 +217,7 @@ async def cancel(
     report: Report,
     slip: Asked,
     for_patient: Annotated[
-        bool,
-        typer.Option(
-            "--for-patient", help="The patient wants it, and shows the slip: any institution does it."
-        ),
+        bool, option("--for-patient", "The patient wants it, and shows the slip: any institution does it.")
     ] = False,
     *,
     slips: Slips = None,
@@ -294,11 +237,9 @@ def _given(
     amount: AmountOption = None,
     dispense_file: Annotated[
         Path | None,
-        typer.Option(
-            "--dispense",
-            metavar="FILE",
-            show_default=False,
-            help="What is given, as your system writes it: FHIR MedicationDispense, JSON or XML.",
+        option(
+            "--dispense FILE",
+            "What is given, as your system writes it: FHIR MedicationDispense, JSON or XML.",
         ),
     ] = None,
 ) -> dispensing.Given:
@@ -311,12 +252,7 @@ GivenOptions = Annotated[dispensing.Given, Made(_given)]
 def _claimable(
     permit_file: Annotated[
         Path | None,
-        typer.Option(
-            "--permit",
-            metavar="FILE",
-            show_default=False,
-            help="In place of the slip: what its holder signed for this pharmacy (`allow`).",
-        ),
+        option("--permit FILE", "In place of the slip: what its holder signed for this pharmacy (`allow`)."),
     ] = None,
     slip: SlipOption = None,
 ) -> str | Permit:
@@ -366,11 +302,9 @@ async def fill(
     given: GivenOptions,
     packs: Annotated[
         list[str] | None,
-        typer.Option(
-            "--pack",
-            metavar="CODE",
-            show_default=False,
-            help="The pack that is handed out, as scanned; may be given again. It is sold with it, or nothing happens.",
+        option(
+            "--pack CODE",
+            "The pack that is handed out, as scanned; may be given again. It is sold with it, or nothing happens.",
         ),
     ] = None,
     *,
@@ -465,12 +399,11 @@ async def supply(
     given: GivenOptions,
     at: Annotated[
         int | None,
-        typer.Option(
-            "--at",
-            metavar="TIME",
+        option(
+            "--at TIME",
+            "When it was given: 2026-12-24T09:30+01:00.",
             parser=dispensing.past,
             show_default="now",
-            help="When it was given: 2026-12-24T09:30+01:00.",
         ),
     ] = None,
     *,
@@ -500,15 +433,13 @@ async def show(
     chosen: Node,
     report: Report,
     slip: Asked,
-    keep: Annotated[bool, typer.Option("--keep", help="Keep the slip, for the list of medicines.")] = False,
+    keep: Annotated[bool, option("--keep", "Keep the slip, for the list of medicines.")] = False,
     fhir: Annotated[
         Path | None,
-        typer.Option(
-            "--fhir",
-            metavar="FILE",
+        option(
+            "--fhir FILE",
+            "Write it for another system: request, dispenses and task, as FHIR R4; XML where the name ends so.",
             parser=free_path,
-            show_default=False,
-            help="Write it for another system: request, dispenses and task, as FHIR R4; XML where the name ends so.",
         ),
     ] = None,
     *,
@@ -537,32 +468,15 @@ async def list_(
     report: Report,
     doctor: Annotated[
         bytes | None,
-        typer.Option(
-            "--doctor",
-            metavar="ID",
-            parser=identity_id,
-            autocompletion=completion.names,
-            show_default="everybody's",
-            help="Only what this doctor prescribed.",
+        option(
+            "--doctor ID", "Only what this doctor prescribed.", parser=identity_id, show_default="everybody's"
         ),
     ] = None,
     chart: Annotated[
-        Path | None,
-        typer.Option(
-            "--chart",
-            metavar="DIR|FILE",
-            show_default=False,
-            help="Medicines of an exported chart too (`records read --out`).",
-        ),
+        Path | None, option("--chart DIR|FILE", "Medicines of an exported chart too (`records read --out`).")
     ] = None,
     interactions_file: Annotated[
-        Path | None,
-        typer.Option(
-            "--interactions",
-            metavar="CSV",
-            show_default=False,
-            help="Say which of them do not go together, by this table.",
-        ),
+        Path | None, option("--interactions CSV", "Say which of them do not go together, by this table.")
     ] = None,
     *,
     slips: Slips = None,
@@ -593,10 +507,7 @@ async def allow(
     pharmacy: PharmacyArgument,
     slip: Asked,
     until: options.Until,
-    out: Annotated[
-        Path,
-        typer.Option("--out", metavar="FILE", parser=free_path, show_default=False, help="Where it goes."),
-    ],
+    out: Annotated[Path, option("--out FILE", "Where it goes.", parser=free_path)],
     *,
     slips: Slips = None,
 ) -> Answer:
@@ -622,19 +533,8 @@ async def allow(
 @signed(by=desk)
 async def accredit(
     session: Session,
-    subject: Annotated[
-        bytes,
-        typer.Argument(
-            metavar="WHO",
-            parser=identity_id,
-            autocompletion=completion.names,
-            help="An institution, or one of its staff.",
-            show_default=False,
-        ),
-    ],
-    task: Annotated[
-        contract.Task, typer.Option("--to", show_default=False, help="What they may do from now on.")
-    ],
+    subject: Annotated[bytes, argument("WHO", "An institution, or one of its staff.", parser=identity_id)],
+    task: Annotated[contract.Task, option("--to", "What they may do from now on.")],
     until: options.Until,
 ) -> Answer:
     """Say that somebody may prescribe or dispense, as an institution with the role issuer; said again, with a new end.

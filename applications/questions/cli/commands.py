@@ -7,13 +7,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
 
-import typer
-
 from consilium.appkit.cli import completion, options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import digits, duration, identifier, identity_id, when
 from consilium.appkit.cli.nodes import Node, folder_of
 from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.patient_lists import patients_in
 from consilium.appkit.cli.signing import Made, committed, institution, signed, unsigned
 from consilium.applications.questions import client, contract
@@ -34,46 +33,28 @@ SHELF_FOLDER = "questions"
 app = group()
 
 InquiryArgument = Annotated[
-    bytes,
-    typer.Argument(
-        metavar="INQUIRY",
-        parser=identifier("an inquiry's id"),
-        show_default=False,
-        help="As `inquiries` lists it.",
-    ),
+    bytes, argument("INQUIRY", "As `inquiries` lists it.", parser=identifier("an inquiry's id"))
 ]
 TableArgument = Annotated[
-    bytes,
-    typer.Argument(
-        metavar="TABLE", parser=identifier("a table's id"), show_default=False, help="As `tables` lists it."
-    ),
+    bytes, argument("TABLE", "As `tables` lists it.", parser=identifier("a table's id"))
 ]
 TableOption = Annotated[
     bytes | None,
-    typer.Option(
-        "--table",
-        metavar="TABLE",
+    option(
+        "--table TABLE",
+        "Which one, where several of this institution's are asked.",
         parser=identifier("a table's id"),
-        show_default=False,
-        help="Which one, where several of this institution's are asked.",
     ),
 ]
 DocumentArgument = Annotated[
-    bytes,
-    typer.Argument(
-        metavar="DOCUMENT",
-        parser=digits(DIGEST_BYTES, "a document's digest"),
-        show_default=False,
-        help="As `publish` says it.",
-    ),
+    bytes, argument("DOCUMENT", "As `publish` says it.", parser=digits(DIGEST_BYTES, "a document's digest"))
 ]
 ShelfOption = Annotated[
     Path | None,
-    typer.Option(
-        "--shelf",
-        metavar="DIR",
+    option(
+        "--shelf DIR",
+        "Where this institution keeps the answers to which it commits.",
         show_default="questions, in the node's folder",
-        help="Where this institution keeps the answers to which it commits.",
     ),
 ]
 
@@ -100,20 +81,16 @@ class _People:
 def _people(
     data: Annotated[
         Path | None,
-        typer.Option(
-            "--data",
-            metavar="FILE",
-            show_default=False,
-            help="A CSV file with a column `patient` (ids on the ledger), and those that are asked about.",
+        option(
+            "--data FILE",
+            "A CSV file with a column `patient` (ids on the ledger), and those that are asked about.",
         ),
     ] = None,
     patients: Annotated[
         Path | None,
-        typer.Option(
-            "--charts",
-            metavar="PATIENTS",
-            show_default=False,
-            help="Read the charts of these patients: a file with an id in each line, or the folder that "
+        option(
+            "--charts PATIENTS",
+            "Read the charts of these patients: a file with an id in each line, or the folder that "
             "`records import --patients` made.",
         ),
     ] = None,
@@ -132,14 +109,7 @@ People = Annotated[_People, Made(_people)]
 async def tables(
     session: Session,
     owner: Annotated[
-        bytes | None,
-        typer.Argument(
-            metavar="WHO",
-            parser=identity_id,
-            autocompletion=completion.names,
-            show_default="all institutions",
-            help="Whose.",
-        ),
+        bytes | None, argument("WHO", "Whose.", parser=identity_id, show_default="all institutions")
     ] = None,
 ) -> Answer:
     """List what institutions answer questions about, exactly or with noise, and what is left of their budgets."""
@@ -165,18 +135,10 @@ async def show(session: Session, inquiry: InquiryArgument) -> Answer:
 async def cost(
     session: Session,
     micro_rho: Annotated[
-        int,
-        typer.Argument(
-            metavar="COST",
-            min=1,
-            max=contract.BUDGET_MAX,
-            show_default=False,
-            help="Of one inquiry, in micro-rho.",
-        ),
+        int, argument("COST", "Of one inquiry, in micro-rho.", min=1, max=contract.BUDGET_MAX)
     ],
     answers: Annotated[
-        int,
-        typer.Option("--answers", min=1, max=privacy_budget.ANSWERS_MAX, help="So many of the same cost."),
+        int, option("--answers", "So many of the same cost.", min=1, max=privacy_budget.ANSWERS_MAX)
     ] = 1,
 ) -> Answer:
     """Say how much noise a count has at a cost, and what so many answers together tell about a person at most."""
@@ -205,12 +167,7 @@ async def cost(
 async def publish(
     session: Session,
     file: Annotated[
-        Path,
-        typer.Argument(
-            metavar="FILE",
-            show_default=False,
-            help="Columns, and the list of questions: JSON, as the README has it.",
-        ),
+        Path, argument("FILE", "Columns, and the list of questions: JSON, as the README has it.")
     ],
 ) -> Answer:
     """Publish what a study asks, so that institutions can open tables for it."""
@@ -239,36 +196,32 @@ async def check(session: Session, document: DocumentArgument, people: People) ->
 @signed(by=institution)
 async def open_(
     session: Session,
-    name: Annotated[
-        str, typer.Argument(metavar="NAME", show_default=False, help="Your own for it. A name serves once.")
-    ],
+    name: Annotated[str, argument("NAME", "Your own for it. A name serves once.")],
     document: DocumentArgument,
     people: People,
     until: options.Until,
     chosen: Node,
     budget: Annotated[
         int,
-        typer.Option(
+        option(
             "--budget",
+            "Answer any question with noise, until so many micro-rho are spent.",
             min=0,
             max=contract.BUDGET_MAX,
             show_default="none: exact answers to the list",
-            help="Answer any question with noise, until so many micro-rho are spent.",
         ),
     ] = 0,
     asker: Annotated[
         list[str] | None,
-        typer.Option(
-            "--asker",
-            metavar="WHO",
+        option(
+            "--asker WHO",
+            "Who may ask; may be given again.",
             autocompletion=completion.names,
             show_default="all institutions",
-            help="Who may ask; may be given again.",
         ),
     ] = None,
     leave_out: Annotated[
-        bool,
-        typer.Option("--leave-out", help="Open it even if some answers of the list have to be withheld."),
+        bool, option("--leave-out", "Open it even if some answers of the list have to be withheld.")
     ] = False,
     shelf: ShelfOption = None,
 ) -> Answer:
@@ -314,34 +267,23 @@ async def close(session: Session, table: TableArgument) -> Answer:
 @signed(by=institution)
 async def ask(
     session: Session,
-    asked: Annotated[
-        list[str],
-        typer.Argument(metavar="TABLE…", show_default=False, help="One or several, as `tables` lists them."),
-    ],
+    asked: Annotated[list[str], argument("TABLE…", "One or several, as `tables` lists them.")],
     questions: Annotated[
         Path | None,
-        typer.Option(
-            "--questions",
-            metavar="FILE",
+        option(
+            "--questions FILE",
+            "What is asked of tables that answer with noise: JSON, as the README has it.",
             show_default="the tables' own list",
-            help="What is asked of tables that answer with noise: JSON, as the README has it.",
         ),
     ] = None,
     price: Annotated[
-        int,
-        typer.Option(
-            "--cost", min=0, max=contract.BUDGET_MAX, help="What each table spends on it, in micro-rho."
-        ),
+        int, option("--cost", "What each table spends on it, in micro-rho.", min=0, max=contract.BUDGET_MAX)
     ] = 0,
     to_commit: Annotated[
-        int,
-        typer.Option(
-            "--commit-within", metavar="TIME", parser=duration, help="How long institutions can commit."
-        ),
+        int, option("--commit-within TIME", "How long institutions can commit.", parser=duration)
     ] = "7d",  # type: ignore[assignment]
     to_open: Annotated[
-        int,
-        typer.Option("--open-within", metavar="TIME", parser=duration, help="And then, open their answers."),
+        int, option("--open-within TIME", "And then, open their answers.", parser=duration)
     ] = "7d",  # type: ignore[assignment]
 ) -> Answer:
     """Ask institutions all at once. None sees another's answer before it has committed to its own."""
@@ -397,18 +339,10 @@ async def reveal(
 async def extract(
     session: Session,
     file: Annotated[
-        Path,
-        typer.Argument(
-            metavar="PROMISE",
-            show_default=False,
-            help="Columns, and how alike persons are: JSON, as the README has it.",
-        ),
+        Path, argument("PROMISE", "Columns, and how alike persons are: JSON, as the README has it.")
     ],
     people: People,
-    out: Annotated[
-        Path,
-        typer.Option("--out", metavar="FILE", parser=free_path, show_default=False, help="Where it goes."),
-    ],
+    out: Annotated[Path, option("--out FILE", "Where it goes.", parser=free_path)],
 ) -> Answer:
     """Take an extract for work in this institution, if it is still as anonymous as promised.
 

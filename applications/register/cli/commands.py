@@ -6,12 +6,11 @@ from datetime import datetime
 from pathlib import Path
 from typing import Annotated
 
-import typer
-
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import digits, wall_ms, when
 from consilium.appkit.cli.output import Answer, ExitStatus, example, reporting
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import committed, institution, signed, unsigned
 from consilium.applications.register import client, contract
 from consilium.applications.register.cli import output, parsers
@@ -30,33 +29,19 @@ from consilium.ledger.receipt import verify_receipt
 
 app = group()
 
-TrialArgument = Annotated[
-    str,
-    typer.Argument(
-        metavar="TRIAL",
-        show_default=False,
-        help="Its number at a registry, or the first digits of its id.",
-    ),
-]
-VersionArgument = Annotated[
-    int, typer.Argument(metavar="VERSION", min=1, show_default=False, help="As `show` numbers them.")
-]
-FileArgument = Annotated[Path, typer.Argument(metavar="FILE", show_default=False, help="The file.")]
-PaperOption = Annotated[Paper, typer.Option("--as", help="What the file is.")]
+TrialArgument = Annotated[str, argument("TRIAL", "Its number at a registry, or the first digits of its id.")]
+VersionArgument = Annotated[int, argument("VERSION", "As `show` numbers them.", min=1)]
+FileArgument = Annotated[Path, argument("FILE", "The file.")]
+PaperOption = Annotated[Paper, option("--as", "What the file is.")]
 CodeOption = Annotated[
     bytes | None,
-    typer.Option(
-        "--code",
-        metavar="CODE",
+    option(
+        "--code CODE",
+        "What its owner gave you with the file.",
         parser=digits(commitments.CODE_BYTES, "a code"),
-        show_default=False,
-        help="What its owner gave you with the file.",
     ),
 ]
-Out = Annotated[
-    Path,
-    typer.Option("--out", metavar="FILE", parser=free_path, show_default=False, help="Where it goes."),
-]
+Out = Annotated[Path, option("--out FILE", "Where it goes.", parser=free_path)]
 
 
 def _files(paths: list[Path]) -> list[bytes]:
@@ -92,10 +77,10 @@ async def find(
     session: Session,
     text: Annotated[
         list[str] | None,
-        typer.Argument(
-            metavar="[WORD...]",
+        argument(
+            "[WORD...]",
+            "Words of its title, illness, treatment or sponsor; or its number.",
             show_default="all trials",
-            help="Words of its title, illness, treatment or sponsor; or its number.",
         ),
     ] = None,
 ) -> Answer:
@@ -115,14 +100,10 @@ async def compare(
     session: Session,
     trial: TrialArgument,
     first: Annotated[
-        int | None,
-        typer.Option(
-            "--from", metavar="VERSION", min=1, show_default="each with the one before", help="Compare this."
-        ),
+        int | None, option("--from VERSION", "Compare this.", min=1, show_default="each with the one before")
     ] = None,
     last: Annotated[
-        int | None,
-        typer.Option("--to", metavar="VERSION", min=1, show_default="the current one", help="With this one."),
+        int | None, option("--to VERSION", "With this one.", min=1, show_default="the current one")
     ] = None,
 ) -> Answer:
     """Show what changed from version to version, with the old text and the new."""
@@ -172,15 +153,14 @@ async def export(
     out: Out,
     form: Annotated[
         Form,
-        typer.Option(
+        option(
             "--form",
-            help="ctgov: as it was published, for a registration ClinicalTrials.gov's JSON; xml: its older XML; "
+            "ctgov: as it was published, for a registration ClinicalTrials.gov's JSON; xml: its older XML; "
             "tables: AACT's; r4, r5: FHIR.",
         ),
     ] = "ctgov",
     version: Annotated[
-        int | None,
-        typer.Option("--version", min=1, show_default="the current registration", help="Which version."),
+        int | None, option("--version", "Which version.", min=1, show_default="the current registration")
     ] = None,
 ) -> Answer:
     """Write a version into a file, to read it or for other programs: a registration, or a protocol that was published.
@@ -232,64 +212,27 @@ async def receipt(session: Session, trial: TrialArgument, version: VersionArgume
 )
 def draft(
     out: Out,
-    source: Annotated[
-        Path | None,
-        typer.Option(
-            "--from", metavar="FILE", show_default=False, help="Take what is not said here from this one."
-        ),
-    ] = None,
-    title: Annotated[
-        str | None, typer.Option("--title", show_default=False, help="What the trial is called.")
-    ] = None,
-    sponsor: Annotated[
-        str | None, typer.Option("--sponsor", show_default=False, help="The institution that answers for it.")
-    ] = None,
+    source: Annotated[Path | None, option("--from FILE", "Take what is not said here from this one.")] = None,
+    title: Annotated[str | None, option("--title", "What the trial is called.")] = None,
+    sponsor: Annotated[str | None, option("--sponsor", "The institution that answers for it.")] = None,
     outcome: Annotated[
         list[str] | None,
-        typer.Option(
-            "--outcome",
-            metavar="WHAT;WHEN",
-            show_default=False,
-            help="A primary outcome: what is measured, and when. Once for each.",
-        ),
+        option("--outcome WHAT;WHEN", "A primary outcome: what is measured, and when. Once for each."),
     ] = None,
-    secondary: Annotated[
-        list[str] | None,
-        typer.Option("--secondary", metavar="WHAT;WHEN", show_default=False, help="A secondary outcome."),
-    ] = None,
+    secondary: Annotated[list[str] | None, option("--secondary WHAT;WHEN", "A secondary outcome.")] = None,
     status: Annotated[
         str | None,
-        typer.Option(
-            "--status",
-            show_default="not yet recruiting",
-            help="How it stands, such as: recruiting, completed.",
+        option(
+            "--status", "How it stands, such as: recruiting, completed.", show_default="not yet recruiting"
         ),
     ] = None,
-    start: Annotated[
-        str | None,
-        typer.Option(
-            "--start", metavar="DAY", show_default=False, help="When it begins: 2027-03-08, or 2027-03."
-        ),
-    ] = None,
+    start: Annotated[str | None, option("--start DAY", "When it begins: 2027-03-08, or 2027-03.")] = None,
     completion: Annotated[
-        str | None,
-        typer.Option(
-            "--completion",
-            metavar="DAY",
-            show_default=False,
-            help="When the primary outcome is measured in everybody.",
-        ),
+        str | None, option("--completion DAY", "When the primary outcome is measured in everybody.")
     ] = None,
-    people: Annotated[
-        int | None, typer.Option("--people", min=0, show_default=False, help="How many take part.")
-    ] = None,
-    condition: Annotated[
-        list[str] | None, typer.Option("--condition", show_default=False, help="An illness that it is about.")
-    ] = None,
-    number: Annotated[
-        str | None,
-        typer.Option("--number", show_default=False, help="Its number at the sponsor or a registry."),
-    ] = None,
+    people: Annotated[int | None, option("--people", "How many take part.", min=0)] = None,
+    condition: Annotated[list[str] | None, option("--condition", "An illness that it is about.")] = None,
+    number: Annotated[str | None, option("--number", "Its number at the sponsor or a registry.")] = None,
     as_json: options.Json = False,
 ) -> None:
     """Write a registration into a file, from a few answers or another file. Look at it: what is entered stays."""
@@ -326,10 +269,9 @@ async def enter(
     session: Session,
     files: Annotated[
         list[Path],
-        typer.Argument(
-            metavar="FILE...",
-            show_default=False,
-            help="From `draft`, ClinicalTrials.gov (JSON, XML), AACT (both tables) or a hospital's system (FHIR).",
+        argument(
+            "FILE...",
+            "From `draft`, ClinicalTrials.gov (JSON, XML), AACT (both tables) or a hospital's system (FHIR).",
         ),
     ],
 ) -> Answer:
@@ -370,10 +312,7 @@ async def commit(
     file: FileArgument,
     paper: PaperOption = "protocol",
     trial: Annotated[
-        str | None,
-        typer.Option(
-            "--trial", metavar="TRIAL", show_default="a new one", help="Of which trial it is a version."
-        ),
+        str | None, option("--trial TRIAL", "Of which trial it is a version.", show_default="a new one")
     ] = None,
 ) -> Answer:
     """Commit to a file without showing it: later you prove that it stood today. Keep it to the last byte.
@@ -436,22 +375,10 @@ async def approve(
     version: VersionArgument,
     from_day: Annotated[
         datetime | None,
-        typer.Option(
-            "--from",
-            metavar="DAY",
-            formats=["%Y-%m-%d"],
-            show_default="today",
-            help="From when the approval holds.",
-        ),
+        option("--from DAY", "From when the approval holds.", formats=["%Y-%m-%d"], show_default="today"),
     ] = None,
     file: Annotated[
-        Path | None,
-        typer.Option(
-            "--file",
-            metavar="FILE",
-            show_default=False,
-            help="What you read, where the version is not open yet.",
-        ),
+        Path | None, option("--file FILE", "What you read, where the version is not open yet.")
     ] = None,
     code: CodeOption = None,
 ) -> Answer:

@@ -6,13 +6,12 @@ from datetime import datetime
 from pathlib import Path
 from typing import Annotated
 
-import typer
-
-from consilium.appkit.cli import completion, options
+from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import digits, identity_id, when
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Made, anybody, committed, signed, unsigned
 from consilium.applications.supply import client, contract
 from consilium.applications.supply.cli import context, dscsa, output, scanning, selling
@@ -54,20 +53,8 @@ from consilium.ledger.errors import Refused
 app = group()
 
 Goods = Annotated[Named, Made(goods)]
-Why = Annotated[
-    contract.Stopped,
-    typer.Option("--why", show_default=False, help="What is wrong with them."),
-]
-WhoArgument = Annotated[
-    bytes,
-    typer.Argument(
-        metavar="WHO",
-        parser=identity_id,
-        autocompletion=completion.names,
-        show_default=False,
-        help="An institution.",
-    ),
-]
+Why = Annotated[contract.Stopped, option("--why", "What is wrong with them.")]
+WhoArgument = Annotated[bytes, argument("WHO", "An institution.", parser=identity_id)]
 
 
 # --- at the counter -------------------------------------------------------------------------------------------------
@@ -114,13 +101,7 @@ async def sell(
     named: Goods,
     note: Annotated[
         Path | None,
-        typer.Option(
-            "--note",
-            metavar="FILE",
-            parser=free_path,
-            show_default=False,
-            help="Write what whoever gets them keeps, one pack a line.",
-        ),
+        option("--note FILE", "Write what whoever gets them keeps, one pack a line.", parser=free_path),
     ] = None,
     *,
     book: BookOption = None,
@@ -153,10 +134,9 @@ async def mine(
     session: Session,
     files: Annotated[
         list[Path],
-        typer.Argument(
-            metavar="FILE...",
-            show_default=False,
-            help="Where you keep the notes of your packs: files, or folders; texts and FHIR exports too.",
+        argument(
+            "FILE...",
+            "Where you keep the notes of your packs: files, or folders; texts and FHIR exports too.",
         ),
     ],
 ) -> Answer:
@@ -199,12 +179,7 @@ async def capture_(
     chosen: Node,
     report: Report,
     files: Annotated[
-        list[Path],
-        typer.Argument(
-            metavar="FILE...",
-            show_default=False,
-            help="EPCIS 2.0 in JSON or XML, or 1.2 in XML, as your system writes it.",
-        ),
+        list[Path], argument("FILE...", "EPCIS 2.0 in JSON or XML, or 1.2 in XML, as your system writes it.")
     ],
     *,
     by_count: ByCountOption = False,
@@ -237,17 +212,15 @@ async def make(
     chosen: Node,
     named: Goods,
     lot: Annotated[
-        str | None,
-        typer.Option("--lot", metavar="NUMBER", show_default="as the codes say", help="The lot's number."),
+        str | None, option("--lot NUMBER", "The lot's number.", show_default="as the codes say")
     ] = None,
     last_day: Annotated[
         datetime | None,
-        typer.Option(
-            "--last-day",
-            metavar="DAY",
+        option(
+            "--last-day DAY",
+            "The last day on which they may be used.",
             formats=["%Y-%m-%d"],
             show_default="as the codes say",
-            help="The last day on which they may be used.",
         ),
     ] = None,
     *,
@@ -266,10 +239,7 @@ async def make(
 async def describe(
     session: Session,
     chosen: Node,
-    product: Annotated[
-        str,
-        typer.Argument(metavar="GTIN", show_default=False, help="The product's number, or a pack's code."),
-    ],
+    product: Annotated[str, argument("GTIN", "The product's number, or a pack's code.")],
     *,
     book: BookOption = None,
 ) -> Answer:
@@ -295,20 +265,8 @@ async def send(
     session: Session,
     chosen: Node,
     named: Goods,
-    to: Annotated[
-        bytes,
-        typer.Option(
-            "--to",
-            metavar="WHO",
-            parser=identity_id,
-            autocompletion=completion.names,
-            show_default=False,
-            help="Which institution gets them.",
-        ),
-    ],
-    back: Annotated[
-        bool, typer.Option("--back", help="They return: recalled packs travel so alone.")
-    ] = False,
+    to: Annotated[bytes, option("--to WHO", "Which institution gets them.", parser=identity_id)],
+    back: Annotated[bool, option("--back", "They return: recalled packs travel so alone.")] = False,
     *,
     book: BookOption = None,
 ) -> Answer:
@@ -367,10 +325,7 @@ async def remove(
     session: Session,
     chosen: Node,
     named: Goods,
-    why: Annotated[
-        contract.Lost,
-        typer.Option("--why", show_default=False, help="What became of them; void: they were never made."),
-    ],
+    why: Annotated[contract.Lost, option("--why", "What became of them; void: they were never made.")],
     *,
     book: BookOption = None,
 ) -> Answer:
@@ -421,17 +376,11 @@ async def _recorded(
 
 TableOption = Annotated[
     Path | None,
-    typer.Option(
-        "--names",
-        metavar="CSV",
-        show_default=False,
-        help="What products and institutions are called: code,name,strength,form,container,address.",
+    option(
+        "--names CSV", "What products and institutions are called: code,name,strength,form,container,address."
     ),
 ]
-OutOption = Annotated[
-    Path,
-    typer.Option("--out", metavar="FILE", parser=free_path, show_default=False, help="Where it goes."),
-]
+OutOption = Annotated[Path, option("--out FILE", "Where it goes.", parser=free_path)]
 
 
 @app.command(
@@ -444,10 +393,7 @@ OutOption = Annotated[
 async def statement(
     session: Session,
     chosen: Node,
-    sent: Annotated[
-        str,
-        typer.Argument(metavar="CODE", show_default=False, help="A pack or case that was sent last with it."),
-    ],
+    sent: Annotated[str, argument("CODE", "A pack or case that was sent last with it.")],
     out: OutOption,
     names: TableOption = None,
     *,
@@ -471,10 +417,7 @@ async def statement(
 async def trace(
     session: Session,
     chosen: Node,
-    asked: Annotated[
-        str,
-        typer.Argument(metavar="CODE", show_default=False, help="The pack or lot that somebody asks about."),
-    ],
+    asked: Annotated[str, argument("CODE", "The pack or lot that somebody asks about.")],
     out: OutOption,
     names: TableOption = None,
     *,
@@ -508,19 +451,14 @@ async def recall(
     chosen: Node,
     lot: LotArgument,
     reach: Annotated[
-        contract.Reach,
-        typer.Option(
-            "--reach", show_default=False, help="Who gives packs back: those too who got them, or not."
-        ),
+        contract.Reach, option("--reach", "Who gives packs back: those too who got them, or not.")
     ],
     notice: Annotated[
         bytes | None,
-        typer.Option(
-            "--notice",
-            metavar="DIGEST",
+        option(
+            "--notice DIGEST",
+            "Why: what `consilium documents publish` printed.",
             parser=digits(DIGEST_BYTES, "a document's digest"),
-            show_default=False,
-            help="Why: what `consilium documents publish` printed.",
         ),
     ] = None,
     *,
@@ -564,14 +502,10 @@ async def recalls(
     report: Report,
     lot: Annotated[
         str | None,
-        typer.Argument(
-            metavar="[LOT]",
-            show_default="all that are here",
-            help="Say who has packs of it, and who has answered.",
-        ),
+        argument("[LOT]", "Say who has packs of it, and who has answered.", show_default="all that are here"),
     ] = None,
     watch: Annotated[
-        bool, typer.Option("--watch", help="Go on, and tell of each recall when it comes, until Ctrl-C.")
+        bool, option("--watch", "Go on, and tell of each recall when it comes, until Ctrl-C.")
     ] = False,
     *,
     book: BookOption = None,
@@ -601,22 +535,18 @@ async def answer(
     session: Session,
     chosen: Node,
     lot: Annotated[
-        str | None,
-        typer.Argument(metavar="[LOT]", show_default="all recalls", help="Which recall is answered."),
+        str | None, argument("[LOT]", "Which recall is answered.", show_default="all recalls")
     ] = None,
     aside: Annotated[
         int | None,
-        typer.Option(
-            "--aside",
-            metavar="N",
+        option(
+            "--aside N",
+            "So many packs were taken off the shelf.",
             min=0,
             show_default="what the book says is here",
-            help="So many packs were taken off the shelf.",
         ),
     ] = None,
-    heard: Annotated[
-        int, typer.Option("--heard", metavar="N", min=0, help="Of so many that were sold somebody has heard.")
-    ] = 0,
+    heard: Annotated[int, option("--heard N", "Of so many that were sold somebody has heard.", min=0)] = 0,
     *,
     book: BookOption = None,
 ) -> Answer:
@@ -648,12 +578,7 @@ async def answer(
 async def accredit(
     session: Session,
     prefix: Annotated[
-        str,
-        typer.Argument(
-            metavar="PREFIX",
-            show_default=False,
-            help="The GS1 company prefix: how the numbers of the maker's products begin.",
-        ),
+        str, argument("PREFIX", "The GS1 company prefix: how the numbers of the maker's products begin.")
     ],
     maker: WhoArgument,
     until: options.Until,
@@ -677,12 +602,7 @@ async def accredit(
 async def introduce(
     session: Session,
     chosen: Node,
-    gln: Annotated[
-        str,
-        typer.Argument(
-            metavar="GLN", show_default=False, help="The number of a firm or place, as in your documents."
-        ),
-    ],
+    gln: Annotated[str, argument("GLN", "The number of a firm or place, as in your documents.")],
     who: WhoArgument,
     *,
     book: BookOption = None,

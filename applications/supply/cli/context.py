@@ -13,6 +13,7 @@ import msgspec
 import typer
 
 from consilium.appkit.cli.nodes import Node, folder_of
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Signer, nobody
 from consilium.applications.supply.cli.output import day_of
 from consilium.applications.supply.contract import NOT_IN_SHIPMENT, NOT_THE_HOLDER, SOLD_ALREADY, UNKNOWN
@@ -36,45 +37,32 @@ _ID: Final = re.compile(rf"(?=.*[a-f])[0-9a-f]{{{2 * ID_BYTES}}}")
 
 BookOption = Annotated[
     Path | None,
-    typer.Option(
-        "--book",
-        metavar="FILE",
+    option(
+        "--book FILE",
+        "Where the institution keeps which packs it has.",
         show_default=f"`{BOOK_FILE}` in the node's folder, else here",
-        help="Where the institution keeps which packs it has.",
     ),
 ]
 CodesArgument = Annotated[
     list[str] | None,
-    typer.Argument(
-        metavar="[CODE]...",
+    argument(
+        "[CODE]...",
+        "Packs and cases: what a scanner sends, (01)…(21)…, or a GS1 Digital Link.",
         show_default="scan or type them, one a line",
-        help="Packs and cases: what a scanner sends, (01)…(21)…, or a GS1 Digital Link.",
     ),
 ]
 ByCountOption = Annotated[
     bool,
-    typer.Option(
+    option(
         "--scan-at-sale",
-        help="Packs that are made are counted on their way, also in cases: only who sells one scans it.",
+        "Packs that are made are counted on their way, also in cases: only who sells one scans it.",
     ),
 ]
 CountOption = Annotated[
-    int | None,
-    typer.Option(
-        "--count",
-        metavar="N",
-        min=1,
-        show_default=False,
-        help="So many packs of a product or lot, where nobody scans each.",
-    ),
+    int | None, option("--count N", "So many packs of a product or lot, where nobody scans each.", min=1)
 ]
 LotArgument = Annotated[
-    str,
-    typer.Argument(
-        metavar="LOT",
-        show_default=False,
-        help="The code of a pack of it, (01)…(10)…, or its id on the ledger.",
-    ),
+    str, argument("LOT", "The code of a pack of it, (01)…(10)…, or its id on the ledger.")
 ]
 
 
@@ -106,7 +94,7 @@ def goods_or_all(
     codes: CodesArgument = None,
     count: CountOption = None,
     everything: Annotated[
-        bool, typer.Option("--all", help="All that was sent here, without looking at it pack by pack.")
+        bool, option("--all", "All that was sent here, without looking at it pack by pack.")
     ] = False,
 ) -> Named | None:
     """The goods that somebody means; None for all that there are."""

@@ -5,11 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated, Any
 
-import typer
-
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id, when
 from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import anybody, committed, signed, unsigned
 from consilium.applications.trials.cli import output
 from consilium.applications.trials.cli.parsers import CodeArgument, FormOption, TrialArgument
@@ -42,10 +41,8 @@ async def show(session: Session, trial: TrialArgument) -> Answer:
 async def data(
     session: Session,
     trial: TrialArgument,
-    site: Annotated[
-        bytes, typer.Argument(metavar="SITE", parser=identity_id, show_default=False, help="Whose.")
-    ],
-    history: Annotated[bool, typer.Option("--history", help="With all that stood there before.")] = False,
+    site: Annotated[bytes, argument("SITE", "Whose.", parser=identity_id)],
+    history: Annotated[bool, option("--history", "With all that stood there before.")] = False,
 ) -> Answer:
     """Read a site's data, as sponsor, monitor or the site itself. It is held against the ledger: nothing is missing."""
     entries = await data_entry.read(session, trial, site)
@@ -109,12 +106,10 @@ async def check(
     trial: TrialArgument,
     out: Annotated[
         Path | None,
-        typer.Option(
-            "--out",
-            metavar="FILE",
+        option(
+            "--out FILE",
+            "Write seeds and arms, and how they follow: for a program of your own.",
             parser=free_path,
-            show_default=False,
-            help="Write seeds and arms, and how they follow: for a program of your own.",
         ),
     ] = None,
 ) -> Answer:
@@ -148,19 +143,14 @@ async def check(
 @unsigned
 async def lots_(
     session: Session,
-    among: Annotated[
-        int, typer.Argument(metavar="N", min=1, max=1_000_000, show_default=False, help="Among how many.")
-    ],
+    among: Annotated[int, argument("N", "Among how many.", min=1, max=1_000_000)],
     source: Annotated[
         list[str],
-        typer.Option(
-            "--source",
-            metavar="N,N",
-            show_default=False,
-            help="Numbers that nobody knew beforehand, such as a lottery's; again for each source.",
+        option(
+            "--source N,N", "Numbers that nobody knew beforehand, such as a lottery's; again for each source."
         ),
     ],
-    draw: Annotated[int, typer.Option("--draw", metavar="N", min=1, max=10_000, help="How many.")] = 1,
+    draw: Annotated[int, option("--draw N", "How many.", min=1, max=10_000)] = 1,
 ) -> Answer:
     """Draw by lot whom the monitors visit, so that anybody can draw the same (RFC 3797)."""
     try:

@@ -5,12 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated
 
-import typer
-
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import digits, when
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.patient_lists import patients_in
 from consilium.appkit.cli.signing import committed, institution, person, signed, unsigned
 from consilium.applications.trials import client
@@ -29,21 +28,13 @@ from consilium.ledger.errors import Refused
 app = group()
 
 CallArgument = Annotated[
-    bytes,
-    typer.Argument(
-        metavar="CALL",
-        parser=digits(DIGEST_BYTES, "a call's digest"),
-        show_default=False,
-        help="As `call` printed it.",
-    ),
+    bytes, argument("CALL", "As `call` printed it.", parser=digits(DIGEST_BYTES, "a call's digest"))
 ]
 Charts = Annotated[
     Path,
-    typer.Option(
-        "--charts",
-        metavar="PATIENTS",
-        show_default=False,
-        help="Your patients: a file with an id in each line, or the folder that `records import --patients` made.",
+    option(
+        "--charts PATIENTS",
+        "Your patients: a file with an id in each line, or the folder that `records import --patients` made.",
     ),
 ]
 
@@ -134,15 +125,9 @@ async def answer(
     session: Session,
     trial: TrialArgument,
     reach: Annotated[
-        str,
-        typer.Option(
-            "--reach",
-            metavar="TEXT",
-            show_default=False,
-            help="Yes: your name, and how the site reaches you. Nobody else can read it.",
-        ),
+        str, option("--reach TEXT", "Yes: your name, and how the site reaches you. Nobody else can read it.")
     ] = "",
-    no: Annotated[bool, typer.Option("--no", help="No, or no more. Saying nothing is no too.")] = False,
+    no: Annotated[bool, option("--no", "No, or no more. Saying nothing is no too.")] = False,
     site: Annotated[
         bytes | None, parsers.who_option("--site", "Which site is told, if not who asks you.")
     ] = None,

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from typing import Annotated, Literal
 
-import typer
-
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import beginning, identifier, identity_id, time_from_now, when
 from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Made, anybody, committed, signed
 from consilium.applications.trials import client
 from consilium.applications.trials.cli.parsers import Text, TrialArgument, who_option
@@ -28,27 +27,11 @@ MEDIA_TYPES: dict[str, MediaType] = {
     ".md": "text/markdown",
     ".pdf": "application/pdf",
 }
-PaperArgument = Annotated[
-    Literal["form", "protocol"],
-    typer.Argument(metavar="form|protocol", show_default=False, help="What it is."),
-]
-Version = Annotated[
-    int, typer.Argument(metavar="VERSION", min=1, show_default=False, help="As `show` numbers them.")
-]
-Outcomes = Annotated[
-    list[str],
-    typer.Option(
-        "--outcome",
-        metavar="TEXT",
-        show_default=False,
-        help="A primary outcome, in its words; again for each.",
-    ),
-]
+PaperArgument = Annotated[Literal["form", "protocol"], argument("form|protocol", "What it is.")]
+Version = Annotated[int, argument("VERSION", "As `show` numbers them.", min=1)]
+Outcomes = Annotated[list[str], option("--outcome TEXT", "A primary outcome, in its words; again for each.")]
 ReactionArgument = Annotated[
-    bytes,
-    typer.Argument(
-        metavar="REACTION", parser=identifier("a reaction's id"), show_default=False, help="As `alert` said."
-    ),
+    bytes, argument("REACTION", "As `alert` said.", parser=identifier("a reaction's id"))
 ]
 
 
@@ -59,20 +42,13 @@ def _drawing(
     ] = None,
     desk: Annotated[bytes | None, who_option("--desk", "Who opens the blind in an emergency.")] = None,
     monitors: Annotated[bytes | None, who_option("--monitors", "Who sees interim results by arm.")] = None,
-    shares: Annotated[
-        str, typer.Option("--arms", metavar="N:N", help="How many of a block each arm gets.")
-    ] = "1:1",
+    shares: Annotated[str, option("--arms N:N", "How many of a block each arm gets.")] = "1:1",
     block: Annotated[
-        list[int] | None,
-        typer.Option("--block", metavar="N", min=2, show_default="4 and 6", help="How long blocks are."),
+        list[int] | None, option("--block N", "How long blocks are.", min=2, show_default="4 and 6")
     ] = None,
-    strata: Annotated[int, typer.Option("--strata", metavar="N", min=1, help="How many strata.")] = 1,
-    places: Annotated[
-        int, typer.Option("--places", metavar="N", min=1, help="How many places each stratum has.")
-    ] = 200,
-    is_open: Annotated[
-        bool, typer.Option("--open", help="Sites are told the arms: it is not blind.")
-    ] = False,
+    strata: Annotated[int, option("--strata N", "How many strata.", min=1)] = 1,
+    places: Annotated[int, option("--places N", "How many places each stratum has.", min=1)] = 200,
+    is_open: Annotated[bool, option("--open", "Sites are told the arms: it is not blind.")] = False,
 ) -> Drawing | None:
     if not seed and keeper is None:
         return None
@@ -89,11 +65,9 @@ def _drawing(
 def _apart(
     apart: Annotated[
         list[str] | None,
-        typer.Option(
-            "--apart",
-            metavar="TRIAL:DAYS",
-            show_default=False,
-            help="Who is in that trial, or left it less than so many days ago, is not enrolled.",
+        option(
+            "--apart TRIAL:DAYS",
+            "Who is in that trial, or left it less than so many days ago, is not enrolled.",
         ),
     ] = None,
 ) -> list[Apart]:
@@ -127,7 +101,7 @@ async def begin(
     drawn: Annotated[Drawing | None, Made(_drawing)] = None,
     apart: Annotated[list[Apart], Made(_apart)] = [],  # noqa: B006
     any_person: Annotated[
-        bool, typer.Option("--without-numbers", help="Enrol people without an official number too.")
+        bool, option("--without-numbers", "Enrol people without an official number too.")
     ] = False,
 ) -> Answer:
     """Begin a trial, as its sponsor, and say who runs it with you. None of that changes afterwards."""
@@ -143,7 +117,7 @@ async def begin(
 async def admit(
     session: Session,
     trial: TrialArgument,
-    site: Annotated[bytes, typer.Argument(metavar="SITE", parser=identity_id, help="Which institution.")],
+    site: Annotated[bytes, argument("SITE", "Which institution.", parser=identity_id)],
     pharmacy: Annotated[
         bytes | None, who_option("--pharmacy", "Who is told its people's arms, if not the site.")
     ] = None,
@@ -158,7 +132,7 @@ async def admit(
 async def dismiss(
     session: Session,
     trial: TrialArgument,
-    site: Annotated[bytes, typer.Argument(metavar="SITE", parser=identity_id, help="Which institution.")],
+    site: Annotated[bytes, argument("SITE", "Which institution.", parser=identity_id)],
 ) -> Answer:
     """Let a site enrol nobody any more. Its participants stay, and so does its data."""
     done = await client.dismiss(session, trial, site)
@@ -201,18 +175,14 @@ async def enforce(
     session: Session,
     trial: TrialArgument,
     version: Version,
-    from_ms: Annotated[
-        int,
-        typer.Option("--from", metavar="TIME", parser=beginning, show_default="now", help="From when on."),
-    ] = 0,
+    from_ms: Annotated[int, option("--from TIME", "From when on.", parser=beginning, show_default="now")] = 0,
     again_by: Annotated[
         int | None,
-        typer.Option(
-            "--again-by",
-            metavar="TIME",
+        option(
+            "--again-by TIME",
+            "By when those sign it who signed an older one.",
             parser=time_from_now,
             show_default="they need not",
-            help="By when those sign it who signed an older one.",
         ),
     ] = None,
 ) -> Answer:
@@ -269,7 +239,7 @@ async def report(session: Session, trial: TrialArgument, content: Content, outco
 async def alert(
     session: Session,
     trial: TrialArgument,
-    fatal: Annotated[bool, typer.Option("--fatal", help="It was fatal, or threatened a life.")] = False,
+    fatal: Annotated[bool, option("--fatal", "It was fatal, or threatened a life.")] = False,
 ) -> Answer:
     """Enter that you learnt of an unexpected serious reaction. Its report is due in 15 days, or in 7."""
     reaction, done = await client.alert(session, trial, fatal=fatal)

@@ -6,13 +6,13 @@ from datetime import date, datetime
 from pathlib import Path
 from typing import Annotated, Any
 
-import typer
 from rich.console import Group
 
-from consilium.appkit.cli import completion, options, qr
+from consilium.appkit.cli import options, qr
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import exact, identity_id, when
 from consilium.appkit.cli.output import Answer, Report, example, reporting
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Made, anybody, committed, institution, signed, unsigned
 from consilium.applications.vaccination import client
 from consilium.applications.vaccination.cli import handout, output, parsers
@@ -30,31 +30,21 @@ app = group()
 
 CertificateArgument = Annotated[
     list[str],
-    typer.Argument(
-        metavar="CERTIFICATE...",
-        show_default=False,
-        help="Its file, or what a scanner read off its pictures: all of them, in any order.",
+    argument(
+        "CERTIFICATE...", "Its file, or what a scanner read off its pictures: all of them, in any order."
     ),
 ]
 EntryOptions = Annotated[parsers.Given, Made(parsers.given)]
 Out = Annotated[
     Path | None,
-    typer.Option(
-        "--out",
-        metavar="FILE|DIR",
+    option(
+        "--out FILE|DIR",
+        "Where the certificate goes; for several a folder.",
         show_default="here, named after person and day",
-        help="Where the certificate goes; for several a folder.",
     ),
 ]
 Print = Annotated[
-    Path | None,
-    typer.Option(
-        "--print",
-        metavar="FILE",
-        parser=free_path,
-        show_default=False,
-        help="Write a page to print as well, for browsers.",
-    ),
+    Path | None, option("--print FILE", "Write a page to print as well, for browsers.", parser=free_path)
 ]
 
 
@@ -70,20 +60,8 @@ Print = Annotated[
 @signed(by=anybody)
 async def permit(
     session: Session,
-    who: Annotated[
-        bytes,
-        typer.Argument(
-            metavar="WHO",
-            parser=identity_id,
-            autocompletion=completion.names,
-            show_default=False,
-            help="Which institution.",
-        ),
-    ],
-    called: Annotated[
-        str,
-        typer.Option("--called", metavar="NAME", show_default=False, help="Its name, for which you vouch."),
-    ],
+    who: Annotated[bytes, argument("WHO", "Which institution.", parser=identity_id)],
+    called: Annotated[str, option("--called NAME", "Its name, for which you vouch.")],
     until: options.Until,
 ) -> Answer:
     """Let an institution vaccinate, as one with the role issuer; said again, with a new end. An end in the past takes
@@ -116,10 +94,10 @@ async def certify(
     given: EntryOptions,
     file: Annotated[
         Path | None,
-        typer.Argument(
-            metavar="[FILE]",
+        argument(
+            "[FILE]",
+            "As your system writes them: FHIR R4 (JSON or XML), or a table (CSV).",
             show_default="what the options say",
-            help="As your system writes them: FHIR R4 (JSON or XML), or a table (CSV).",
         ),
     ] = None,
     out: Out = None,
@@ -211,17 +189,16 @@ async def withdraw(session: Session, wrong: CertificateArgument) -> Answer:
 )
 def show(
     shown: CertificateArgument,
-    names: Annotated[
-        str, typer.Option("--fields", metavar="NAMES", help=f"Of {', '.join(fields.NAMES)}; or all.")
-    ] = ",".join(fields.ENTRY),
+    names: Annotated[str, option("--fields NAMES", f"Of {', '.join(fields.NAMES)}; or all.")] = ",".join(
+        fields.ENTRY
+    ),
     out: Annotated[
         Path | None,
-        typer.Option(
-            "--out",
-            metavar="FILE",
+        option(
+            "--out FILE",
+            "A picture (.png, .svg), a page (.html), or a file to send.",
             parser=free_path,
             show_default="here, as QR codes",
-            help="A picture (.png, .svg), a page (.html), or a file to send.",
         ),
     ] = None,
     as_json: options.Json = False,
@@ -247,22 +224,15 @@ def show(
 def check(
     shown: CertificateArgument,
     genesis_file: Annotated[
-        Path,
-        typer.Option(
-            "--genesis",
-            metavar="FILE",
-            show_default=False,
-            help="The network's genesis, or a node's folder with it.",
-        ),
+        Path, option("--genesis FILE", "The network's genesis, or a node's folder with it.")
     ],
     trusted: Annotated[
         bytes | None,
-        typer.Option(
-            "--trusted-header",
-            metavar="HASH",
+        option(
+            "--trusted-header HASH",
+            "Demand that it rests on this header, whose hash you know from elsewhere.",
             parser=exact(DIGEST_BYTES, "a header's hash"),
             show_default="genesis alone is trusted",
-            help="Demand that it rests on this header, whose hash you know from elsewhere.",
         ),
     ] = None,
     as_json: options.Json = False,
@@ -290,13 +260,7 @@ async def refresh(
     shown: CertificateArgument,
     out: Annotated[
         Path | None,
-        typer.Option(
-            "--out",
-            metavar="FILE",
-            parser=free_path,
-            show_default=False,
-            help="Write the certificate with the proof that it stands now.",
-        ),
+        option("--out FILE", "Write the certificate with the proof that it stands now.", parser=free_path),
     ] = None,
 ) -> Answer:
     """Ask a node whether a certificate still stands, and say what it proves now. Status 1: it was corrected or taken
@@ -314,10 +278,7 @@ async def refresh(
 )
 def export(
     shown: CertificateArgument,
-    out: Annotated[
-        Path,
-        typer.Option("--out", metavar="FILE", parser=free_path, show_default=False, help="Where it goes."),
-    ],
+    out: Annotated[Path, option("--out FILE", "Where it goes.", parser=free_path)],
     as_json: options.Json = False,
 ) -> None:
     """Write what a certificate says as an Immunization of FHIR R4, for a hospital's system."""

@@ -8,11 +8,12 @@ from typing import Annotated
 import typer
 
 from consilium import applications
-from consilium.appkit.cli import completion, options
+from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import digits, duration, identifier, identity_id, when
 from consilium.appkit.cli.local_times import written
 from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Made, anybody, committed, signed
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.cli import output, parsers, patient
@@ -28,13 +29,7 @@ app = group()
 app.registered_commands += patient.app.registered_commands
 
 VisitArgument = Annotated[
-    bytes,
-    typer.Argument(
-        metavar="VISIT",
-        parser=identifier("a visit's id"),
-        show_default=False,
-        help="The visit's id, or its first digits.",
-    ),
+    bytes, argument("VISIT", "The visit's id, or its first digits.", parser=identifier("a visit's id"))
 ]
 Practitioner = Annotated[Wallet, Made(parsers.practitioner)]
 
@@ -46,24 +41,9 @@ Practitioner = Annotated[Wallet, Made(parsers.practitioner)]
 @signed(by=anybody)
 async def permit(
     session: Session,
-    who: Annotated[
-        bytes,
-        typer.Argument(
-            metavar="WHO",
-            parser=identity_id,
-            autocompletion=completion.names,
-            show_default=False,
-            help="Which practitioner.",
-        ),
-    ],
+    who: Annotated[bytes, argument("WHO", "Which practitioner.", parser=identity_id)],
     region: Annotated[
-        str,
-        typer.Argument(
-            metavar="REGION",
-            parser=parsers.region,
-            show_default=False,
-            help="Where patients are: DE, DE-BY, US-CA.",
-        ),
+        str, argument("REGION", "Where patients are: DE, DE-BY, US-CA.", parser=parsers.region)
     ],
     until: options.Until,
 ) -> Answer:
@@ -82,11 +62,8 @@ async def form(
     session: Session,
     document: Annotated[
         bytes,
-        typer.Argument(
-            metavar="DIGEST",
-            parser=digits(32, "a document's digest"),
-            show_default=False,
-            help="What `consilium documents publish` answered.",
+        argument(
+            "DIGEST", "What `consilium documents publish` answered.", parser=digits(32, "a document's digest")
         ),
     ],
 ) -> Answer:
@@ -115,31 +92,24 @@ async def offer(
     practitioner: Practitioner,
     begins: Annotated[
         int,
-        typer.Argument(
-            metavar="WHEN",
+        argument(
+            "WHEN",
+            "When the first place begins, in your own time: 'tomorrow 9:00', '2026-12-28 14:00'.",
             parser=parsers.moment,
-            show_default=False,
-            help="When the first place begins, in your own time: 'tomorrow 9:00', '2026-12-28 14:00'.",
         ),
     ],
     minutes: Annotated[
         int,
-        typer.Option(
-            "--minutes", min=contract.MINUTES_MIN, max=contract.MINUTES_MAX, help="How long one visit lasts."
-        ),
+        option("--minutes", "How long one visit lasts.", min=contract.MINUTES_MIN, max=contract.MINUTES_MAX),
     ] = 20,
     places: Annotated[
-        int, typer.Option("--places", min=1, max=contract.PLACES_MAX, help="So many, one after the other.")
+        int, option("--places", "So many, one after the other.", min=1, max=contract.PLACES_MAX)
     ] = 1,
     fee: Annotated[
-        str | None,
-        typer.Option("--fee", metavar="AMOUNT", show_default="none", help="What a visit costs: '40 EUR'."),
+        str | None, option("--fee AMOUNT", "What a visit costs: '40 EUR'.", show_default="none")
     ] = None,
     notice: Annotated[
-        str,
-        typer.Option(
-            "--notice", metavar="TIME", help="Who cancels later than that before the start owes the fee."
-        ),
+        str, option("--notice TIME", "Who cancels later than that before the start owes the fee.")
     ] = "24h",
 ) -> Answer:
     """Offer hours of a clinician, whose wallet signs for them. Patients book the places from home.
@@ -165,12 +135,7 @@ async def offer(
 @signed(by=anybody)
 async def withdraw(
     session: Session,
-    offer: Annotated[
-        bytes,
-        typer.Argument(
-            metavar="OFFER", parser=identifier("an offer's id"), show_default=False, help="The offer's id."
-        ),
-    ],
+    offer: Annotated[bytes, argument("OFFER", "The offer's id.", parser=identifier("an offer's id"))],
 ) -> Answer:
     """Let nobody book these hours any more. Visits that were booked stand, until you cancel them."""
     done = await client.withdraw(session, offer)
@@ -196,11 +161,9 @@ async def withdraw(
 @signed(by=anybody)
 async def list_(
     session: Session,
-    days: Annotated[
-        int, typer.Option("--days", min=1, max=30, help="So many days before and after today.")
-    ] = 7,
+    days: Annotated[int, option("--days", "So many days before and after today.", min=1, max=30)] = 7,
     names: Annotated[
-        bool, typer.Option("--names", help="Who comes, too: names and phones, as they wrote them to you.")
+        bool, option("--names", "Who comes, too: names and phones, as they wrote them to you.")
     ] = False,
 ) -> Answer:
     """List the visits at your institution: who has joined, and what follows."""
@@ -223,7 +186,7 @@ async def end(
     practitioner: Practitioner,
     visit: VisitArgument,
     missed: Annotated[
-        bool, typer.Option("--missed", help="The patient did not come, and the clinician waited ten minutes.")
+        bool, option("--missed", "The patient did not come, and the clinician waited ten minutes.")
     ] = False,
 ) -> Answer:
     """Say what became of a visit, with the clinician's word: it took place, or the patient missed it.
@@ -253,11 +216,8 @@ async def settle(
     session: Session,
     visit: Annotated[
         bytes | None,
-        typer.Argument(
-            metavar="[VISIT]",
-            parser=identifier("a visit's id"),
-            show_default="all that can be",
-            help="One visit alone.",
+        argument(
+            "[VISIT]", "One visit alone.", parser=identifier("a visit's id"), show_default="all that can be"
         ),
     ] = None,
 ) -> Answer:
@@ -305,7 +265,7 @@ async def clear(session: Session) -> Answer:
 async def cancel(
     session: Session,
     visit: patient.Whose,
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask, even where the fee is owed.")] = False,
+    yes: Annotated[bool, option("--yes", "Do not ask, even where the fee is owed.")] = False,
 ) -> Answer:
     """Cancel a visit: as the clinic by its id, or as the patient with the slip.
 

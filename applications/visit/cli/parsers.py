@@ -6,12 +6,11 @@ import re
 from pathlib import Path
 from typing import Annotated, Final
 
-import typer
-
 from consilium import applications
 from consilium.appkit.cli import local_times
 from consilium.appkit.cli.inputs import duration, identifier, is_duration, open_wallet, wall_ms
 from consilium.appkit.cli.output import Report
+from consilium.appkit.cli.parameters import option
 from consilium.appkit.hooks import FindPrice
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.client import Fee, Found, Hours, desk_of
@@ -38,10 +37,7 @@ _REGION: Final = re.compile(r"[A-Z]{2}(-[A-Z0-9]{1,3})?")
 _DIGITS: Final = re.compile(r"[0-9a-fA-F…. ]+")
 
 PractitionerPassphraseFile = Annotated[
-    Path | None,
-    typer.Option(
-        "--practitioner-passphrase-file", metavar="FILE", show_default=False, help="As --passphrase-file."
-    ),
+    Path | None, option("--practitioner-passphrase-file FILE", "As --passphrase-file.")
 ]
 
 
@@ -79,13 +75,7 @@ def whose(text: str) -> Slip | bytes:
 
 def practitioner(
     practitioner_wallet: Annotated[
-        Path,
-        typer.Option(
-            "--practitioner",
-            metavar="FILE",
-            show_default=False,
-            help="The clinician's wallet, which signs too.",
-        ),
+        Path, option("--practitioner FILE", "The clinician's wallet, which signs too.")
     ],
     practitioner_passphrase_file: PractitionerPassphraseFile = None,
 ) -> Wallet:

@@ -6,15 +6,14 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Annotated, Any, Final
 
-import typer
-
 from consilium import applications
-from consilium.appkit.cli import completion, naming, options
+from consilium.appkit.cli import naming, options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id, in_utf8, open_wallet
 from consilium.appkit.cli.local_times import written
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Signer, anybody, committed, signed, unsigned
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.cli import output, parsers
@@ -33,44 +32,16 @@ UNCLEAR: Final = ("institutions.", "letters.", "rpc.", "vault.")
 
 app = group()
 
-Clinic = Annotated[
-    bytes,
-    typer.Argument(
-        metavar="CLINIC",
-        parser=identity_id,
-        autocompletion=completion.names,
-        show_default=False,
-        help="Which institution.",
-    ),
-]
+Clinic = Annotated[bytes, argument("CLINIC", "Which institution.", parser=identity_id)]
 SlipArgument = Annotated[
-    Slip,
-    typer.Argument(
-        metavar="SLIP",
-        parser=booking_token.read,
-        show_default=False,
-        help="The code or link from the booking: VISIT-…",
-    ),
+    Slip, argument("SLIP", "The code or link from the booking: VISIT-…", parser=booking_token.read)
 ]
 Whose = Annotated[
     Slip | bytes,
-    typer.Argument(
-        metavar="SLIP|VISIT",
-        parser=parsers.whose,
-        show_default=False,
-        help="The patient's code or link (VISIT-…), or the visit's id.",
-    ),
+    argument("SLIP|VISIT", "The patient's code or link (VISIT-…), or the visit's id.", parser=parsers.whose),
 ]
 With = Annotated[
-    bytes | None,
-    typer.Option(
-        "--with",
-        metavar="WHO",
-        parser=identity_id,
-        autocompletion=completion.names,
-        show_default="whoever is free",
-        help="Which clinician.",
-    ),
+    bytes | None, option("--with WHO", "Which clinician.", parser=identity_id, show_default="whoever is free")
 ]
 
 
@@ -99,7 +70,7 @@ def whoever(
 async def offers(
     session: Session,
     clinic: Clinic,
-    days: Annotated[int, typer.Option("--days", min=1, max=60, help="From today on.")] = 7,
+    days: Annotated[int, option("--days", "From today on.", min=1, max=60)] = 7,
     who: With = None,
 ) -> Answer:
     """List a clinic's free times, in your own time zone."""
@@ -126,53 +97,28 @@ async def book(
     clinic: Clinic,
     begins: Annotated[
         int,
-        typer.Argument(
-            metavar="WHEN",
+        argument(
+            "WHEN",
+            "One of the free times, in your own time: 'tomorrow 9:20'. Or the `next` one.",
             parser=parsers.wished,
-            show_default=False,
-            help="One of the free times, in your own time: 'tomorrow 9:20'. Or the `next` one.",
         ),
     ],
-    name: Annotated[
-        str, typer.Option("--name", metavar="TEXT", show_default=False, help="Yours, as on an identity card.")
-    ],
+    name: Annotated[str, option("--name TEXT", "Yours, as on an identity card.")],
     region: Annotated[
-        str,
-        typer.Option(
-            "--region",
-            metavar="REGION",
-            parser=parsers.region,
-            show_default=False,
-            help="Where you will be then: DE, DE-BY, US-CA.",
-        ),
+        str, option("--region REGION", "Where you will be then: DE, DE-BY, US-CA.", parser=parsers.region)
     ],
-    phone: Annotated[
-        str,
-        typer.Option(
-            "--phone", metavar="TEXT", show_default=False, help="Where to call if the picture fails."
-        ),
-    ] = "",
-    born: Annotated[
-        str, typer.Option("--born", metavar="DATE", show_default=False, help="Your birthday.")
-    ] = "",
-    reason: Annotated[
-        str, typer.Option("--reason", metavar="TEXT", show_default=False, help="Why you come.")
-    ] = "",
-    voucher: Annotated[
-        str | None,
-        typer.Option(
-            "--voucher", metavar="CODE", show_default=False, help="What pays the fee, if there is one."
-        ),
-    ] = None,
+    phone: Annotated[str, option("--phone TEXT", "Where to call if the picture fails.")] = "",
+    born: Annotated[str, option("--born DATE", "Your birthday.")] = "",
+    reason: Annotated[str, option("--reason TEXT", "Why you come.")] = "",
+    voucher: Annotated[str | None, option("--voucher CODE", "What pays the fee, if there is one.")] = None,
     who: With = None,
     again: Annotated[
         Slip | None,
-        typer.Option(
-            "--slip",
-            metavar="SLIP",
+        option(
+            "--slip SLIP",
+            "Where the line broke off: the slip that was shown, so that you book once.",
             parser=booking_token.read,
             show_default="a new one",
-            help="Where the line broke off: the slip that was shown, so that you book once.",
         ),
     ] = None,
 ) -> Answer:
@@ -250,17 +196,10 @@ async def join(
     session: Session,
     visit: Whose,
     agree: Annotated[
-        bool,
-        typer.Option("--agree", help="As the patient: you have read the clinic's form, and agree to it."),
+        bool, option("--agree", "As the patient: you have read the clinic's form, and agree to it.")
     ] = False,
     practitioner: Annotated[
-        Path | None,
-        typer.Option(
-            "--practitioner",
-            metavar="FILE",
-            show_default=False,
-            help="As the clinician: the wallet that offered.",
-        ),
+        Path | None, option("--practitioner FILE", "As the clinician: the wallet that offered.")
     ] = None,
     practitioner_passphrase_file: parsers.PractitionerPassphraseFile = None,
 ) -> Answer:

@@ -1,0 +1,55 @@
+"""Declarations of a command's options and arguments, written as they appear in its help.
+
+    async def permit(
+        session: Session,
+        who: Annotated[bytes, argument("WHO", "The practitioner.", parser=identity_id)],
+        places: Annotated[int, option("--places N", "The number of visits.", min=1)] = 1,
+        patient: Annotated[bytes | None, variant(options.Patient, "Only this patient's visits.")] = None,
+    ) -> Answer: ...
+
+`options` declares the flags that many commands share. Keyword arguments are those of `typer.Option`.
+"""
+
+from __future__ import annotations
+
+from copy import copy
+from typing import Any, Final
+
+import typer
+
+from consilium.appkit.cli import completion
+from consilium.appkit.cli.inputs import identity_id, purpose_code
+
+COMPLETIONS: Final[dict[Any, Any]] = {identity_id: completion.names, purpose_code: completion.purposes}
+"""The shell completion for the values that each parser accepts."""
+
+
+def option(usage: str, help: str, **settings: Any) -> Any:
+    """Declare an option. `usage` is the flag, followed by the name of its value if help should show one."""
+    flag, _, metavar = usage.partition(" ")
+    return typer.Option(flag, metavar=metavar or None, help=help, **_with_completion(settings))
+
+
+def argument(metavar: str, help: str, **settings: Any) -> Any:
+    """Declare a positional argument. `metavar` is its name in the help."""
+    return typer.Argument(metavar=metavar, help=help, **_with_completion(settings))
+
+
+def variant(shared: Any, help: str | None = None, **settings: Any) -> Any:
+    """Declare a shared option of `options` with another help text, type or settings.
+
+    Raises:
+        TypeError: If a keyword argument is not a setting of `typer.Option`.
+    """
+    declaration = copy(shared.__metadata__[0])
+    for name, value in {"help": help or declaration.help, **settings}.items():
+        if not hasattr(declaration, name):
+            raise TypeError(f"an option has no setting {name!r}")
+        setattr(declaration, name, value)
+    if "parser" in settings and "autocompletion" not in settings:
+        declaration.autocompletion = COMPLETIONS.get(declaration.parser)
+    return declaration
+
+
+def _with_completion(settings: dict[str, Any]) -> dict[str, Any]:
+    return {"autocompletion": COMPLETIONS.get(settings.get("parser")), **settings}
