@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import cache, cached_property
+from importlib import import_module
 from types import MappingProxyType
 from typing import Any, ClassVar, Final, TypeVar
 
@@ -134,10 +135,10 @@ def _told(arguments: Sequence[str]) -> Iterator[None]:
 
 
 class Subject(typer.Typer):
-    """Collects the commands of a module. `elsewhere` are those of other modules, which are imported once one of them is
-    asked for."""
+    """Collects the commands of a module."""
 
-    elsewhere: Mapping[str, Callable[[], typer.Typer]] = MappingProxyType({})
+    lazy_modules: Mapping[str, str] = MappingProxyType({})
+    """The module that defines each further command of the group, by the command's name."""
 
     def command(self, name: str | None = None, *, cls: Any = Command, **settings: Any) -> Callable[[_F], _F]:
         """Add a command, as `typer.Typer.command` does."""
@@ -148,6 +149,16 @@ def group() -> Subject:
     """A group of commands, which by itself ends as `consilium` does: `CliRunner().invoke(app, …)`."""
     app = Subject(cls=Commands, **PLAIN)
     app.callback()(_nothing)  # without one, typer takes a single command for the whole program
+    return app
+
+
+def lazy_group(package: str, modules: Mapping[str, Iterable[str]]) -> Subject:
+    """A group that imports a module of `package` only when one of that module's commands is needed.
+
+    `modules` lists the commands of each module's `app`.
+    """
+    app = group()
+    app.lazy_modules = {name: f"{package}.{module}" for module, names in modules.items() for name in names}
     return app
 
 
@@ -187,15 +198,14 @@ class _Inner(Mapping[str, Any]):
     def _commands(self) -> Mapping[str, Any]:
         app = self._load()
         here = typer.main.get_group(app).commands
-        elsewhere: Mapping[str, Callable[[], typer.Typer]] = getattr(app, "elsewhere", {})
-        if not elsewhere:
-            return here
-        return Loaded(
-            (*elsewhere, *here),
-            lambda name: (
-                typer.main.get_group(elsewhere[name]()).commands[name] if name in elsewhere else here[name]
-            ),
-        )
+        modules: Mapping[str, str] = getattr(app, "lazy_modules", {})
+
+        def load(name: str) -> Any:
+            if name in modules:
+                return typer.main.get_group(import_module(modules[name]).app).commands[name]
+            return here[name]
+
+        return Loaded((*modules, *here), load) if modules else here
 
     def __getitem__(self, name: str) -> Any:
         return self._commands[name]

@@ -2,26 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from importlib import import_module
-from typing import cast
+from typing import Final
 
-import typer
-
-from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.commands import lazy_group
 from consilium.cli.records import files, writing
 
-
-def _of(module: str) -> Callable[[], typer.Typer]:
-    return lambda: cast(typer.Typer, import_module(f"consilium.cli.records.{module}").app)
-
-
-app = group()
-app.elsewhere = {
-    "import": _of("import_command"),
-    "list": _of("list_command"),
-    "read": _of("read"),
-    "move": _of("move"),
+MODULES: Final = {
+    "import_command": ("import",),
+    "list_command": ("list",),
+    "read": ("read",),
+    "move": ("move",),
 }
+"""The commands of each module."""
+
+app = lazy_group("consilium.cli.records", MODULES)
 app.add_typer(writing.charts)
 app.add_typer(files.charts)

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from importlib import import_module
 from pathlib import Path
-from typing import Annotated, Final, Literal, cast
-
-import typer
+from typing import Annotated, Final, Literal
 
 from consilium.appkit.cli import naming, options
-from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.commands import lazy_group
 from consilium.appkit.cli.idempotency import Keep
 from consilium.appkit.cli.inputs import hexadecimal, identifier, identity_id, when
 from consilium.appkit.cli.nodes import Node, require_known
@@ -44,15 +41,10 @@ from consilium.formats import money
 from consilium.ledger.codec import UINT_MAX
 from consilium.ledger.errors import Refused
 
-WAITING: Final = ("show", "pledge", "collect", "waive", "bind", "grant")
+MODULES: Final = {"holds": ("show", "pledge", "collect", "waive", "bind", "grant")}
+"""The commands of other modules."""
 
-
-def _waiting() -> typer.Typer:
-    return cast(typer.Typer, import_module("consilium.applications.accounts.cli.holds").app)
-
-
-app = group()
-app.elsewhere = dict.fromkeys(WAITING, _waiting)
+app = lazy_group("consilium.applications.accounts.cli", MODULES)
 
 Who = Annotated[
     bytes | None,

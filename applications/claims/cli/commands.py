@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from importlib import import_module
-from typing import Final, cast
+from typing import Final
 
-import typer
-
-from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.commands import lazy_group
 
 MODULES: Final = {
     "provider": ("card", "eligible", "submit", "confirm", "void", "appeal"),
@@ -18,12 +14,6 @@ MODULES: Final = {
     "payer_transfer": ("ask-move", "hand-over", "take-over", "authorised", "keep", "check-copy"),
     "figures": ("figures", "check-figures"),
 }
-"""Which commands stand where."""
+"""The commands of each module."""
 
-
-def _of(module: str) -> Callable[[], typer.Typer]:
-    return lambda: cast(typer.Typer, import_module(f"consilium.applications.claims.cli.{module}").app)
-
-
-app = group()
-app.elsewhere = {name: _of(module) for module, names in MODULES.items() for name in names}
+app = lazy_group("consilium.applications.claims.cli", MODULES)

@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from importlib import import_module
-from typing import Final, cast
+from typing import Final
 
-import typer
-
-from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.commands import lazy_group
 
 MODULES: Final = {
     "offers": ("offers", "show", "ask", "place", "offer"),
@@ -26,12 +22,6 @@ MODULES: Final = {
         "rate",
     ),
 }
-"""Which commands stand where."""
+"""The commands of each module."""
 
-
-def _of(module: str) -> Callable[[], typer.Typer]:
-    return lambda: cast(typer.Typer, import_module(f"consilium.applications.datasets.cli.{module}").app)
-
-
-app = group()
-app.elsewhere = {name: _of(module) for module, names in MODULES.items() for name in names}
+app = lazy_group("consilium.applications.datasets.cli", MODULES)

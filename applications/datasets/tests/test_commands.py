@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Awaitable, Callable
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -29,7 +30,7 @@ class Seller(MemoryNode):
     """The hospital's node."""
 
     def typed(self, command: str, *arguments: str, status: int = 0) -> Any:
-        return self.run(commands.elsewhere[command](), command, *arguments, status=status)
+        return self.run(import_module(commands.lazy_modules[command]).app, command, *arguments, status=status)
 
 
 class Buyer(Seller):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 import sqlite3
 from contextlib import closing
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -59,7 +60,7 @@ async def sent(care: Ward) -> None:
 
 
 def run(*typed: str, status: int = 0) -> Any:
-    return MemoryNode(sent).run(app.elsewhere[typed[0]](), *typed, status=status)
+    return MemoryNode(sent).run(import_module(app.lazy_modules[typed[0]]).app, *typed, status=status)
 
 
 def test_one_list_has_all_patients() -> None:

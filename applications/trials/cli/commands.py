@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from importlib import import_module
-from typing import Final, cast
+from typing import Final
 
-import typer
-
-from consilium.appkit.cli.commands import group
+from consilium.appkit.cli.commands import lazy_group
 
 MODULES: Final = {
     "sponsor": (
@@ -23,12 +19,6 @@ MODULES: Final = {
     "recruitment": ("call", "count", "counts", "invite", "invitations", "answer", "volunteers"),
     "queries": ("show", "data", "results", "safety", "check", "lots", "mine", "renew", "leave"),
 }
-"""Which commands stand where."""
+"""The commands of each module."""
 
-
-def _of(module: str) -> Callable[[], typer.Typer]:
-    return lambda: cast(typer.Typer, import_module(f"consilium.applications.trials.cli.{module}").app)
-
-
-app = group()
-app.elsewhere = {name: _of(module) for module, names in MODULES.items() for name in names}
+app = lazy_group("consilium.applications.trials.cli", MODULES)

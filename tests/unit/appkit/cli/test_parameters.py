@@ -26,12 +26,14 @@ def wait(
 
 
 def test_a_command_receives_parsed_values():
-    result = CliRunner().invoke(app, ["wait", "a.txt", "--limit", "2h", "--quiet", "--patient", "ab" * 32])
-    assert result.output == f"a.txt 7200000 True {'ab' * 32}\n"
+    result = CliRunner().invoke(app, ["wait", "a.txt", "--limit", "2h", "--quiet", "--patient", "ab" * 16])
+    assert result.output == f"a.txt 7200000 True {'ab' * 16}\n"
 
 
 def test_help_shows_each_declaration():
-    lines = [" ".join(line.split()) for line in CliRunner().invoke(app, ["wait", "--help"]).output.split("\n")]
+    lines = [
+        " ".join(line.split()) for line in CliRunner().invoke(app, ["wait", "--help"]).output.split("\n")
+    ]
     assert "FILE The file to watch." in lines
     assert "--limit TIME The longest wait. [0]" in lines
     assert "--quiet Print nothing." in lines
