@@ -8,12 +8,12 @@ The answers are the node's word, as `RpcClient.state` gives it.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final, Protocol, TypeVar
 
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.state import Change, StateReader
+from consilium.runtime.clock import monotonic_s
 
 REMEMBERED_S: Final = 10.0
 REMEMBERED_MAX: Final = 10_000
@@ -57,13 +57,13 @@ class Remembering:
         found = await self._source.state(key)
         if len(self._known) >= REMEMBERED_MAX:
             self._known.clear()
-        self._known[key] = time.monotonic(), found
+        self._known[key] = monotonic_s(), found
         return found
 
     def recall(self, key: bytes) -> tuple[bytes | None, int] | None:
         """The same without asking; None where that is not known."""
         asked_s, known = self._known.get(key, (0.0, None))
-        return known if time.monotonic() - asked_s <= REMEMBERED_S else None
+        return known if monotonic_s() - asked_s <= REMEMBERED_S else None
 
 
 class _Unread(Exception):

@@ -12,7 +12,6 @@ again. A text can be lost: whoever gets no answer says it again.
 from __future__ import annotations
 
 import asyncio
-import time
 import zlib
 from typing import Any, Final, TypeVar
 
@@ -22,6 +21,7 @@ from consilium.client.rpc.rooms import TIME_BYTES, RelaysValue, SaidValue, Speak
 from consilium.contracts.people import identity
 from consilium.ledger.crypto import SigningKey, verify
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import monotonic_s, wall_ms
 
 TEXT_BYTES_MAX: Final = 64 * 1024
 """Of a text in UTF-8. It travels compressed."""
@@ -103,10 +103,10 @@ class Room:
 
     async def _now_ms(self) -> int:
         """The network's time: this computer's may be wrong by more than a node lets pass."""
-        here_ms = time.monotonic_ns() // 1_000_000
+        here_ms = int(monotonic_s() * 1000)
         if self._ahead_ms is None:
             status = await self._client.status()
-            self._ahead_ms = int((status.get("clock") or {}).get("time_ms") or time.time() * 1000) - here_ms
+            self._ahead_ms = int((status.get("clock") or {}).get("time_ms") or wall_ms()) - here_ms
         return here_ms + self._ahead_ms
 
 

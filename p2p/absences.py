@@ -5,12 +5,12 @@ One that comes and goes all the time is told of seldom too.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from typing import Any, Final
 
 import structlog
 
+from consilium.runtime.clock import monotonic_s
 from consilium.runtime.logging.throttle import LogThrottle
 
 GONE: Final = "p2p.link_ended"
@@ -25,7 +25,7 @@ _log = structlog.get_logger("consilium.p2p")
 class Absences:
     """See the module. Peers are named by their keys."""
 
-    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, clock: Callable[[], float] = monotonic_s) -> None:
         self._throttle = LogThrottle(clock=clock)
         self._returns = LogThrottle(RETURNS_AT_ONCE, clock)
         self._away: dict[bytes, list[str]] = {}

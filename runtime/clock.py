@@ -1,22 +1,25 @@
-"""What time it is: this machine's clock, and for a test network how far that network has gone ahead of it.
+"""The only module that reads the clock.
 
-Block time is wall time, and what applications do runs over months. The nodes of a test network therefore share a small
-file that says how many milliseconds they are ahead. Each looks at it whenever it asks for the time, so that all of
-them, and those that start later, are at once where the file says. Timers run by another clock and never jump. Time
-only goes forward: a file that says less than before changes nothing. A network may be founded at another time than
-this machine's, since what is tried on it may have dates that are long past: its file is then there before its nodes.
+Use `monotonic_s` for deadlines and ages, `stopwatch_s` for measurements and for waits that block a thread, and the
+`wall_*` functions for timestamps. Each function looks up its source when it is called, so a test can replace it.
 
-A network that people rely on has no such clock. A node follows one only where its environment names the file
-(CONSILIUM_TEST_CLOCK), the file names the node's own chain, and the node and all peers that it knows are on loopback;
-where the first is true and another is not, it does not start (`config.simulated_clock`). One that does says so at
-its start (`node.test_clock` in the log) and in its status (`clock_ahead_ms`, 0 for every other node).
+Applications work with periods of months, so a test network can move its wall clock forward. Its nodes share a small
+file that holds their offset from the machine's clock, and check that file whenever they read the time. The offset only
+grows, and timers ignore it. It can start out negative if the network is founded in the past.
+
+A production network has no such clock. A node follows the file only if CONSILIUM_TEST_CLOCK names it, the file names
+the node's chain, and the node and all its known peers are on loopback. If the variable is set and another condition
+fails, the node does not start (`config.simulated_clock`). A node that follows the file logs `node.test_clock` at
+startup and reports the offset as `clock_ahead_ms` in its status.
 """
 
 from __future__ import annotations
 
+import asyncio
 import os
 import time
 from collections.abc import Callable, Mapping
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -32,9 +35,46 @@ AHEAD_MS_MAX: Final = 100 * 365 * 86_400_000
 """A hundred years; and so far behind this machine's clock may a network begin."""
 
 
+def wall_ns() -> int:
+    """Return this machine's time in nanoseconds since 1970, UTC."""
+    return time.time_ns()
+
+
 def wall_ms() -> int:
-    """This machine's clock: milliseconds since 1970, UTC."""
+    """Return this machine's time in milliseconds since 1970, UTC."""
     return time.time_ns() // 1_000_000
+
+
+def wall_s() -> float:
+    """Return this machine's time in seconds since 1970, UTC."""
+    return time.time()
+
+
+def utc_now() -> datetime:
+    """Return this machine's time as a datetime in UTC."""
+    return datetime.fromtimestamp(wall_s(), UTC)
+
+
+def monotonic_s() -> float:
+    """Return the running event loop's time, or the machine's monotonic time if no loop runs in this thread.
+
+    The two are the same clock unless the loop runs on virtual time. In that case, a reading is comparable only with
+    other readings on the same loop.
+    """
+    try:
+        return asyncio.get_running_loop().time()
+    except RuntimeError:
+        return time.monotonic()
+
+
+def stopwatch_s() -> float:
+    """Return real elapsed seconds since an arbitrary moment, in any thread and on any event loop."""
+    return time.perf_counter()
+
+
+def thread_cpu_s() -> float:
+    """Return the processor time that the calling thread has used."""
+    return time.thread_time()
 
 
 class _Ahead(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

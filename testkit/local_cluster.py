@@ -25,7 +25,6 @@ import shutil
 import signal
 import subprocess
 import tempfile
-import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import timedelta
 from pathlib import Path
@@ -42,7 +41,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 from consilium.node.membership.genesis import terms
 from consilium.node.membership.genesis.ceremony import Place
-from consilium.runtime.clock import ForwardClock, wall_ms
+from consilium.runtime.clock import ForwardClock, stopwatch_s, wall_ms
 from consilium.runtime.net.ports import Reservation
 from consilium.testkit.cluster import folder as cluster, processes
 from consilium.testkit.cluster.folder import START_TIMEOUT_S, NodeFolder
@@ -416,10 +415,10 @@ class LocalCluster:
         for child in children:
             child.mark.send(signal.SIGCONT)
             child.mark.send(signal.SIGTERM)
-        deadline = time.monotonic() + timeout_s
+        deadline = stopwatch_s() + timeout_s
         for child in children:
             try:
-                child.wait(max(0.0, deadline - time.monotonic()))
+                child.wait(max(0.0, deadline - stopwatch_s()))
             except subprocess.TimeoutExpired:
                 child.mark.send(signal.SIGKILL)
                 child.wait(END_TIMEOUT_S)

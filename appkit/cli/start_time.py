@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-import time
 from contextvars import ContextVar
 from typing import Final
+
+from consilium.runtime.clock import wall_s
 
 _BEGAN: Final[ContextVar[float | None]] = ContextVar("began", default=None)
 
 
 def begin() -> None:
     """It begins here: the first thing that its process does."""
-    _BEGAN.set(time.time())
+    _BEGAN.set(wall_s())
 
 
 def began_s() -> float:
     """In seconds since 1970, as files say when they were written. Where no process began for it, it is typed now."""
-    return _BEGAN.get() or time.time()
+    return _BEGAN.get() or wall_s()

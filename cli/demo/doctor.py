@@ -27,7 +27,7 @@ from consilium.contracts.people import identity
 from consilium.gateway.bulk.wards.kept import KeptLists
 from consilium.gateway.core.settings import FOLDER
 from consilium.gateway.smart.store import Person, Store
-from consilium.runtime.clock import wall_ms
+from consilium.runtime.clock import stopwatch_s, wall_ms
 from consilium.runtime.net.listener import LOOPBACK
 from consilium.runtime.net.ports import SHARES_RESERVED, chosen_and_held, is_free
 from consilium.testkit.cluster import processes
@@ -80,10 +80,10 @@ def open_endpoint(node: NodeFolder, check: Callable[[], None] = lambda: None) ->
         child = processes.start_node(
             node.path, owned=False, program=PROGRAM, pid_file=ENDPOINT_PID_FILE, log_file=LOG_FILE
         )
-        until_s = time.monotonic() + START_TIMEOUT_S
+        until_s = stopwatch_s() + START_TIMEOUT_S
         # Where no port is held, there is nothing to wait for, and a look at it could take it from the endpoint.
         while port and SHARES_RESERVED and is_free(LOOPBACK, port):
-            if not child.mark.alive or time.monotonic() >= until_s:
+            if not child.mark.alive or stopwatch_s() >= until_s:
                 return False
             time.sleep(processes.POLL_S)
             check()

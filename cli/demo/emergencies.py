@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
@@ -12,6 +11,7 @@ from consilium.client.operations.records import records as recording
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.records import records
+from consilium.runtime.clock import wall_ms
 from consilium.testkit.local_cluster import LocalCluster
 
 HOUR_MS = 3_600 * 1_000
@@ -47,7 +47,7 @@ async def consent_to_sensitive(
     for record in sensitive:
         entry = await owner.state(records.RECORDS, record)
         wanted += [] if entry is None else [entry.compartment, *entry.also]
-    now_ms = time.time_ns() // 1_000_000
+    now_ms = wall_ms()
 
     async def permit(places: list[bytes]) -> bytes:
         consent, _ = await consenting.grant(

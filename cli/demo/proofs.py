@@ -14,7 +14,6 @@ from __future__ import annotations
 import asyncio
 import re
 import signal
-import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import AsyncExitStack
@@ -38,6 +37,7 @@ from consilium.ingest.validation.bundle import parse_bundle, read_bundle_file
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import genesis_from_json, genesis_to_json
 from consilium.ledger.receipt import verify_receipt
+from consilium.runtime.clock import monotonic_s, wall_ms
 from consilium.testkit.local_cluster import LocalCluster
 
 NODES = 4
@@ -78,7 +78,7 @@ class Demo:
         await self._account(self._patients[0])
         await self._forget(self._patients[-1])
         await self._verify_receipts()
-        start_s = time.monotonic()
+        start_s = monotonic_s()
         folders = [node.path for node in self._cluster.nodes]
         self.tally.words_not_found = await asyncio.to_thread(
             search, [raw for _, raw in bundles], folders, self._say
@@ -93,8 +93,8 @@ class Demo:
         owner = self._cluster.session(home, patient.wallet)
         self._say(f"  institution {away + 1} asks to read, for {PURPOSE}:")
         await self._ask(reader, patient, expected=False)
-        start_s = time.monotonic()
-        now_ms = int(time.time() * 1000)
+        start_s = monotonic_s()
+        now_ms = wall_ms()
         consent, _ = await consenting.grant(
             owner,
             self._cluster.institution(away).identity,
@@ -110,7 +110,7 @@ class Demo:
         identical = await self._ask(reader, patient, expected=True)
         self.tally.resources_identical += identical
         self._say(f"  {identical} of {len(patient.records)} resources read, byte for byte as they went in")
-        start_s = time.monotonic()
+        start_s = monotonic_s()
         await consenting.revoke(owner, consent)
         self.tally.spent("consent", start_s)
         self._say("  the patient revokes; asked once more:")
@@ -118,10 +118,10 @@ class Demo:
         self._patients.append(patient)
 
     async def _import(self, index: int, name: str, raw: bytes, home: int) -> Patient:
-        start_s = time.monotonic()
+        start_s = monotonic_s()
         prepared = await asyncio.get_running_loop().run_in_executor(self._workers, check_and_classify, raw)
         self.tally.spent("validate", start_s)
-        start_s = time.monotonic()
+        start_s = monotonic_s()
         wallet = Wallet.create(name[:64], "patient")
         institution = self._cluster.session(home, self._cluster.institution(home))
         await recording.enrol(institution, "patient", wallet)
@@ -132,7 +132,7 @@ class Demo:
             owner, wallet, institution.identity, kept.append, others=others
         )
         self.tally.spent("enrol", start_s)
-        start_s = time.monotonic()
+        start_s = monotonic_s()
         imported = await recording.import_records(
             institution,
             wallet.identity,
@@ -160,7 +160,7 @@ class Demo:
         wanted = patient.sensitive or patient.records[:1]
         away = (patient.home + 1) % NODES
         self._say(f"Of {patient.name} {len(patient.sensitive)} resources are sensitive:")
-        start_s = time.monotonic()
+        start_s = monotonic_s()
 
         async def ask(reader: Session, purpose: str, records: tuple[bytes, ...], expected: bool) -> int:
             return await self._ask(reader, patient, expected=expected, purpose=purpose, wanted=records)
@@ -194,7 +194,7 @@ class Demo:
         bases: set[str] = set()
         limit = access.RECORDS_PER_REQUEST_MAX
         for start in range(0, len(chosen), limit):
-            start_s = time.monotonic()
+            start_s = monotonic_s()
             part = chosen[start : start + limit]
             asked = await reading.request(reader, purpose, record_ids=part)
             self.tally.spent("decide", start_s)
@@ -211,7 +211,7 @@ class Demo:
                     f"the ledger decided {'allow' if allowed else 'deny'}, the opposite was expected"
                 )
             if allowed:
-                start_s = time.monotonic()
+                start_s = monotonic_s()
                 opened = await reading.fetch(reader, asked, *custodians)
                 self.tally.spent("read", start_s)
                 if sorted(one.record for one in opened) != sorted(part):
@@ -227,17 +227,17 @@ class Demo:
         witness = (victim + 1) % NODES
         before = int((await self._cluster.clients[witness].status())["height"])
         self._say(f"Institution {victim + 1} is primary. Its node is killed (SIGKILL).")
-        start_s = time.monotonic()
+        start_s = monotonic_s()
         await self._cluster.kill(victim)
         newcomer = Wallet.create("failover probe", "practitioner")
         witness_session = self._cluster.session(witness, self._cluster.institution(witness))
         await asyncio.wait_for(recording.enrol(witness_session, "practitioner", newcomer), FAILOVER_TIMEOUT_S)
-        self.tally.failover_ms = round((time.monotonic() - start_s) * 1000)
+        self.tally.failover_ms = round((monotonic_s() - start_s) * 1000)
         after = int((await self._cluster.clients[witness].status())["height"])
         if after <= before:
             raise DemoFailed("no block was decided after the primary was killed")
         self._say(f"  the other three go on: block {after} is committed after {self.tally.failover_ms} ms.")
-        start_s = time.monotonic()
+        start_s = monotonic_s()
         await self._cluster.restart(victim)
         await self._cluster.wait_height(after, nodes=[victim], timeout_s=CATCH_UP_TIMEOUT_S)
         self.tally.spent("restart", start_s)
@@ -245,7 +245,7 @@ class Demo:
 
     async def _check_log(self) -> None:
         """Every verdict, allow and deny, stands in the log of every node, in the order of the decisions."""
-        start_s = time.monotonic()
+        start_s = monotonic_s()
         for node in range(NODES):
             height = max([int((await client.status())["height"]) for client in self._cluster.clients])
             await self._cluster.wait_height(height, nodes=[node], timeout_s=CATCH_UP_TIMEOUT_S)
@@ -260,14 +260,14 @@ class Demo:
         self._say(f"The access log of every node shows all {lines} verdicts, allow and deny.")
 
     async def _account(self, patient: Patient) -> None:
-        start_s = time.monotonic()
+        start_s = monotonic_s()
         self._say(f"{patient.name} asks whom the records went to:")
         owner = self._cluster.session(patient.home, patient.wallet)
         self.tally.accounting_lines = await account(owner, self._say)
         self.tally.spent("accounting", start_s)
 
     async def _forget(self, patient: Patient) -> None:
-        start_s = time.monotonic()
+        start_s = monotonic_s()
         self._say(f"The last patient, {patient.name}, has everything erased:")
         proved = await forget(self._cluster.session(patient.home, patient.wallet), self._say)
         self.tally.erasure_attested = len(proved.attested)
@@ -277,7 +277,7 @@ class Demo:
         await self._ask(self._cluster.session(away, self._cluster.institution(away)), patient, expected=False)
 
     async def _verify_receipts(self) -> None:
-        start_s = time.monotonic()
+        start_s = monotonic_s()
         genesis = genesis_from_json(genesis_to_json(self._cluster.genesis))
         for node, transaction, allowed in self._decisions:
             receipt = await self._cluster.clients[node].verdict_receipt(transaction)
@@ -322,7 +322,7 @@ def load(folder: Path | None, patients: int, seed: int) -> list[tuple[str, bytes
 
 async def demonstrate(bundles: Sequence[tuple[str, bytes]], say: Say) -> Tally:
     """Found a cluster, show everything, stop the cluster, whatever happens."""
-    start_s = time.monotonic()
+    start_s = monotonic_s()
     async with AsyncExitStack() as stack:
         workers = stack.enter_context(
             ProcessPoolExecutor(
@@ -330,13 +330,13 @@ async def demonstrate(bundles: Sequence[tuple[str, bytes]], say: Say) -> Tally:
             )
         )
         say(f"Four institutions found a network and start a node each ({len(bundles)} patients to come).")
-        founding_s = time.monotonic()
+        founding_s = monotonic_s()
         cluster = await stack.enter_async_context(LocalCluster(nodes=NODES))
         demo = Demo(cluster, say, workers)
         demo.tally.spent("start", founding_s)
         await demo.run(bundles)
         tally = demo.tally
-    tally.seconds = round(time.monotonic() - start_s, 1)
+    tally.seconds = round(monotonic_s() - start_s, 1)
     if tally.resources_identical != tally.resources_in:
         raise DemoFailed(
             f"{tally.resources_identical} of {tally.resources_in} resources came back as they went in"

@@ -7,7 +7,6 @@ printed after its act: what did not hold ends the story with `DemoFailed`.
 from __future__ import annotations
 
 import secrets
-import time
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from datetime import datetime
@@ -29,6 +28,7 @@ from consilium.client.wallet import Wallet
 from consilium.client.wallet.file import LOCAL_COST
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.runtime import files
+from consilium.runtime.clock import wall_ms
 from consilium.testkit.cluster.folder import NodeFolder, cluster_genesis, open_cluster
 
 HOSPITALS: Final = ("St. Anna", "Riverside", "Northgate", "Oak Hill")
@@ -108,7 +108,7 @@ class Story:
     async def _allow(self) -> bytes:
         away = HOSPITALS[AWAY]
         self._teller.heading(f"{chart.GIVEN} allows it")
-        now_ms = time.time_ns() // 1_000_000
+        now_ms = wall_ms()
         consent, _ = await consenting.grant(
             self._owner(),
             self._hospitals[AWAY].identity,

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import time
 from dataclasses import dataclass, field, fields
 from typing import Any
 
 from consilium.client.wallet import Wallet
+from consilium.runtime.clock import monotonic_s
 
 
 class DemoFailed(Exception):
@@ -37,7 +37,7 @@ class Tally:
 
     def spent(self, step: str, since_s: float) -> None:
         """Add the time since `since_s` to a step."""
-        self.seconds_by_step[step] = self.seconds_by_step.get(step, 0.0) + time.monotonic() - since_s
+        self.seconds_by_step[step] = self.seconds_by_step.get(step, 0.0) + monotonic_s() - since_s
 
     def summary(self, steps: dict[str, float]) -> dict[str, Any]:
         """The JSON object at the end; `steps` are the seconds by step, rounded."""

@@ -9,7 +9,6 @@ import shutil
 import ssl
 import statistics
 import sys
-import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -20,7 +19,7 @@ from consilium.cli.doctor.calling import Call, call
 from consilium.ledger.crypto import SEED_BYTES, SigningKey
 from consilium.node.stores.space import Merging, Space, look
 from consilium.p2p.tls import Credentials
-from consilium.runtime.clock import wall_ms
+from consilium.runtime.clock import stopwatch_s, wall_ms
 
 SYNCS: Final = 5
 SYNCED_BYTES: Final = 4_096
@@ -41,9 +40,9 @@ def sync_ms(folder: Path) -> float:
         try:
             for _ in range(SYNCS):
                 file.write(bytes(SYNCED_BYTES))
-                began_s = time.perf_counter()
+                began_s = stopwatch_s()
                 os.fsync(file.fileno())
-                took.append((time.perf_counter() - began_s) * 1000)
+                took.append((stopwatch_s() - began_s) * 1000)
         finally:
             path.unlink()
     return statistics.median(took)

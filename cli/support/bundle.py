@@ -6,7 +6,6 @@ import gzip
 import io
 import json
 import tarfile
-import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
@@ -15,6 +14,7 @@ from consilium.cli.support.parts import PARTS, Node, acquaint
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import Refused, sole_error
 from consilium.runtime import disk_errors
+from consilium.runtime.clock import wall_s
 
 FOLDER: Final = "consilium-support"
 FILE_MODE: Final = 0o600
@@ -54,7 +54,7 @@ def packed(parts: list[Part]) -> bytes:
     ):
         for part in parts:
             entry = tarfile.TarInfo(f"{FOLDER}/{part.name}")
-            entry.size, entry.mode, entry.mtime = len(part.raw), FILE_MODE, int(time.time())
+            entry.size, entry.mode, entry.mtime = len(part.raw), FILE_MODE, int(wall_s())
             archive.addfile(entry, io.BytesIO(part.raw))
     return buffer.getvalue()
 

@@ -18,7 +18,6 @@ import asyncio
 import contextlib
 import math
 import ssl
-import time
 from collections.abc import AsyncGenerator, Callable, Sequence
 from typing import Any, Final, TypeVar
 
@@ -76,6 +75,7 @@ from consilium.ledger.block import (
 )
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import GENESIS_BYTES_MAX, Genesis
+from consilium.runtime.clock import monotonic_s
 
 __all__ = [
     "ATTEMPTS_MAX",
@@ -244,9 +244,9 @@ class RpcClient:
         self, transaction: bytes, timeout_s: float = CALL_TIMEOUT_S, certified: bool = False
     ) -> Committed:
         """Wait until a transaction is committed, or also certified. Raises Refused `rpc.timeout`."""
-        deadline = time.monotonic() + timeout_s
+        deadline = monotonic_s() + timeout_s
         while True:
-            left_s = max(0.0, min(WAIT_SLICE_S, deadline - time.monotonic()))
+            left_s = max(0.0, min(WAIT_SLICE_S, deadline - monotonic_s()))
             params = {
                 "id": transaction.hex(),
                 "timeout_ms": int(left_s * 1_000),
@@ -258,7 +258,7 @@ class RpcClient:
                 )
                 return committed_of(found)
             except Refused as refusal:
-                if refusal.code != "rpc.timeout" or time.monotonic() >= deadline:
+                if refusal.code != "rpc.timeout" or monotonic_s() >= deadline:
                     raise
 
     async def transaction(self, transaction: bytes) -> Committed:
@@ -373,7 +373,7 @@ class RpcClient:
         """
         if isinstance(after, str) and after != NOW:
             after = Cursor.parse(after)
-        return follow(self._open(), self.urls, after, kinds, subject, give_up_s, time.monotonic)
+        return follow(self._open(), self.urls, after, kinds, subject, give_up_s, monotonic_s)
 
     def socket(self) -> RpcSocket:
         """A WebSocket to the first URL, for many calls at a time: `async with rpc.socket() as socket`."""

@@ -11,7 +11,6 @@ Source: FHIR Bulk Data Access 2.0.0, export.html.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import AsyncIterator, Sequence
 from datetime import timedelta
 from typing import Any, Final
@@ -31,6 +30,7 @@ from consilium.gateway.connector.submission import Handing
 from consilium.gateway.connector.versions import PATIENT, Version, is_own, readable
 from consilium.ingest.validation.bundle import RESOURCE_BYTES_MAX
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import monotonic_s
 
 NDJSON: Final = "application/fhir+ndjson"
 ASK_MIN_S: Final = 1.0
@@ -93,8 +93,8 @@ class Exporting:
 
     async def _manifest(self, status: str) -> dict[str, Any]:
         """The list of files, once they are there."""
-        pause_s, until_s = ASK_MIN_S, time.monotonic() + EXPORT_S_MAX
-        while time.monotonic() < until_s:
+        pause_s, until_s = ASK_MIN_S, monotonic_s() + EXPORT_S_MAX
+        while monotonic_s() < until_s:
             answer = await self._asking.read(status, headers={"Accept": "application/json"}, also=GONE)
             if answer.status in GONE:
                 raise Refused("following.bad_answer", "the server forgot the export that it was preparing")

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import os
 import random
-import time
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Set
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
@@ -23,6 +22,7 @@ from yarl import URL
 from consilium.gateway.connector.login import Login
 from consilium.gateway.connector.source import Source
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_s
 
 FHIR_JSON: Final = "application/fhir+json"
 ANSWER_BYTES_MAX: Final = 128 * 1024 * 1024
@@ -195,7 +195,7 @@ def _retry_after_s(headers: Mapping[str, str]) -> float:
         return min(float(said[:9]), RETRY_AFTER_S_MAX)
     try:
         until_s = parsedate_to_datetime(said).timestamp()
-        now_s = parsedate_to_datetime(headers["Date"]).timestamp() if "Date" in headers else time.time()
+        now_s = parsedate_to_datetime(headers["Date"]).timestamp() if "Date" in headers else wall_s()
     except (ValueError, TypeError):
         return 0.0
     return min(max(until_s - now_s, 0.0), RETRY_AFTER_S_MAX)

@@ -6,7 +6,6 @@ Source: SMART App Launch 2.2.0, backend-services.html and client-confidential-as
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Mapping
 from email.utils import parsedate_to_datetime
 from typing import Any, Final
@@ -21,6 +20,7 @@ from consilium.gateway.connector.source import Source
 from consilium.gateway.smart.clients import is_safe
 from consilium.gateway.smart.keysets import Fetcher, read_object
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import monotonic_s, wall_s
 
 ASSERTION_S: Final = 240
 TOKEN_S: Final = 300
@@ -48,7 +48,7 @@ class Login:
         """What a request says of who asks. Raises Refused `following.denied`, `following.unreachable`,
         `following.elsewhere`."""
         async with self._turn:
-            if time.monotonic() >= self._until_s:
+            if monotonic_s() >= self._until_s:
                 await self._renew()
         return {"Authorization": f"Bearer {self._token}"}
 
@@ -62,7 +62,7 @@ class Login:
             raise Refused(
                 "following.bad_source", f"{address}: a token needs https://, or http:// on this computer"
             )
-        began_s = time.monotonic()
+        began_s = monotonic_s()
         found = await self._ask(address)
         token, lasts_s = found.get("access_token"), found.get("expires_in", TOKEN_S)
         if not isinstance(token, str) or not token.isascii() or not token.isprintable():
@@ -108,7 +108,7 @@ class Login:
     def _learns_time(self, headers: Mapping[str, str]) -> bool:
         """Whether the server's clock is another than was thought."""
         try:
-            ahead_s = parsedate_to_datetime(headers["Date"]).timestamp() - time.time()
+            ahead_s = parsedate_to_datetime(headers["Date"]).timestamp() - wall_s()
         except (KeyError, ValueError, TypeError):
             return False
         if abs(ahead_s - self._ahead_s) < SKEW_S:
@@ -117,7 +117,7 @@ class Login:
         return True
 
     def _assertion(self, address: str) -> str:
-        key, now_s = self._key, int(time.time() + self._ahead_s)
+        key, now_s = self._key, int(wall_s() + self._ahead_s)
         header = {"typ": "JWT", "alg": ALGORITHMS[key.key_type]} | ({"kid": key.kid} if key.kid else {})
         who = self._source.client_id
         claims = {

@@ -10,7 +10,6 @@ deleted all that: then nothing is taken out until somebody confirms it.
 from __future__ import annotations
 
 import asyncio
-import time
 from typing import Final
 
 from consilium.gateway.connector.http_client import Asking
@@ -20,6 +19,7 @@ from consilium.gateway.connector.search import Search
 from consilium.gateway.connector.state_store import Fate, Known
 from consilium.gateway.connector.submission import Handing
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_s
 
 SOON_S: Final = 600.0
 LATER_S: Final = 6 * 60 * 60.0
@@ -43,19 +43,19 @@ class Comparing:
 
     async def is_due(self, kind: str) -> bool:
         """Whether a type is to be compared."""
-        return bool(time.time() >= await asyncio.to_thread(self._known.said, f"compare {kind}", 0.0))
+        return bool(wall_s() >= await asyncio.to_thread(self._known.said, f"compare {kind}", 0.0))
 
     async def compare(self, kind: str, every_s: float = SOON_S) -> int:
         """Take out what is gone, and take in what was missed. Returns how much. Raises Refused `following.*`, and as
         `Handing.take`."""
-        began_s, changed = time.time(), 0
+        began_s, changed = wall_s(), 0
         await asyncio.to_thread(self._known.meet_anew)
         async for page in Search(self._asking, kind, _elements="id,meta").pages():
             await asyncio.to_thread(self._known.meet, [one.name for one in page.found])
             changed += await self._again.look(await self._missed(page))
         changed += await self._gone(kind)
-        took_s = time.time() - began_s
-        due_s = time.time() + max(every_s, TIMES_LONGER * took_s)
+        took_s = wall_s() - began_s
+        due_s = wall_s() + max(every_s, TIMES_LONGER * took_s)
         await asyncio.to_thread(self._known.say, f"compare {kind}", due_s)
         return changed
 

@@ -7,7 +7,6 @@ show to us is left out, and named.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from typing import Final
@@ -26,6 +25,7 @@ from consilium.gateway.connector.state_store import Known
 from consilium.gateway.connector.status import Status
 from consilium.gateway.connector.submission import Handing
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import monotonic_s, wall_s
 
 _OF_TYPE: Final = frozenset({"following.bad_answer", "following.denied", "following.many_gone"})
 """What one type may be refused with while others are shown."""
@@ -61,7 +61,7 @@ class Rounds:
         """Follow for ever."""
         pause_s = PAUSE_MIN_S
         while True:
-            began_s = time.monotonic()
+            began_s = monotonic_s()
             try:
                 await self.once()
             except Refused as refusal:
@@ -73,7 +73,7 @@ class Rounds:
             else:
                 pause_s = PAUSE_MIN_S
                 # An export takes the server long: it gets as much time for itself.
-                took_s = time.monotonic() - began_s
+                took_s = monotonic_s() - began_s
                 await asyncio.sleep(max(self._parts.asking.source.every_s, took_s))
 
     async def once(self) -> int:
@@ -92,9 +92,9 @@ class Rounds:
                 raise Refused("following.unsuited", "it has neither $export nor searches")
             changed += await self._each(can.types, parts.polling.poll, all_fail=True)
         changed += await self._merges()
-        if came_back or time.time() >= await asyncio.to_thread(parts.known.said, "again", 0.0):
+        if came_back or wall_s() >= await asyncio.to_thread(parts.known.said, "again", 0.0):
             changed += await parts.again.unsettled()
-            await asyncio.to_thread(parts.known.say, "again", time.time() + SOON_S)
+            await asyncio.to_thread(parts.known.say, "again", wall_s() + SOON_S)
         due = [
             kind for kind in can.types if kind not in self._left_out and await parts.comparing.is_due(kind)
         ]

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
 from typing import Any, Final
 
 from consilium.gateway.connector.state_store import FOLDER, KNOWN_FILE, Known
 from consilium.gateway.connector.submission import Told
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_ms
 from consilium.runtime.locks import folder_lock
 
 _KEPT: Final = "status"
@@ -29,7 +29,7 @@ class Status:
         if refusal is None:
             self._trouble = None
         else:
-            now_ms = int(time.time() * 1000)
+            now_ms = wall_ms()
             since_ms = self._trouble["since_ms"] if self._trouble else now_ms
             self._trouble = {
                 "code": refusal.code,
@@ -42,7 +42,7 @@ class Status:
     def whole(self, left_out: dict[str, Refused]) -> None:
         """A round was read to its end, apart from these types."""
         self._trouble = None
-        self._said["round_ms"] = int(time.time() * 1000)
+        self._said["round_ms"] = wall_ms()
         self._said["types_left_out"] = {kind: str(refusal) for kind, refusal in left_out.items()}
         self._write()
 

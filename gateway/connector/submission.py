@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
@@ -26,6 +25,7 @@ from consilium.ingest.queue.api import Change, Delivery, Standing, Taken
 from consilium.ingest.readers.shared_resources import is_somebodys
 from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused, refused_by_others
+from consilium.runtime.clock import monotonic_s
 from consilium.runtime.transient_errors import is_away
 
 DELIVERY_CHANGES_MAX: Final = 500
@@ -214,15 +214,15 @@ class Handing:
         """Wait until the ledger has decided on all, whichever process handed it over. Raises Refused
         `following.undecided` where it decides on nothing for UNDECIDED_MAX_S: the road keeps what waits."""
         waiting = await self.look_back()
-        until_s = time.monotonic() + UNDECIDED_MAX_S
+        until_s = monotonic_s() + UNDECIDED_MAX_S
         while waiting.count:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(until_s - time.monotonic()):
+                async with asyncio.timeout(until_s - monotonic_s()):
                     await self._road.settled(waiting.key)
             before, waiting = waiting, await self.look_back()
             if waiting.count < before.count:
-                until_s = time.monotonic() + UNDECIDED_MAX_S
-            elif time.monotonic() >= until_s:
+                until_s = monotonic_s() + UNDECIDED_MAX_S
+            elif monotonic_s() >= until_s:
                 kinds = ", ".join(f"{kind} {count}" for kind, count in sorted(waiting.kinds.items()))
                 raise Refused(
                     "following.undecided",

@@ -8,7 +8,6 @@ long as the ledger lets a node answer.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
@@ -24,6 +23,7 @@ from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.consent.audit_events import audit_event
 from consilium.gateway.core.requester import Asker
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import monotonic_s
 
 TYPE: Final = "AuditEvent"
 FRESH_S: Final = 60.0
@@ -51,7 +51,7 @@ class Accountings:
     """Implements `chart.Charts` for AuditEvents: each asker has what they found. `clock_s` counts seconds. It is closed
     as charts are (`charts.keeping.Follower`)."""
 
-    def __init__(self, clock_s: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, clock_s: Callable[[], float] = monotonic_s) -> None:
         self._clock_s = clock_s
         self._kept: OrderedDict[_Place, tuple[float, asyncio.Task[Found]]] = OrderedDict()
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import time
 from collections.abc import Callable
 from html import escape
 from pathlib import Path
@@ -35,6 +34,7 @@ from consilium.gateway.consent.intake import CONSENT_BYTES_MAX
 from consilium.gateway.consent.terminology import ConsentRefused
 from consilium.gateway.consent.variants import consent_from_json
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_s
 from consilium.runtime.files import SECRET_MODE, names_in, read_bounded, write_atomically
 
 DRAFTS_MAX: Final = 10_000
@@ -62,7 +62,7 @@ class Proposed(NamedTuple):
 class Drafts:
     """The proposals in one folder, a file each. `clock_s` gives the wall time in seconds, as the file system does."""
 
-    def __init__(self, folder: Path, clock_s: Callable[[], float] = time.time) -> None:
+    def __init__(self, folder: Path, clock_s: Callable[[], float] = wall_s) -> None:
         self._folder = folder
         self._clock_s = clock_s
 

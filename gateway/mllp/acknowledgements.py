@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import re
 import secrets
-from datetime import UTC, datetime
 from typing import Final
 
 from consilium.gateway.mllp.header import Header
 from consilium.ingest.validation.problems import BundleRefused
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import utc_now
 
 _ERRORS: Final = {
     100: "Segment sequence error",
@@ -86,7 +86,7 @@ def batch(answers: list[bytes]) -> bytes:
 
 def _message(header: Header, code: str, refusal: Refused | None = None) -> bytes:
     mark = header.separator
-    now = datetime.now(UTC).strftime("%Y%m%d%H%M%S+0000").encode()
+    now = utc_now().strftime("%Y%m%d%H%M%S+0000").encode()
     event = header.text(9, 2).encode("ascii", "replace")[:3]
     kind = header.separators[:1].join((b"ACK", event, b"ACK") if event else (b"ACK",))
     own = secrets.token_hex(8).encode()

@@ -10,7 +10,6 @@ import asyncio
 import contextlib
 import socket as sockets
 import ssl
-import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
@@ -22,6 +21,7 @@ from consilium.gateway.mllp.frames import END, Frame, Frames, framed
 from consilium.gateway.mllp.header import header_of
 from consilium.gateway.mllp.settings import Network, may_send
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import monotonic_s
 from consilium.runtime.logging.throttle import LogThrottle
 from consilium.runtime.net.abort import cut
 from consilium.runtime.net.listener import Door
@@ -49,7 +49,7 @@ Answer = Callable[[Frame], Awaitable[bytes]]
 class _Connection:
     host: str
     raw: sockets.socket
-    heard_s: float = field(default_factory=time.monotonic)
+    heard_s: float = field(default_factory=monotonic_s)
     is_busy: bool = False
 
 
@@ -169,14 +169,14 @@ class _Conversation:
     async def _rest(self, turn: contextlib.AsyncExitStack) -> None:
         """What is missing of a message that has begun."""
         has_turn = False
-        until_s = time.monotonic() + FRAME_TIMEOUT_S
+        until_s = monotonic_s() + FRAME_TIMEOUT_S
         while True:
             if self._frames.size > LARGE_BYTES and not has_turn:
-                waited_s = time.monotonic()
+                waited_s = monotonic_s()
                 await turn.enter_async_context(self._large)
-                has_turn, until_s = True, until_s + time.monotonic() - waited_s
+                has_turn, until_s = True, until_s + monotonic_s() - waited_s
             try:
-                async with asyncio.timeout(until_s - time.monotonic()):
+                async with asyncio.timeout(until_s - monotonic_s()):
                     chunk = await self._reader.read(CHUNK_BYTES)
             except TimeoutError:
                 raise await self._refused(Refused("mllp.unfinished")) from None
@@ -197,7 +197,7 @@ class _Conversation:
             raise await self._refused(refusal) from None
         finally:
             self._one.is_busy = self._frames.is_waiting
-            self._one.heard_s = time.monotonic()
+            self._one.heard_s = monotonic_s()
         return count
 
     async def _refused(self, refusal: Refused) -> Refused:

@@ -7,7 +7,6 @@ Source: FHIR R4 http.html#capabilities.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final
 
@@ -17,6 +16,7 @@ from consilium.client.operations.charts.accounting_export import instant
 from consilium.gateway.core.capability import Served, statement
 from consilium.gateway.rest.addresses import ROOT, base_of
 from consilium.gateway.rest.responses import answer
+from consilium.runtime.clock import wall_ms
 
 ALIVE: Final = "/livez"
 HEALTH: Final = ("/healthz", "/health")
@@ -24,7 +24,7 @@ HEALTH: Final = ("/healthz", "/health")
 
 def routes(parts: Sequence[Served], health: Callable[[], Awaitable[dict[str, Any]]]) -> list[web.RouteDef]:
     """`health` says how the endpoint is; `healthy` is one of its members."""
-    started = instant(int(time.time() * 1000))
+    started = instant(wall_ms())
 
     async def metadata(request: web.Request) -> web.StreamResponse:
         return await answer(request, statement(parts, base_of(request), started))

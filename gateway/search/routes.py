@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-import time
 from collections.abc import Callable, Sequence
 from typing import Final
 from urllib.parse import parse_qsl
@@ -30,6 +29,7 @@ from consilium.gateway.search.pages import search
 from consilium.gateway.search.parameters import parameters, types
 from consilium.gateway.search.query import IGNORED, PARAMETERS_MAX, Query, parse, patients_of, types_of
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_ms
 
 FORM: Final = "application/x-www-form-urlencoded"
 CHARSETS: Final = {"utf-8": "utf-8", "us-ascii": "utf-8", "iso-8859-1": "latin-1"}
@@ -62,7 +62,7 @@ SERVED: Final = Served(
 def routes(
     askers: Askers,
     charts: Charts,
-    clock_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
+    clock_ms: Callable[[], int] = wall_ms,
     *,
     only: str | None = None,
 ) -> list[web.RouteDef]:

@@ -5,7 +5,6 @@ Source: SMART App Launch 2.2.0, client-confidential-asymmetric.html; RFC 7523.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
@@ -21,6 +20,7 @@ from consilium.gateway.smart.clients import KEY_METHOD, KnownClient
 from consilium.gateway.smart.oauth import Place, Request
 from consilium.gateway.smart.sentences import plain
 from consilium.gateway.smart.store import Store
+from consilium.runtime.clock import wall_s
 
 ASSERTION_S_MAX: Final = 300
 LEEWAY_S: Final = 60
@@ -73,7 +73,7 @@ class Assertion(JWTBearerClientAssertion):
         """Good once, and not for long."""
         if not isinstance(jti, str) or not 0 < len(jti) <= JTI_CHARS_MAX:
             raise InvalidClientError(f"The claim jti has 1 to {JTI_CHARS_MAX} characters.")
-        if claims["exp"] > time.time() + ASSERTION_S_MAX + LEEWAY_S:
+        if claims["exp"] > wall_s() + ASSERTION_S_MAX + LEEWAY_S:
             raise InvalidClientError(f"An assertion ends within {ASSERTION_S_MAX} seconds.")
         until_ms = int((claims["exp"] + LEEWAY_S + 1) * 1_000)
         return self._store.see(claims["iss"], jti, until_ms)

@@ -5,7 +5,6 @@ Source: SMART App Launch 2.2.0, app-launch.html, backend-services.html; RFC 7636
 
 from __future__ import annotations
 
-import time
 from typing import Any, Final
 
 from authlib.oauth2.rfc6749 import (
@@ -20,6 +19,7 @@ from consilium.gateway.smart import scopes
 from consilium.gateway.smart.clients import KEY_METHOD, PUBLIC_METHOD, KnownClient
 from consilium.gateway.smart.oauth import Code, KnownToken, Login, Place, Request
 from consilium.gateway.smart.store import REFRESH
+from consilium.runtime.clock import wall_s
 
 ACCESS_S: Final = 3_600
 CODE_S: Final = 60
@@ -121,7 +121,7 @@ class IdToken(OpenIDCode):
         return self._signing
 
     def get_compatible_claims(self, request: Request) -> dict[str, Any]:
-        now_s = int(time.time())
+        now_s = int(wall_s())
         return {
             "iss": self._place.issuer,
             "aud": request.client.client_id,

@@ -10,7 +10,6 @@ Source: RFC 7517.
 from __future__ import annotations
 
 import asyncio
-import time
 from typing import Any, Final
 
 import aiohttp
@@ -20,6 +19,7 @@ from joserfc.jwk import KeySet
 
 from consilium.gateway.smart.clients import KEYS_MAX, is_safe
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import monotonic_s
 
 JSON_BYTES_MAX: Final = 256 * 1024
 FETCH_TIMEOUT_S: Final = 5.0
@@ -55,7 +55,7 @@ class Fetcher:
         """The set at an address; a newer one where it lacks the key with this `kid`. Raises Refused `smart.bad_keys`,
         `smart.unreachable`."""
         async with self._turns.setdefault(url, asyncio.Lock()):
-            now_s = time.monotonic()
+            now_s = monotonic_s()
             known = self._sets.get(url)
             if known is not None:
                 age_s = now_s - known[0]

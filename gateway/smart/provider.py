@@ -9,7 +9,6 @@ Source: OpenID Connect Core 1.0, section 3.1; Discovery 1.0, section 4; Back-Cha
 from __future__ import annotations
 
 import secrets
-import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, Protocol
@@ -27,6 +26,7 @@ from joserfc.jwt import JWTClaimsRegistry
 from consilium.gateway.smart.clients import is_safe
 from consilium.gateway.smart.keysets import FETCH_TIMEOUT_S, Fetcher, read_object
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_s
 
 ALGORITHMS: Final = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512")
 """Of id tokens. None takes a shared secret, and none is `none`."""
@@ -154,7 +154,7 @@ class OpenIdProvider:
             _text(claims["jti"]),
             int(claims["iat"]) + LOGOUT_S,
         )
-        is_recent = abs(time.time() - claims["iat"]) <= LOGOUT_S
+        is_recent = abs(wall_s() - claims["iat"]) <= LOGOUT_S
         if not isinstance(events, dict) or LOGOUT not in events or "nonce" in claims or not is_recent:
             raise Refused("smart.login_failed", "this is no logout token of the last minutes")
         if not found.word or not (found.login or found.browser):

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 import threading
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -16,6 +15,7 @@ from typing import Final, NamedTuple
 from consilium.client.crypto import boxes
 from consilium.client.wallet import Wallet
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_s
 from consilium.runtime.files import SECRET_MODE, names_in, read_bounded, write_atomically
 
 SUFFIX: Final = ".sealed"
@@ -36,7 +36,7 @@ class Shelf:
     """`wallet` is the institution's."""
 
     def __init__(
-        self, folder: Path, wallet: Wallet, limits: Limits, clock_s: Callable[[], float] = time.time
+        self, folder: Path, wallet: Wallet, limits: Limits, clock_s: Callable[[], float] = wall_s
     ) -> None:
         self._folder = folder
         self._wallet = wallet

@@ -12,7 +12,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-import time
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
@@ -20,6 +19,7 @@ from aiohttp import WSCloseCode, WSMsgType, web
 from aiohttp.abc import AbstractStreamWriter
 
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import monotonic_s
 
 BIND: Final = "bind-with-token"
 WORD_BYTES: Final = 32
@@ -68,7 +68,7 @@ class Lines:
 
     def word(self, subscriptions: Sequence[str]) -> str:
         """One by which a line is bound to these subscriptions."""
-        now_s = time.monotonic()
+        now_s = monotonic_s()
         self._words = {word: known for word, known in self._words.items() if known[0] > now_s}
         if len(self._words) >= WORDS_MAX:
             raise Refused("gateway.subscriptions_full", f"at most {WORDS_MAX} lines are asked for at once")
@@ -133,4 +133,4 @@ class Lines:
         """The subscriptions that a word is for; none where it is not good."""
         command, _, word = said.partition(":")
         until_s, wanted = self._words.pop(word.strip(), (0.0, ()))
-        return wanted if command.strip() == BIND and until_s > time.monotonic() else ()
+        return wanted if command.strip() == BIND and until_s > monotonic_s() else ()

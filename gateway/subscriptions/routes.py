@@ -14,7 +14,6 @@ Source: Subscriptions R5 Backport 1.1.0, operations.html; FHIR R4 http.html#crea
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -39,6 +38,7 @@ from consilium.gateway.subscriptions.store import Store
 from consilium.gateway.subscriptions.topics import TOPICS
 from consilium.gateway.subscriptions.webhooks import Hooks
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_s
 
 TYPE: Final = "Subscription"
 EVENTS_PER_ANSWER: Final = 100
@@ -209,7 +209,7 @@ class Desk:
         base = base_of(request)
         parameters = [
             {"name": "token", "valueString": self._lines.word(found)},
-            {"name": "expiration", "valueDateTime": requests.instant(int((time.time() + WORD_S) * 1_000))},
+            {"name": "expiration", "valueDateTime": requests.instant(int((wall_s() + WORD_S) * 1_000))},
             *({"name": "subscription", "valueString": known} for known in found),
             {
                 "name": "websocket-url",

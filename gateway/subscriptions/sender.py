@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final, Protocol
@@ -22,6 +21,7 @@ from consilium.gateway.subscriptions.looking import Looking
 from consilium.gateway.subscriptions.requests import Asked
 from consilium.gateway.subscriptions.store import Store
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import monotonic_s
 
 PAUSE_S_MIN: Final = 1.0
 PAUSE_S_MAX: Final = 3_600.0
@@ -64,7 +64,7 @@ class _Courier:
     bell: _Bell
     asked: Asked | None = None
     failures: int = 0
-    sent_s: float = field(default_factory=time.monotonic)
+    sent_s: float = field(default_factory=monotonic_s)
     refused: str = ""
     away_s: float = AWAY_S
     sifted: int = 0
@@ -72,7 +72,7 @@ class _Courier:
 
     def quiet_s(self, heartbeat_s: int) -> float:
         """How long until the hook wants to hear something."""
-        return self.sent_s + heartbeat_s - time.monotonic() if heartbeat_s else CHECKED_S
+        return self.sent_s + heartbeat_s - monotonic_s() if heartbeat_s else CHECKED_S
 
 
 class Sending:
@@ -193,7 +193,7 @@ class Sending:
             courier.asked, courier.failures = one.asked, 0
         failure = await self._channels.post(one, body)
         if not failure:
-            courier.failures, courier.sent_s = 0, time.monotonic()
+            courier.failures, courier.sent_s = 0, monotonic_s()
             return True
         if not self._channels.is_open(one):  # who listened has hung up
             return False
@@ -212,21 +212,21 @@ class Sending:
     async def _pause(self, one: Subscription, courier: _Courier, within_s: float) -> None:
         """Wait until the owner changes something, but no longer. What is no news leaves the queue meanwhile: else the
         queue of somebody whose hook is away would fill with what is none of theirs."""
-        bell, end_s = courier.bell, time.monotonic() + within_s
+        bell, end_s = courier.bell, monotonic_s() + within_s
         with contextlib.suppress(Refused):
             asker = None
-            while not bell.changed.is_set() and time.monotonic() < end_s:
+            while not bell.changed.is_set() and monotonic_s() < end_s:
                 bell.news.clear()
                 waiting = await asyncio.to_thread(self._store.waiting, one.id, courier.sifted)
                 if waiting is None:
-                    await _rings(bell.news, end_s - time.monotonic())
+                    await _rings(bell.news, end_s - monotonic_s())
                     continue
                 asker = asker or await self._subscribers.again(one.who)
                 if asker is None:
                     break
                 await self._looking.sift(one, by_itself(asker, one.who), waiting)
                 courier.sifted = waiting.place
-        await _rings(bell.changed, end_s - time.monotonic())
+        await _rings(bell.changed, end_s - monotonic_s())
 
     async def _say(self, one: Subscription, status: str, why: str = "") -> None:
         await asyncio.to_thread(self._store.say, one, status, why)

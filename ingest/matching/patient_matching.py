@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import json
 import secrets
-import time
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol
@@ -37,6 +36,7 @@ from consilium.ingest.validation.patient_identifiers import (
     says_who,
 )
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_ms
 
 REASON_CHARS_MAX: Final = 1_000
 DIFFERENCES_MAX: Final = 1
@@ -104,7 +104,7 @@ class _Asked:
 
     def confirmed(self, differing: Sequence[str], reason: str) -> Confirmation:
         """That somebody confirmed the person."""
-        return Confirmation(self.file.sha256, ", ".join(differing), reason, int(time.time() * 1000))
+        return Confirmation(self.file.sha256, ", ".join(differing), reason, wall_ms())
 
 
 class Whose:

@@ -8,13 +8,13 @@ crash the same go again, and are known as those that may have arrived. So are th
 from __future__ import annotations
 
 import sqlite3
-import time
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from consilium.ingest.queue.database import InboxFile
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import wall_ms
 
 KEPT_MS: Final = 90 * 24 * 60 * 60 * 1000
 """So long it is known what became of a delivery."""
@@ -100,7 +100,7 @@ class Inbox:
         return found
 
     def _insert(self, table: sqlite3.Connection, row: Row) -> None:
-        now_ms = int(time.time() * 1000)
+        now_ms = wall_ms()
         records = b"".join(one or _NONE for one in row.records)
         number = table.execute(
             "INSERT INTO delivery (key, records, waiting, height, code, at_ms) VALUES (?, ?, ?, 0, '', ?)",
@@ -185,7 +185,7 @@ class Inbox:
 
     def waiting(self, busy: Collection[bytes], most: int) -> list[bytes]:
         """People whose records wait, those first that wait longest; not the `busy` ones."""
-        now_ms = int(time.time() * 1000)
+        now_ms = wall_ms()
         asked = "SELECT person FROM queue WHERE after_ms <= ? ORDER BY after_ms, rowid LIMIT ?"
         with self._file.reading() as table:
             rows = table.execute(asked, (now_ms, most + len(busy))).fetchall()
@@ -285,7 +285,7 @@ class Inbox:
     def sweep(self) -> None:
         """Forget what became of deliveries that are long recorded."""
         with self._file.writing() as table:
-            long_ago_ms = int(time.time() * 1000) - KEPT_MS
+            long_ago_ms = wall_ms() - KEPT_MS
             table.execute("DELETE FROM delivery WHERE waiting = 0 AND at_ms < ?", (long_ago_ms,))
 
 

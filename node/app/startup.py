@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
@@ -27,7 +26,7 @@ from consilium.node.membership.keys import node_key
 from consilium.node.mempool.pool import Mempool, MempoolLimits, is_spent
 from consilium.node.stores.disk import OpenStores, Stores, open_envelopes, read_genesis
 from consilium.node.stores.promises import promise_owner, recall
-from consilium.runtime.clock import ForwardClock, NodeClock, wall_ms
+from consilium.runtime.clock import ForwardClock, NodeClock, wall_ms, wall_ns
 from consilium.runtime.files import load_node_key, load_token
 from consilium.runtime.hardening import INSTITUTION_VARIABLE
 from consilium.storage.bucket_ring import BucketRing
@@ -107,7 +106,7 @@ def make_mempool(config: Config, parts: Parts) -> Mempool:
     section = config.mempool
     limits = MempoolLimits(section.transactions_max, section.bytes_max)
     # Unique per start: equal contents sealed again must make another batch.
-    first = time.time_ns() // 1_000
+    first = wall_ns() // 1_000
     pool = Mempool(parts.key, parts.genesis.chain_id, limits, first, parts.executor.weigh)
     refill(pool, parts.executor, parts.promise, parts.promised)
     return pool

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, Final
 
 import structlog
 
 from consilium.ledger.errors import InvariantBroken, Refused, sole_error
+from consilium.runtime.clock import monotonic_s
 from consilium.runtime.logging.throttle import LogThrottle
 from consilium.runtime.threads import own_threads
 
@@ -36,7 +36,7 @@ class _Failure:
     def __init__(self, passing: bool) -> None:
         self.passing = passing
         self.times = 0
-        self.since_s = self.last_s = time.monotonic()
+        self.since_s = self.last_s = monotonic_s()
         self.reason = ""
 
 
@@ -49,14 +49,14 @@ class Supervisor:
 
     def status(self) -> list[dict[str, Any]]:
         """For `NodeApi.status`: which parts beside agreement do not work, why, and for how long."""
-        now_s = time.monotonic()
+        now_s = monotonic_s()
         return [
             {"part": part, "reason": one.reason, "times": one.times, "for_s": int(now_s - one.since_s)}
             for part, one in sorted(self._current().items())
         ]
 
     def _current(self) -> dict[str, _Failure]:
-        gone_s = time.monotonic() - PASSES_AFTER_S
+        gone_s = monotonic_s() - PASSES_AFTER_S
         return {part: one for part, one in self._failures.items() if not one.passing or one.last_s > gone_s}
 
     async def keep(
@@ -67,7 +67,7 @@ class Supervisor:
         wait_s = AGAIN_FIRST_S
         with own_threads(part):
             while True:
-                began_s = time.monotonic()
+                began_s = monotonic_s()
                 well = asyncio.get_running_loop().call_later(WELL_AFTER_S, self.works, part)
                 try:
                     await run()
@@ -78,7 +78,7 @@ class Supervisor:
                     found = sole_error(error)
                     if halts and isinstance(found, InvariantBroken) and is_contradiction(found):
                         raise found from None
-                    if time.monotonic() - began_s > WELL_AFTER_S:
+                    if monotonic_s() - began_s > WELL_AFTER_S:
                         wait_s = AGAIN_FIRST_S
                     self.failed(part, found, wait_s)
                 finally:
@@ -101,7 +101,7 @@ class Supervisor:
         """A part does not work, and starts again in so long; or a call has failed. Said once, then seldom."""
         failure = self._failures.setdefault(part, _Failure(passing=again_s is None))
         failure.times += 1
-        failure.last_s = time.monotonic()
+        failure.last_s = monotonic_s()
         failure.reason = _reason(error)
         if (unsaid := self._throttle.due((part, type(error)))) is not None:
             _log.error(

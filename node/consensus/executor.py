@@ -6,7 +6,6 @@ transaction ids lives here: the same ids on every node, because it follows from 
 
 from __future__ import annotations
 
-import time
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -31,6 +30,7 @@ from consilium.node.peers.messages import (
     DecidedBlock,
     decided_bytes,
 )
+from consilium.runtime.clock import stopwatch_s
 from consilium.storage.chain import ChainStore, Tip
 
 
@@ -133,7 +133,7 @@ class Executor:
         context, following = self._heights
         if [batch.digest for batch in batches] != block.batches:
             raise InvariantBroken(f"block {block.height} is to be committed without its batches")
-        started = time.perf_counter()
+        started = stopwatch_s()
         outcome = execute(
             chain_id=context.chain_id,
             height=block.height,
@@ -146,10 +146,10 @@ class Executor:
             ancestor=self._ancestor,
         )
         update = self.store.prepare(outcome)
-        executed = time.perf_counter()
+        executed = stopwatch_s()
         raws = [batch.raw for batch in batches]
         tip = self.store.commit(block, certificate, raws, outcome, update, sync)
-        stored = time.perf_counter()
+        stored = stopwatch_s()
         self.seen.add(block.header.time_ms, [transaction.id for transaction in outcome.transactions])
         try:
             self._contracts = self._rules.at(self.store.state, tip.time_ms)

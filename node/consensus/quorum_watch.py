@@ -5,7 +5,6 @@ The founders of a network start their nodes one after the other, and each wants 
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from typing import Final
 
@@ -13,6 +12,7 @@ import structlog
 
 from consilium.ledger.validators import ValidatorSet
 from consilium.node.consensus.membership import needed
+from consilium.runtime.clock import monotonic_s
 
 PATIENCE_S: Final = 3.0
 """Nodes that start together find each other within this."""
@@ -28,7 +28,7 @@ class QuorumWatch:
         reachable: Callable[[], int],
         absent: Callable[[], str],
         validators: Callable[[], ValidatorSet],
-        clock: Callable[[], float] = time.monotonic,
+        clock: Callable[[], float] = monotonic_s,
         *,
         validates: bool = True,
     ) -> None:

@@ -7,10 +7,11 @@ places are kept beside the limit, for single calls, which end soon, and for the 
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from typing import Final, Protocol
+
+from consilium.runtime.clock import monotonic_s
 
 CALLS_KEPT: Final = 64
 """Places beyond the limit for connections that are no WebSockets."""
@@ -34,7 +35,7 @@ class Client:
     """End the connection: it is idle, and somebody else needs the place."""
     running: int = 0
     """Requests that are being answered."""
-    idle_since_s: float = field(default_factory=time.monotonic)
+    idle_since_s: float = field(default_factory=monotonic_s)
     quiet_since_s: Callable[[], float | None] | None = None
     """Of a WebSocket: since when nothing was asked and no events are followed; None while something is."""
 
@@ -50,7 +51,7 @@ class Client:
 
     def __exit__(self, *_: object) -> None:
         self.running -= 1
-        self.idle_since_s = time.monotonic()
+        self.idle_since_s = monotonic_s()
 
 
 class Clients:

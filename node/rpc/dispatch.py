@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-import time
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from types import UnionType
@@ -40,6 +39,7 @@ from consilium.node.rpc.jsonrpc import (
     refusal_response,
 )
 from consilium.runtime import disk_errors
+from consilium.runtime.clock import monotonic_s
 
 METHOD_TIMEOUT_S: Final = 30.0
 BATCH_PARALLEL: Final = 8
@@ -176,7 +176,7 @@ class Dispatcher:
             self._metrics.rpc_call("-", "unknown", 0.0)
             detail = f"there is no {quoted(call.method)}; `rpc.discover` lists the methods"
             return fault_response(METHOD_NOT_FOUND, detail, call.id)
-        started = time.monotonic()
+        started = monotonic_s()
         outcome = "ok"
         try:
             self._admit(method, caller)
@@ -208,7 +208,7 @@ class Dispatcher:
             outcome = "rpc.internal"
             return self._internal(method.name, error, call)
         finally:
-            self._metrics.rpc_call(method.name, outcome, time.monotonic() - started)
+            self._metrics.rpc_call(method.name, outcome, monotonic_s() - started)
 
     def _admit(self, method: Method, caller: Caller) -> None:
         if method.privileged and not caller.privileged:

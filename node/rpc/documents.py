@@ -11,7 +11,6 @@ Sources: RFC 6266 (Content-Disposition), RFC 9110 (ETag), www.w3.org/TR/CSP3 (sa
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
@@ -24,6 +23,7 @@ from consilium.contracts.network.documents import Document, piece, places, serve
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.node.rpc.dispatch import Context, Method
 from consilium.node.rpc.streams import Route, refused, send
+from consilium.runtime.clock import monotonic_s
 from consilium.storage.chain import ChainStore
 
 DOCUMENT_PATH: Final = "/documents/{digest:[0-9a-f]{64}}"
@@ -100,12 +100,12 @@ class DocumentRoutes:
 
     def _pieces(self, digest: bytes, about: Document) -> Iterator[bytes]:
         """Raises Refused where it is withdrawn meanwhile, or takes too long: a broken connection then tells."""
-        end = time.monotonic() + DOWNLOAD_TIMEOUT_S
+        end = monotonic_s() + DOWNLOAD_TIMEOUT_S
         for place in places(about.publisher, digest, about.size):
             found = piece(self._store.certified_state, place)
             if not found:
                 raise Refused("documents.withdrawn", digest.hex())
-            if time.monotonic() > end:
+            if monotonic_s() > end:
                 raise Refused("rpc.timeout", f"a download may take {DOWNLOAD_TIMEOUT_S:g} s")
             yield found
 

@@ -6,9 +6,10 @@ with a life on one event loop.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterable
 from typing import Final
+
+from consilium.runtime.clock import monotonic_s
 
 REMEMBERED_MAX: Final = 65_536
 OBSERVED_PER_BLOCK_MAX: Final = 256
@@ -18,9 +19,7 @@ OBSERVED_PER_BLOCK_MAX: Final = 256
 class Latency:
     """`observe` is given seconds. `clock_s` is monotonic."""
 
-    def __init__(
-        self, observe: Callable[[float], None], clock_s: Callable[[], float] = time.monotonic
-    ) -> None:
+    def __init__(self, observe: Callable[[float], None], clock_s: Callable[[], float] = monotonic_s) -> None:
         self._observe = observe
         self._clock_s = clock_s
         self._admitted_s: dict[bytes, float] = {}

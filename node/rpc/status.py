@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -17,6 +16,7 @@ from consilium.node.consensus.ports import Follower
 from consilium.node.custody.custody import Custody
 from consilium.node.mempool.pool import Mempool
 from consilium.p2p.mesh import Mesh
+from consilium.runtime.clock import monotonic_s
 
 STALE_TIP_MS: Final = 120_000
 """A node whose newest block is older than this does not follow the chain, and says so to monitors."""
@@ -61,7 +61,7 @@ class NodeStatus:
     clock_ahead_ms: Callable[[], int] = lambda: 0
     """How far `clock_ms` is ahead of this machine's clock: on test networks alone."""
     version: str = consilium.__version__
-    started_s: float = field(default_factory=time.monotonic)
+    started_s: float = field(default_factory=monotonic_s)
 
     def status(self) -> dict[str, Any]:
         """See `NodeApi.status`."""
@@ -91,7 +91,7 @@ class NodeStatus:
             },
             **self._sections(),
             "clock_ahead_ms": self.clock_ahead_ms(),
-            "uptime_s": int(time.monotonic() - self.started_s),
+            "uptime_s": int(monotonic_s() - self.started_s),
             "healthy": healthy,
             "reason": reason,
         }

@@ -14,7 +14,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-import time
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -40,6 +39,7 @@ from consilium.node.rpc.dispatch import (
     Dispatcher,
 )
 from consilium.node.rpc.jsonrpc import encode_notification
+from consilium.runtime.clock import monotonic_s
 
 HEARTBEAT_S: Final = 20.0
 """Pings go out so often; a peer that answers none is gone."""
@@ -99,7 +99,7 @@ class Session:
         self._subscriptions: dict[str, _Subscription] = {}
         self._named = 0
         self._closing: asyncio.Task[None] | None = None
-        self._asked_s = time.monotonic()
+        self._asked_s = monotonic_s()
 
     @property
     def quiet_since_s(self) -> float | None:
@@ -157,7 +157,7 @@ class Session:
 
     async def _receive(self) -> None:
         async for message in self._connection:
-            self._asked_s = time.monotonic()
+            self._asked_s = monotonic_s()
             if message.type is not WSMsgType.TEXT:
                 await self.close("rpc.invalid_request", "text frames only", WSCloseCode.UNSUPPORTED_DATA)
                 return

@@ -6,7 +6,6 @@ whatever else the crash took.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from typing import Annotated
 
@@ -18,6 +17,7 @@ from consilium.ledger.batch import BATCH_BYTES_MAX, VerifiedBatch, verify_batch
 from consilium.ledger.block import BLOCK_BATCHES_MAX, Block
 from consilium.ledger.crypto import Digest, Tag
 from consilium.ledger.errors import InvariantBroken, Refused
+from consilium.runtime.clock import stopwatch_s
 from consilium.storage.promise import PROPOSAL_BYTES_MAX, Promises
 
 _OWNER = Tag("consilium/promise-owner/1")
@@ -48,7 +48,7 @@ class PromiseKeeper:
 
     def keep(self, promise: Promise, batches: Callable[[bytes], VerifiedBatch | None]) -> None:
         """Durable on return. Raises InvariantBroken where a batch of a promised block is not at hand."""
-        started = time.perf_counter()
+        started = stopwatch_s()
         names: list[bytes] = []
         for block in promise.proposals:
             name = block.hash
@@ -64,7 +64,7 @@ class PromiseKeeper:
             self._promises.keep(name, codec.encode(_KeptProposal(block, raws)))
         self._promises.save(codec.encode(promise.votes), names)
         if self._synced is not None:
-            self._synced(time.perf_counter() - started)
+            self._synced(stopwatch_s() - started)
 
 
 def recall(promises: Promises, chain_id: bytes) -> tuple[Promise | None, list[VerifiedBatch]]:

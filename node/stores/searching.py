@@ -7,10 +7,10 @@ reads a page at a time, and rests. The state is not held still: what changes is 
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, TypeVar
 
+from consilium.runtime.clock import thread_cpu_s
 from consilium.storage.chain import ChainStore
 
 PAGE_ROWS: Final = 4_096
@@ -29,10 +29,10 @@ async def search(chain: ChainStore, pick: Callable[[Iterator[Row]], Iterable[_T]
     found: list[_T] = []
 
     def read(after: bytes) -> tuple[bytes | None, float]:
-        began_s = time.thread_time()
+        began_s = thread_cpu_s()
         page = list(chain.state_rows(after, PAGE_ROWS))
         found.extend(pick(iter(page)))
-        return page[-1][0] if len(page) == PAGE_ROWS else None, time.thread_time() - began_s
+        return page[-1][0] if len(page) == PAGE_ROWS else None, thread_cpu_s() - began_s
 
     after: bytes | None = b""
     pages = 0

@@ -5,9 +5,10 @@ A peer that is away for a month is dialled every other second, and a line for ea
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Hashable
 from typing import Final
+
+from consilium.runtime.clock import stopwatch_s
 
 AGAIN_FIRST_S: Final = 600.0
 AGAIN_MAX_S: Final = 12 * 3_600.0
@@ -33,7 +34,7 @@ class LogThrottle:
     """See the module. The first `at_once` times are said; what has not happened for as long as it would stay unsaid
     begins anew. One thread at a time."""
 
-    def __init__(self, at_once: int = 1, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, at_once: int = 1, clock: Callable[[], float] = stopwatch_s) -> None:
         self._at_once = at_once
         self._clock = clock
         self._said: dict[Hashable, _Said] = {}

@@ -16,11 +16,12 @@ import select
 import stat
 import sys
 import threading
-import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
+
+from consilium.runtime.clock import stopwatch_s
 
 WAITING_BYTES_MAX: Final = 1024 * 1024
 """Some thousand lines. More than that nobody reads who has not read for so long."""
@@ -97,7 +98,7 @@ class LogWriter:
         with self._changed:
             problem, since_s, waiting = self._error, self._since_s, len(self._waiting)
             dropped = self._dropped
-        if since_s is not None and (stuck_s := time.monotonic() - since_s) >= STUCK_S:
+        if since_s is not None and (stuck_s := stopwatch_s() - since_s) >= STUCK_S:
             problem = f"nobody has taken a line for {stuck_s:.0f} s; {waiting + 1} wait"
         return LogState(dropped, problem)
 
@@ -111,7 +112,7 @@ class LogWriter:
                 self._changed.wait_for(lambda: self._waiting)
                 raw = self._waiting.popleft()
                 self._waiting_bytes -= len(raw or b"")
-                self._since_s = time.monotonic()
+                self._since_s = stopwatch_s()
             if raw is None:
                 self._open_anew()
                 continue

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import sys
-import time
 from collections.abc import AsyncIterator, Sequence
 from typing import Any
 
@@ -17,13 +16,14 @@ from consilium.applications.supply.store.database import Book
 from consilium.applications.supply.workflows.verify import verify
 from consilium.client.session import Session
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import stopwatch_s
 
 
 async def one(session: Session, book: Book | None, code: str) -> Answer:
     """What is so with a pack, and all that is known of it. Raises Refused `supply.*` where the code cannot be read."""
-    began_s = time.perf_counter()
+    began_s = stopwatch_s()
     found = await verify(session, book, scanned(code))
-    value = {**output.value(code, found), "took_ms": round(1000 * (time.perf_counter() - began_s), 1)}
+    value = {**output.value(code, found), "took_ms": round(1000 * (stopwatch_s() - began_s), 1)}
     return Answer(value, output.shown(found, session.identity), _status(found.against is None))
 
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from datetime import UTC, date, datetime
+from datetime import date
 from functools import lru_cache
 from typing import Final
 
@@ -32,6 +32,7 @@ from consilium.applications.supply.formats.urns import of_urn
 from consilium.applications.supply.model.gs1_keys import GTIN_DIGITS, SSCC_DIGITS, Key, Other, gtin, number
 from consilium.applications.supply.model.vocabulary import is_uri
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import utc_now
 
 GTIN_DIGITS_MIN: Final = 7
 """Of 8, of which the first may be a zero."""
@@ -143,7 +144,7 @@ def scanned(text: str, today: date | None = None) -> Scan:
 
 
 def _scan(key: Key, fields: dict[str, str], today: date | None) -> Scan:
-    now = today or datetime.now(UTC).date()
+    now = today or utc_now().date()
     ppn = fields.get("PPN", "")
     return Scan(
         key=key,

@@ -6,7 +6,6 @@ themselves. What was entered before can still be corrected, with a reason, until
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
 from typing import Final
 
@@ -31,6 +30,7 @@ from consilium.client.transactions.error_origin import reading
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS, is_quarter_day
 from consilium.contracts.people import identity
+from consilium.runtime.clock import monotonic_s
 
 OWN_CONSENT_MS: Final = 400 * DAY_MS
 """So long at least what somebody signed who came of age can be handed in."""
@@ -46,9 +46,9 @@ class Recent:
 
     async def of(self, session: Session, participant: bytes) -> tuple[participants.Participant, Course, int]:
         """The participant, their trial's course, and the time. Raises Refused `trials.not_yours`, `trials.locked`."""
-        if participant not in self._said or time.monotonic() >= self._until_s:
+        if participant not in self._said or monotonic_s() >= self._until_s:
             self._said = {participant: await _own(session, participant)}
-            self._until_s = time.monotonic() + RECENT_S
+            self._until_s = monotonic_s() + RECENT_S
         return self._said[participant]
 
 

@@ -7,7 +7,6 @@ nothing is forgotten by a node that ends at any point: what is to be done next f
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from typing import Any, Final
@@ -24,6 +23,7 @@ from consilium.node.membership.invitations.invitee_store import Arrival, Ending,
 from consilium.node.membership.invitations.progress import Ledger, Progress, progress, words
 from consilium.node.mempool.submitter import Submits
 from consilium.p2p.visitors import VISITORS_MAX, Attend
+from consilium.runtime.clock import monotonic_s, wall_ns
 
 LOOK_S: Final = 1.0
 ANSWER_S: Final = 6.0
@@ -127,7 +127,7 @@ class Reception:
         changed_ns = await asyncio.to_thread(self._book.changed_ns)
         if changed_ns == self._read_ns:
             return
-        is_settled = time.time_ns() - changed_ns > SETTLED_NS
+        is_settled = wall_ns() - changed_ns > SETTLED_NS
         self._visitors = {bytes(one.key): one for one in await asyncio.to_thread(self._book.visitors)}
         # Those that are over are let in to hear so, as far as there is room.
         known = sorted(self._visitors.values(), key=lambda one: (bool(one.ending), -one.ends_ms))
@@ -144,7 +144,7 @@ class Reception:
                 _log.info("inviting.proposed", name=visitor.name, code=code)
                 self._refused.pop(bytes(visitor.key), None)
                 if code not in ("ok", "governance.proposal_taken"):
-                    self._refused[bytes(visitor.key)] = code, time.monotonic() + AGAIN_S
+                    self._refused[bytes(visitor.key)] = code, monotonic_s() + AGAIN_S
             if told.is_over:
                 _log.info("inviting.over", name=visitor.name, stage=told.stage, detail=told.detail)
                 ending: Ending = "refused" if told.stage == "refused" else "joined"
@@ -161,7 +161,7 @@ class Reception:
 
     def _is_time(self, visitor: Visitor) -> bool:
         _, again_s = self._refused.get(bytes(visitor.key), ("", 0.0))
-        return time.monotonic() >= again_s
+        return monotonic_s() >= again_s
 
     async def _progress(self, visitor: Visitor) -> tuple[Progress, Any]:
         told, wanted = await asyncio.to_thread(lambda: progress(visitor, self._ledger()))

@@ -24,6 +24,7 @@ from consilium.ledger.crypto import SigningKey, Tag
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import GENESIS_BYTES_MAX, Genesis, genesis_from_json, genesis_to_json
 from consilium.node.membership.genesis.ceremony import NAME_CHARS_MAX
+from consilium.runtime.clock import wall_ms
 from consilium.runtime.edited_files import read_edited
 
 FORMAT: Final = "consilium-invitation/1"
@@ -105,7 +106,7 @@ def read_invitation(path: Path, now_ms: int | None = None) -> Invitation:
         whole = False
     if not whole:
         raise Refused("invitation.damaged", f"{path}: {len(raw)} bytes")
-    if found.ends_ms <= (time.time_ns() // 1_000_000 if now_ms is None else now_ms):
+    if found.ends_ms <= (wall_ms() if now_ms is None else now_ms):
         ended = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(found.ends_ms // 1_000))
         raise Refused("invitation.over", f"it ended at {ended}")
     book = applications.rulebook()

@@ -5,7 +5,6 @@ The command that invites writes them, and the running node finds them; who chang
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -21,6 +20,7 @@ from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis.ceremony import FoundingCard, card_fault
 from consilium.node.membership.invitations.invitation import Name, NodeRole
 from consilium.runtime import files
+from consilium.runtime.clock import wall_ms
 
 FOLDER: Final = "invitations"
 OPEN_MAX: Final = 16
@@ -95,7 +95,7 @@ class VisitorsBook:
             self.folder.mkdir(mode=0o700, exist_ok=True)
         except OSError as error:
             raise Refused("cli.unwritable", f"{self.folder}: {error.strerror}") from None
-        now_ms = time.time_ns() // 1_000_000
+        now_ms = wall_ms()
         with self._alone():
             waiting = 0
             for one in self.visitors():
@@ -126,7 +126,7 @@ class VisitorsBook:
                 return known
             if known.arrival is not None and _keys(known.arrival) != _keys(arrival):
                 raise Refused("invitation.used", f"by the node {known.arrival.card.node_key.hex()}")
-            if known.arrival is None and known.ends_ms <= time.time_ns() // 1_000_000:
+            if known.arrival is None and known.ends_ms <= wall_ms():
                 raise Refused("invitation.over")
             if fault := _fault(known, arrival, chain_id):
                 raise Refused("founding.bad_card", fault)

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import datetime
-import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -27,6 +26,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.ledger.validators import ValidatorSet
 from consilium.node.stores.searching import Row, search
+from consilium.runtime.clock import wall_ms
 from consilium.runtime.files import read_bounded
 from consilium.storage.chain import ChainStore
 
@@ -141,7 +141,7 @@ class EndingWatch:
         chain: ChainStore,
         validators: Callable[[], ValidatorSet],
         institution: bytes | None,
-        wall_ms: Callable[[], int] = lambda: int(time.time() * 1000),
+        wall_ms: Callable[[], int] = wall_ms,
     ) -> None:
         self._config = config
         self._chain = chain

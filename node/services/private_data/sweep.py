@@ -9,7 +9,6 @@ longer it takes. Who may read is asked of state at each request, and waits for n
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, Protocol
 
@@ -17,6 +16,7 @@ import structlog
 
 from consilium.contracts.kernel.letters import LetterKind
 from consilium.contracts.records.tombstones import ERASED_PATIENTS
+from consilium.runtime.clock import monotonic_s
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.vault.port import EnvelopeStore
 from consilium.storage.vault.private_data import LetterIndex
@@ -61,9 +61,9 @@ class LetterSweep:
     async def run(self) -> None:
         """For ever. Dies only of faults of this node."""
         while True:
-            began_s = time.monotonic()
+            began_s = monotonic_s()
             await self.round()
-            await asyncio.sleep(max(PAUSE_S, PAUSE_FACTOR * (time.monotonic() - began_s)))
+            await asyncio.sleep(max(PAUSE_S, PAUSE_FACTOR * (monotonic_s() - began_s)))
 
     async def round(self) -> int:
         """Drop what is not named. Returns how many letters."""

@@ -5,12 +5,12 @@ Whoever has used up a minute's share waits for it to fill again, evenly, and is 
 
 from __future__ import annotations
 
-import time
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import monotonic_s
 
 MINUTE_S: Final = 60.0
 KEYS_MAX: Final = 16_384
@@ -28,7 +28,7 @@ class Later(Refused):
 class Allowance:
     """See the module. `per_minute` is also what somebody may do at once who has been silent."""
 
-    def __init__(self, per_minute: int, now_s: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, per_minute: int, now_s: Callable[[], float] = monotonic_s) -> None:
         self._most = per_minute
         self._now_s = now_s
         self._left: OrderedDict[bytes, tuple[float, float]] = OrderedDict()
