@@ -1,105 +1,192 @@
-"""Tables and JSON as people's editors and spreadsheets save them, and cells that no spreadsheet runs.
+"""Read CSV files as people and spreadsheets save them: in any common encoding, with any common separator, and with
+titles above the header.
 
-What cannot be read raises ValueError with a sentence for people: each application refuses with its own code.
+Every function raises ValueError with a message for the user. The caller wraps it in its own error code.
 """
 
 from __future__ import annotations
 
 import csv
-import json
 import re
-from collections.abc import Callable, Collection
+import unicodedata
+from collections import Counter
+from collections.abc import Collection, Iterator
+from contextlib import suppress
 from io import StringIO
-from itertools import islice
-from typing import Any, Final, NamedTuple
+from itertools import islice, pairwise
+from typing import Final, NamedTuple
 
-from consilium.formats.json_duplicate_keys import refuse_repeated
-from consilium.runtime.encodings import as_utf8
+from consilium.formats import text_files
 
-SEPARATORS: Final = ",;\t|"
-TITLE_ROWS_MAX: Final = 16
-"""So many rows may stand above the headings."""
-HEAD_CHARS_MAX: Final = 1024 * 1024
-TOLD_CHARS_MAX: Final = 200
+SEPARATORS: Final = ";\t|,"
+"""The comma is last, so that it loses a tie: it also occurs in numbers and names."""
+ROWS_MAX: Final = 10_000_000
+TITLE_ROWS_MAX: Final = 40
+EMPTY_ROWS_MAX: Final = 1_048_576
+"""A spreadsheet may export every row of its grid."""
+SAMPLE_ROWS: Final = 200
+SAMPLE_CHARS: Final = 256 * 1024
 
-_FORMULA: Final = ("=", "+", "-", "@", "\t", "\r")
-_NUMBER: Final = re.compile(r"[+-]?[0-9]*[.,]?[0-9]*(?:[eE][+-]?[0-9]+)?")
+_WORKBOOKS: Final = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
+"""The first bytes of .xlsx and .ods files, and of .xls files."""
+_SEPARATOR_LINE: Final = re.compile(r' *"?sep=([^\w\s"]|\t)"?\1* *(?=\n)', re.IGNORECASE)
+_WORD: Final = re.compile(r"[^\W_]+")
+
+Row = tuple[int, list[str]]
+"""The line on which a row starts, and its cells without surrounding spaces."""
+
+
+class NotText(ValueError):
+    """The file is binary."""
+
+
+class TooManyRows(ValueError):
+    """The file has more rows than the caller accepts."""
+
+    def __init__(self, rows_max: int) -> None:
+        super().__init__(f"it has more than {rows_max} rows: split the file")
+
+
+class Sheet(NamedTuple):
+    """The rows of a file that are not empty. There is at least one."""
+
+    separator: str
+    rows: list[Row]
 
 
 class Table(NamedTuple):
-    """Headings, and the rows that are not empty, each with the number that a spreadsheet shows beside it."""
+    """Column names, and rows that have one cell for each name."""
 
     names: list[str]
-    rows: list[tuple[int, list[str]]]
+    rows: list[Row]
+
+    def column(self, *spellings: str) -> int | None:
+        """Return the index of the column with the first of these names that the table has, however it is spelled."""
+        indexes = {_letters(name): index for index, name in reversed(list(enumerate(self.names)))}
+        return next((indexes[key] for key in map(_letters, spellings) if key in indexes), None)
+
+    def records(self) -> list[tuple[int, dict[str, str]]]:
+        """Return each row's line, and its cells by `column_key`."""
+        keys = [column_key(name) or name for name in self.names]
+        _require_distinct(keys)
+        return [(line, dict(zip(keys, cells, strict=True))) for line, cells in self.rows]
 
 
-def text_of(raw: bytes) -> str:
-    """In any usual encoding. Raises ValueError for what is no text."""
-    utf8 = as_utf8(raw)
+def column_key(name: str) -> str:
+    """Normalise a column name's case, accents and punctuation: `Date of Birth` becomes `date_of_birth`."""
+    decomposed = unicodedata.normalize("NFKD", name.casefold())
+    return "_".join(_WORD.findall("".join(char for char in decomposed if not unicodedata.combining(char))))
+
+
+def read_sheet(
+    raw: bytes, known: Collection[str] = (), *, known_min: int = 1, rows_max: int = ROWS_MAX
+) -> Sheet:
+    """Read the rows of a file, which may differ in length.
+
+    If an early row has `known_min` of the `known` column names, it is the header, and the titles above it are skipped.
+    """
+    if raw.startswith(_WORKBOOKS):
+        raise NotText("it is a spreadsheet workbook: open it and save it as CSV")
     try:
-        text = utf8.decode()
-    except UnicodeDecodeError:
-        text = utf8.decode("cp1252", "replace")  # as Windows still saves it
-    if "\0" in text:
-        raise ValueError("it is no text")
-    return text
-
-
-def json_of(raw: bytes, what: str, fraction: Callable[[str], object] = float) -> Any:
-    """Raises ValueError; Refused `codec.malformed` where a member comes twice."""
-    try:
-        text = text_of(raw)
-        refuse_repeated(text.encode(), what)
-        found = json.loads(text, parse_float=fraction)
-        json.dumps(found, ensure_ascii=False, default=str).encode()  # JSON can escape half a character
-    except (ValueError, RecursionError) as error:
-        raise ValueError(f"no JSON: {error}") from None
-    return found
-
-
-def table_of(raw: bytes, known: Collection[str] = ()) -> Table:
-    """A CSV file. Its headings are the first row with one of the `known` ones (given in lower case), else the first row
-    that is not empty: so a title may stand above them. Empty columns without a heading are none. Raises ValueError."""
-    try:
-        text = text_of(raw)
+        text = text_files.decode_lines(raw)
     except ValueError as error:
-        raise ValueError(f"{error}: save it as CSV") from None
+        raise NotText(f"{error}: save it as CSV") from None
+    if text.count("\n") > rows_max + EMPTY_ROWS_MAX:
+        raise TooManyRows(rows_max)
+    separators = SEPARATORS
+    if declared := _SEPARATOR_LINE.match(text):
+        separators, text = declared[1], text[declared.end() :]
+    separator, header_line = _layout(text[:SAMPLE_CHARS], separators, set(map(_letters, known)), known_min)
+    limit = rows_max + TITLE_ROWS_MAX
+    rows = list(islice((row for row in _rows(text, separator) if row[0] >= header_line), limit + 1))
+    if len(rows) > limit:
+        raise TooManyRows(rows_max)
+    if not rows:
+        raise ValueError("it is empty")
+    return Sheet(separator, rows)
+
+
+def read_table(
+    raw: bytes, known: Collection[str] = (), *, allow_short_rows: bool = False, rows_max: int = ROWS_MAX
+) -> Table:
+    """Read a file whose header is the first row with a `known` column name, or else its first row.
+
+    Empty columns without a name are dropped, and so are the repeated headers of concatenated files. A value without a
+    column name is an error. So is a row that ends early, unless `allow_short_rows` fills it with empty cells.
+    """
+    (_, header), *body = read_sheet(raw, known, rows_max=rows_max).rows
+    indexes = [index for index, name in enumerate(header) if name]
+    names = [header[index] for index in indexes]
+    _require_distinct([" ".join(name.split()).casefold() for name in names])
+    rows = []
+    for line, cells in body:
+        if len(cells) <= indexes[-1] and not allow_short_rows:
+            raise ValueError(f"line {line} has fewer columns than the header")
+        values = [cells[index] if index < len(cells) else "" for index in indexes]
+        if sum(map(bool, values)) < sum(map(bool, cells)):
+            raise ValueError(
+                f"line {line} has a value without a column name: put quotation marks around a cell that contains the "
+                "separator"
+            )
+        if values != names:
+            rows.append((line, values))
+    return Table(names, rows)
+
+
+def read_exact(raw: bytes) -> list[list[str]]:
+    """Read a file exactly as `csv_writer.write` wrote it, for a caller that verifies its contents."""
     try:
-        separator, above = _headings(text[:HEAD_CHARS_MAX], known)
-        lines = islice(enumerate(_reader(text, separator), 1), above, None)
-        found = [(number, row) for number, row in lines if any(map(str.strip, row))]
+        return list(csv.reader(StringIO(raw.decode(), newline=""), strict=True))
     except csv.Error as error:
-        raise ValueError(f"{error}: look for a quotation mark that is not closed") from None
-    if len(found) < 2:
-        raise ValueError("it has no rows")
-    (_, head), *rows = found
-    places = [place for place, name in enumerate(head) if name.strip()]
-    names = [head[place].strip() for place in places]
-    if len({" ".join(one.split()).casefold() for one in names}) < len(names):
-        raise ValueError(f"two of its columns have the same name: {', '.join(names)[:TOLD_CHARS_MAX]}")
-    named = set(places)
-    for number, row in rows:
-        if len(row) <= places[-1] or any(cell.strip() for at, cell in enumerate(row) if at not in named):
-            raise ValueError(f"row {number} has other columns than the headings")
-    return Table(names, [(number, [row[place] for place in places]) for number, row in rows])
+        raise ValueError(str(error)) from None
 
 
-def inert(cell: str) -> str:
-    """A cell that a spreadsheet would run as a formula gets an apostrophe. Numbers and lone signs stay as they are."""
-    is_formula = cell.lstrip(" ").startswith(_FORMULA) and not _NUMBER.fullmatch(cell.strip(" "))
-    return f"'{cell}" if is_formula else cell
+def _letters(name: str) -> str:
+    return column_key(name).replace("_", "")
 
 
-def _headings(head: str, known: Collection[str]) -> tuple[str, int]:
-    """The separator, and how many rows stand above the headings."""
-    lines = head.splitlines()[: TITLE_ROWS_MAX + 1]
-    for above, line in enumerate(lines):
-        separator = max(SEPARATORS, key=line.count)
-        if any(cell.strip(' "').casefold() in known for cell in line.split(separator)):
-            return separator, above
-    first = next((line for line in lines if line.strip()), "")
-    return max(SEPARATORS, key=first.count), 0
+def _require_distinct(names: list[str]) -> None:
+    for name, count in Counter(names).items():
+        if count > 1:
+            raise ValueError(f"two columns have the same name: {name[:80]}")
 
 
-def _reader(text: str, separator: str) -> Any:
-    return csv.reader(StringIO(text, newline=""), delimiter=separator, skipinitialspace=True, strict=True)
+def _layout(sample: str, separators: str, known: set[str], known_min: int) -> tuple[str, int]:
+    """Choose the separator, and find the header's line. The line is 0 if no row has the known names."""
+
+    def candidate(separator: str) -> tuple[tuple[int, ...], str, int]:
+        rows: list[Row] = []
+        with suppress(
+            ValueError
+        ):  # The sample may end inside a cell, and the separator may be the wrong one.
+            rows.extend(islice(_rows(sample, separator), SAMPLE_ROWS))
+        widths = [len(cells) for _, cells in rows]
+        regular = sum(width == following > 1 for width, following in pairwise(widths))
+        for line, cells in rows[: TITLE_ROWS_MAX + 1] if known else ():
+            if sum(map(bool, cells)) > 1 and len(known.intersection(map(_letters, cells))) >= known_min:
+                return (1, -line, len(cells), regular), separator, line
+        return (0, regular, max(widths, default=0)), separator, 0
+
+    return max(map(candidate, separators), key=lambda found: found[0])[1:]
+
+
+def _rows(text: str, separator: str) -> Iterator[Row]:
+    """Yield the rows that are not empty.
+
+    Text after a closing quotation mark is accepted, as spreadsheets accept it. A row of several lines is parsed again
+    strictly, because an unclosed quotation mark would otherwise swallow the rows below it.
+    """
+    text += "\n\n"  # An unclosed quotation mark on the last line now spans several lines too.
+    source = StringIO(text)
+    reader = csv.reader(source, delimiter=separator, skipinitialspace=True)
+    line, start = 1, 0
+    try:
+        for row in reader:
+            if reader.line_num > line:
+                next(csv.reader(StringIO(text[start : source.tell()]), reader.dialect, strict=True))
+            cells = [cell.strip() for cell in row]
+            if any(cells):
+                yield line, cells
+            line, start = reader.line_num + 1, source.tell()
+    except csv.Error as error:
+        raise ValueError(f"line {line}: {error}; look for a quotation mark that is not closed") from None

@@ -43,7 +43,7 @@ from consilium.contracts import registry
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.network import documents as published
 from consilium.contracts.network.documents import MediaType
-from consilium.formats import csv_reader
+from consilium.formats import text_files
 from consilium.ledger import codec
 
 DOCUMENT: Final = "questions.asked"
@@ -82,7 +82,7 @@ async def publish(session: Session, content: bytes, about: Design | None = None)
     """Publish what tables have and are asked, or questions `about` a table. Returns the document's digest (32 bytes);
     where the newest says the same, that one serves again. Raises Refused `questions.bad_questions`."""
     design.read(content, about)
-    content = csv_reader.text_of(content).encode()  # everybody reads it, whatever its author's editor saves
+    content = text_files.decode(content).encode()  # everybody reads it, whatever its author's editor saves
     found = await documents.find(session.rpc, session.identity, DOCUMENT)
     version = found[0].about.version if found else 0
     if found and found[0].about.withdrawn_ms is None:

@@ -8,14 +8,13 @@ but number and digest is compared.
 
 from __future__ import annotations
 
-import csv
-import io
 from collections import Counter
 from collections.abc import Iterator, Set
 from typing import Any, Final
 
 import msgspec
 
+from consilium.formats import csv_reader, csv_writer
 from consilium.formats.json_duplicate_keys import refuse_repeated
 from consilium.ledger.errors import Refused
 
@@ -60,8 +59,9 @@ def compare_json(expected: bytes, raw: bytes, unread: Set[str] = frozenset()) ->
 
 def _table(raw: bytes) -> list[list[str]]:
     try:
-        return list(csv.reader(io.StringIO(raw.decode(), newline=""), strict=True))
-    except (csv.Error, UnicodeDecodeError):
+        # Releases differ in which cells they escape, so the comparison ignores the apostrophe.
+        return [list(map(csv_writer.unescape_formula, row)) for row in csv_reader.read_exact(raw)]
+    except ValueError:
         raise Refused("accounting.broken", "it is no table") from None
 
 

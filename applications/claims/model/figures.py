@@ -15,8 +15,6 @@ Source: 42 CFR 422.122(c), as 89 FR 8976 has it.
 
 from __future__ import annotations
 
-import csv
-import io
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -34,6 +32,7 @@ from consilium.client.operations.network.history import events_of
 from consilium.client.rpc import Cursor
 from consilium.client.session import Session
 from consilium.client.wallet.did_document import did_of_identity, parse_subject
+from consilium.formats import csv_reader, csv_writer, text_files
 from consilium.formats.json_duplicate_keys import refuse_repeated
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -207,14 +206,9 @@ def made_from(found: Figures) -> dict[str, Any]:
 
 def to_csv(found: Figures) -> bytes:
     """One row a figure (RFC 4180, UTF-8), each with what it was made from. Nothing in it is a formula."""
-    text = io.StringIO(newline="")
-    writer = csv.writer(text, lineterminator="\r\n")
     about = made_from(found)
-    writer.writerow((*Row.__struct_fields__, *about))
-    writer.writerows(
-        (*("" if one is None else one for one in astuple(row)), *about.values()) for row in found.rows
-    )
-    return text.getvalue().encode()
+    rows = ((*astuple(row), *about.values()) for row in found.rows)
+    return csv_writer.write([(*Row.__struct_fields__, *about), *rows])
 
 
 def to_json(found: Figures) -> bytes:
@@ -291,15 +285,15 @@ def _same(one: str, other: str) -> bool:
 def _read(raw: bytes) -> tuple[dict[str, str], dict[tuple[str, str], dict[str, str]]]:
     """What a file says that it was made from, and its figures."""
     try:
-        text = raw.decode("utf-8-sig")
+        text = text_files.decode(raw)
         if text.lstrip().startswith("{"):
-            refuse_repeated(raw, "the file")
+            refuse_repeated(text.encode(), "the file")
             said = json.loads(text)
             rows: Sequence[Mapping[str, object]] = said.pop("figures")
             about = _texts(said)
         else:
-            rows = list(csv.DictReader(io.StringIO(text, newline=""), strict=True))
+            rows = [record for _, record in csv_reader.read_table(raw, ["figure"]).records()]
             about = _texts(rows[0])
         return about, {(str(one["requests"]), str(one["figure"])): _texts(one) for one in rows}
-    except (AttributeError, csv.Error, LookupError, RecursionError, Refused, TypeError, ValueError) as error:
+    except (AttributeError, LookupError, RecursionError, Refused, TypeError, ValueError) as error:
         raise BAD_FIGURES(str(error)) from None

@@ -28,7 +28,7 @@ from consilium.applications.datasets.model.delivery import PATIENT, PERSON
 from consilium.applications.datasets.model.ontology import Ontology
 from consilium.applications.datasets.model.visa_requirements import Demand, demand
 from consilium.contracts.kernel.operation import Refusal
-from consilium.formats import csv_reader
+from consilium.formats import text_files
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 
@@ -291,7 +291,7 @@ class _Part:
 
 def _object(raw: bytes, what: str, members: Sequence[str], refusal: Refusal) -> dict[str, Any]:
     try:
-        found = csv_reader.json_of(raw, what)
+        found = text_files.read_json(raw, what)
     except ValueError as error:
         raise refusal(str(error)) from None
     if not isinstance(found, dict):

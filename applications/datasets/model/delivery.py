@@ -6,17 +6,15 @@ rows come in another order each time. So nobody can guess the file, and its hash
 
 from __future__ import annotations
 
-import csv
 import secrets
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from io import StringIO
 from random import SystemRandom
 from typing import Final
 
 from consilium.applications.datasets.errors import BAD_DATA, NOT_SEEN
 from consilium.client.crypto import boxes
-from consilium.formats import csv_reader
+from consilium.formats import csv_reader, csv_writer
 from consilium.ledger.crypto import Digest, Tag
 from consilium.ledger.errors import Refused
 
@@ -41,17 +39,19 @@ def read_table(raw: bytes, patient: Callable[[str], bytes]) -> list[Row]:
     """A CSV file whose column `patient` says whose each row is. Raises Refused `datasets.bad_data`, and as `patient`,
     which reads that column."""
     try:
-        names, found = csv_reader.table_of(raw, [PATIENT])
+        names, found = table = csv_reader.read_table(raw, [PATIENT])
     except ValueError as error:
         raise BAD_DATA(str(error)) from None
-    column = next((place for place, name in enumerate(names) if name.casefold() == PATIENT), None)
+    if not found:
+        raise BAD_DATA("it has no rows")
+    column = table.column(PATIENT)
     if column is None:
         raise BAD_DATA(f"the column {PATIENT} is missing; it has {', '.join(names)[:200]}")
-    if nobody := next((number for number, row in found if not row[column].strip()), None):
-        raise BAD_DATA(f"row {nobody} names no patient")
+    if nobody := next((number for number, row in found if not row[column]), None):
+        raise BAD_DATA(f"line {nobody} names no patient")
     return [
         Row(
-            patient(row[column].strip()),
+            patient(row[column]),
             {name: cell for name, cell in zip(names, row, strict=True) if name != names[column]},
         )
         for _, row in found
@@ -84,28 +84,22 @@ def require_fields(rows: Sequence[Row], offered: Sequence[str]) -> None:
 def made(rows: Sequence[Row], fields: Sequence[str]) -> bytes:
     """The table that is delivered, as CSV. Its buyer may open it in a spreadsheet, so no cell is a formula."""
     names = {row.patient: secrets.token_hex(NAME_BYTES) for row in rows}
-    lines = [[names[row.patient], *(csv_reader.inert(row.values[one]) for one in fields)] for row in rows]
+    lines = [[names[row.patient], *(row.values[one] for one in fields)] for row in rows]
     SystemRandom().shuffle(lines)
-    text = StringIO(newline="")
-    csv.writer(text, lineterminator="\n").writerows([_headings(fields), *lines])
-    return text.getvalue().encode()
+    return csv_writer.write([[PERSON, *fields], *lines], newline="\n")
 
 
 def require_delivered(table: bytes, fields: Sequence[str], people: int) -> None:
     """That a table which arrived has the fields that were offered, and as many persons as the ledger was told. Raises
     Refused `datasets.bad_data`."""
     try:
-        head, *rows = list(csv.reader(StringIO(table.decode("utf-8", "replace"), newline=""))) or [[]]
-    except csv.Error as error:
+        head, *rows = csv_reader.read_exact(table) or [[]]
+    except ValueError as error:
         raise BAD_DATA(str(error)) from None
-    if head != _headings(fields):
+    if head != [PERSON, *map(csv_writer.escape_formula, fields)]:
         raise BAD_DATA(f"it has the columns {', '.join(head)[:200]}; offered were {', '.join(fields)}")
     if (found := len({row[0] for row in rows if row})) != people:
         raise BAD_DATA(f"it has {found} persons; delivered were {people}")
-
-
-def _headings(fields: Sequence[str]) -> list[str]:
-    return [PERSON, *map(csv_reader.inert, fields)]
 
 
 def content_of(table: bytes) -> Digest:

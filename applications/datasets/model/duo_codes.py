@@ -5,16 +5,14 @@ Source: EBISPOT/DUO, release 2021-02-23, CC-BY-4.0.
 
 from __future__ import annotations
 
-import csv
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
-from io import StringIO
 from typing import Final
 
 from consilium.applications.datasets.contract.duo import CODES
 from consilium.applications.datasets.errors import BAD_OFFER, BAD_ONTOLOGY
-from consilium.runtime.encodings import as_utf8
+from consilium.formats import csv_reader
 
 PUBLISHED: Final[Mapping[str, tuple[str, str]]] = {
     "CC": ("DUO:0000043", "clinical care use"),
@@ -73,10 +71,13 @@ class Release:
 
 def read_release(raw: bytes) -> Release:
     """Rows without a shorthand are groups of codes. Raises Refused `datasets.bad_ontology`."""
-    rows = list(csv.DictReader(StringIO(as_utf8(raw).decode("utf-8", "replace"))))
+    try:
+        rows = [row for _, row in csv_reader.read_table(raw, ["shorthand"], allow_short_rows=True).records()]
+    except ValueError as error:
+        raise BAD_ONTOLOGY(str(error)) from None
     if not rows or not {"id", "shorthand"} <= set(rows[0]):
         raise BAD_ONTOLOGY("a release of the Data Use Ontology is a table with the columns id and shorthand")
-    found = {str(row["shorthand"] or "").strip(): str(row["id"] or "").strip() for row in rows}
+    found = {row["shorthand"]: row["id"] for row in rows}
     codes = tuple(one for one in found if one)
     unknown = tuple(one for one in codes if PUBLISHED.get(one, ("", ""))[0] != found[one])
     return Release(len(rows), codes, unknown)

@@ -13,7 +13,7 @@ from typing import Final
 
 from consilium.applications.datasets.contract import WIDER_MAX, Placed
 from consilium.applications.datasets.errors import BAD_ONTOLOGY, BAD_REQUEST
-from consilium.formats import csv_reader
+from consilium.formats import csv_reader, text_files
 
 FILE_BYTES_MAX: Final = 256 * 1024 * 1024
 COLUMNS: Final = {"id": ("id", "code"), "parent": ("parent", "parents", "is_a"), "label": ("label", "name")}
@@ -66,7 +66,7 @@ def read(raw: bytes) -> Ontology:
     """An OBO file, or a table with the columns id, parent and label, where a disease with several parents has a row for
     each or names them all. Raises Refused `datasets.bad_ontology`."""
     try:
-        text = csv_reader.text_of(raw).replace("\r\n", "\n")
+        text = text_files.decode_lines(raw)
     except ValueError as error:
         raise BAD_ONTOLOGY(str(error)) from None
     wider: dict[str, dict[str, None]] = {}
@@ -99,19 +99,14 @@ def _obo(text: str) -> Iterable[tuple[str, list[str], str]]:
 
 def _table(text: str) -> Iterable[tuple[str, list[str], str]]:
     try:
-        headings, rows = csv_reader.table_of(text.encode(), COLUMNS["parent"])
+        table = csv_reader.read_table(text.encode(), COLUMNS["parent"])
     except ValueError as error:
         raise BAD_ONTOLOGY(str(error)) from None
-    names = {name.casefold(): name for name in headings}
-    found = {
-        wanted: next((names[one] for one in spelled if one in names), None)
-        for wanted, spelled in COLUMNS.items()
-    }
+    found = {wanted: table.column(*spellings) for wanted, spellings in COLUMNS.items()}
     if found["id"] is None or found["parent"] is None:
         raise BAD_ONTOLOGY("it is neither an OBO file nor a table with the columns id and parent")
-    for _, cells in rows:
-        row = dict(zip(headings, cells, strict=True))
-        one, parents, label = (row.get(found[name] or "", "").strip() for name in COLUMNS)
+    for _, cells in table.rows:
+        one, parents, label = ("" if index is None else cells[index] for index in found.values())
         if one:
             yield one, re.split(r"[|;,\s]+", parents), label
 

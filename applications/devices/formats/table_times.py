@@ -13,8 +13,8 @@ from typing import Final
 
 from consilium.applications.devices.errors import BAD_TABLE
 from consilium.applications.devices.formats.table_cells import NoDay, days_in, is_since_1970, parts_of_time
-from consilium.applications.devices.formats.table_rows import Row
 from consilium.applications.devices.model.timestamps import at
+from consilium.formats.csv_reader import Row
 
 SPAN: Final = timedelta(days=1)
 

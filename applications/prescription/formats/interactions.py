@@ -12,25 +12,18 @@ that begin so. What is found is told in the table's order: the worst stands firs
 
 from __future__ import annotations
 
-import csv
-import re
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from io import StringIO
 from itertools import combinations
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from consilium.client.user_files import read_given
+from consilium.formats import csv_reader
 from consilium.ledger.errors import Refused
-from consilium.runtime.encodings import as_utf8
 
 TABLE_BYTES_MAX: Final = 64 * 1024 * 1024
 TITLES: Final = ("first", "second", "severity", "sentence")
-SEPARATORS: Final = ",;\t"
-"""Spreadsheets write what is usual in their country."""
-_SEPARATOR: Final = re.compile(r"sep=(.)\r?\n")
-"""A first line that some have, and no table."""
 
 
 class Interaction(NamedTuple):
@@ -85,30 +78,18 @@ class Interactions:
 def read(path: Path) -> Interactions:
     """A table from its file. Raises Refused `cli.bad_value`, which names the line, and `cli.unreadable`."""
     try:
-        text = as_utf8(read_given(path, TABLE_BYTES_MAX)).decode("utf-8-sig")
-        said = _SEPARATOR.match(text)
-        text = text if said is None else text[said.end() :]
-        separator = max(SEPARATORS, key=text.partition("\n")[0].count) if said is None else said[1]
-        lines = csv.reader(StringIO(text, ""), strict=True, delimiter=separator)
-        titles = [title.strip().lower() for title in next(lines, [])]
-        if any(titles.count(title) != 1 for title in TITLES):
-            raise Refused("cli.bad_value", f"{path}: the first line must say {','.join(TITLES)}")
-        order = [titles.index(title) for title in TITLES]
-        rows = []
-        for line in lines:
-            cells = [cell.strip() for cell in line]
-            wanted = [cells[place] for place in order if place < len(cells)]
-            if not any(cells):
-                continue
-            if len(wanted) != len(TITLES) or not all(wanted):
-                number = lines.line_num + (said is not None)
-                raise Refused("cli.bad_value", f"{path}, line {number}: {len(TITLES)} cells, none empty")
-            first, second, severity, sentence = wanted
-            rows.append((first, second, severity, sentence))
-    except UnicodeDecodeError as error:
-        raise Refused("cli.bad_value", f"{path}: no UTF-8 at byte {error.start}") from None
-    except csv.Error as error:
-        raise Refused("cli.bad_value", f"{path}, line {lines.line_num}: {error}") from None
+        table = csv_reader.read_table(read_given(path, TABLE_BYTES_MAX), TITLES, allow_short_rows=True)
+    except ValueError as error:
+        raise Refused("cli.bad_value", f"{path}: {error}") from None
+    order = [index for title in TITLES if (index := table.column(title)) is not None]
+    if len(order) < len(TITLES):
+        raise Refused("cli.bad_value", f"{path}: the first line must say {','.join(TITLES)}")
+    rows = []
+    for line, cells in table.rows:
+        first, second, severity, sentence = row = [cells[index] for index in order]
+        if not all(row):
+            raise Refused("cli.bad_value", f"{path}, line {line}: {len(TITLES)} cells, none empty")
+        rows.append((first, second, severity, sentence))
     return Interactions(rows)
 
 

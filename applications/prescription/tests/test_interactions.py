@@ -61,7 +61,7 @@ def test_a_spreadsheet_s_table_is_read_in_every_country(separator: str, tmp_path
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        ("", "first line"),
+        ("", "it is empty"),
         ("one,two\n", "first line"),
         ("first,second,severity,sentence\na,b,c\n", "line 2"),
         ("first,second,severity,sentence\na,b,c,d\na,b,,d\n", "line 3"),

@@ -20,7 +20,7 @@ from typing import Any, Final, Literal
 
 from consilium.applications.questions.errors import BAD_QUESTIONS, OTHER_LIST
 from consilium.contracts.kernel.counts import SMALLEST
-from consilium.formats import csv_reader
+from consilium.formats import text_files
 
 FILE_BYTES_MAX: Final = 64 * 1024
 SMALLEST_MIN: Final = 2
@@ -165,7 +165,7 @@ def word(value: object) -> str:
 def read(raw: bytes, about: Design | None = None) -> Design:
     """A design, or questions `about` the columns of one. Raises Refused `questions.bad_questions`."""
     try:
-        said = csv_reader.json_of(raw, "the file", Decimal)
+        said = text_files.read_json(raw, "the file", Decimal)
     except (ValueError, ArithmeticError) as error:
         raise BAD_QUESTIONS(str(error)) from None
     if isinstance(said, list):

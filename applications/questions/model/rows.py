@@ -9,16 +9,14 @@ for it. Rows never leave the institution; whose they are is asked for nothing bu
 
 from __future__ import annotations
 
-import csv
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from io import StringIO
 from random import SystemRandom
 from typing import Any, Final
 
 from consilium.applications.questions.errors import BAD_DATA
 from consilium.applications.questions.model.design import PATIENT, Column, Design, word
-from consilium.formats import csv_reader
+from consilium.formats import csv_reader, csv_writer
 
 DATA_BYTES_MAX: Final = 256 * 1024 * 1024
 BETWEEN: Final = "|"
@@ -52,16 +50,16 @@ def read(raw: bytes, design: Design, patient: Callable[[str], bytes]) -> list[Ro
     found, seen = [], dict[bytes, int]()
     for number, cells in lines:
         said = dict(zip(names, cells, strict=True))
-        if not said[PATIENT].strip():
-            raise BAD_DATA(f"row {number} names no patient")
-        whose = patient(said[PATIENT].strip())
+        if not said[PATIENT]:
+            raise BAD_DATA(f"line {number} names no patient")
+        whose = patient(said[PATIENT])
         if whose in seen:
-            raise BAD_DATA(f"rows {seen[whose]} and {number} are of the same patient: each has one")
+            raise BAD_DATA(f"lines {seen[whose]} and {number} are of the same patient: each has one")
         seen[whose] = number
         try:
             found.append(_listed(design, row(design, whose, said)))
         except ValueError as error:
-            raise BAD_DATA(f"row {number}: {error}") from None
+            raise BAD_DATA(f"line {number}: {error}") from None
     return found
 
 
@@ -69,9 +67,11 @@ def table(raw: bytes) -> tuple[list[str], list[tuple[int, list[str]]]]:
     """The names of a file's columns, and its rows with their numbers there, without empty ones. Raises Refused
     `questions.bad_data`."""
     try:
-        names, found = csv_reader.table_of(raw, [PATIENT])
+        names, found = csv_reader.read_table(raw, [PATIENT])
     except ValueError as error:
         raise BAD_DATA(str(error)) from None
+    if not found:
+        raise BAD_DATA("it has no rows")
     return [word(one) for one in names], found
 
 
@@ -82,19 +82,9 @@ def columns(design: Design, rows: Sequence[Row]) -> list[list[Value]]:
 
 def written(design: Design, rows: Sequence[Row]) -> bytes:
     """A CSV file of these rows, in another order each time, without whose they are."""
-    text = StringIO(newline="")
-    writer = csv.writer(text, lineterminator="\n")
-    writer.writerow([csv_reader.inert(column.name) for column in design.columns])
-    shuffled = list(rows)
-    SystemRandom().shuffle(shuffled)
-    for one in shuffled:
-        writer.writerow(
-            [
-                csv_reader.inert(_cell(column, value))
-                for column, value in zip(design.columns, one.values, strict=True)
-            ]
-        )
-    return text.getvalue().encode()
+    lines = [[_cell(*pair) for pair in zip(design.columns, one.values, strict=True)] for one in rows]
+    SystemRandom().shuffle(lines)
+    return csv_writer.write([[column.name for column in design.columns], *lines], newline="\n")
 
 
 def _listed(design: Design, read: Row) -> Row:

@@ -9,8 +9,6 @@ Source: https://aact.ctti-clinicaltrials.org/schema.
 
 from __future__ import annotations
 
-import csv
-import io
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
@@ -20,6 +18,7 @@ from consilium.applications.register.formats.registry_codes import code, text
 from consilium.applications.register.model import registration
 from consilium.applications.register.model.dates import iso
 from consilium.applications.register.model.registration import Outcome, Registration
+from consilium.formats import csv_reader, csv_writer
 
 ROWS_MAX: Final = 100_000
 STUDIES: Final = frozenset({"nct_id", "overall_status"})
@@ -51,24 +50,18 @@ Row = Mapping[str, str]
 
 
 def rows_of(raw: bytes) -> list[Row] | None:
-    """The lines of a table in UTF-8, by the names of its columns; None where it is none of AACT's. Raises Refused
-    `register.bad_file`."""
-    head = raw.partition(b"\n")[0].decode("utf-8", "replace")
-    names = set(next(csv.reader([head], delimiter="|"), []))
-    if not names >= STUDIES and not names >= OUTCOMES:
+    """Return a table's rows by column name, or None if AACT has no such table. Raises Refused `register.bad_file`."""
+    if raw.lstrip()[:1] in (b"{", b"[", b"<") or b"nct" not in raw[: csv_reader.SAMPLE_CHARS].lower():
         return None
     try:
-        lines = io.StringIO(raw.decode("utf-8"), newline="")
-        found: list[Row] = []
-        for number, row in enumerate(csv.DictReader(lines, delimiter="|", strict=True), 2):
-            if None in row or None in row.values():
-                raise BAD_FILE(f"line {number} has another number of columns than the first one")
-            found.append({name: " ".join(said.split()) for name, said in row.items()})
-            if len(found) > ROWS_MAX:
-                raise BAD_FILE(f"it has more than {ROWS_MAX} lines")
-    except (UnicodeDecodeError, csv.Error) as error:
-        raise BAD_FILE(f"no table: {error}") from None
-    return found
+        table = csv_reader.read_table(raw, ["nct_id"], rows_max=ROWS_MAX)
+        records = table.records()
+    except ValueError as error:
+        raise BAD_FILE(str(error)) from None
+    names = set(map(csv_reader.column_key, table.names))
+    if not names >= STUDIES and not names >= OUTCOMES:
+        return None
+    return [{name: " ".join(cell.split()) for name, cell in record.items()} for _, record in records]
 
 
 def read(tables: Iterable[Sequence[Row]]) -> list[Registration]:
@@ -141,9 +134,9 @@ def _dated(row: Row, name: str) -> dict[str, str]:
 
 def written(found: Sequence[Registration]) -> dict[str, bytes]:
     """Both tables, by the names of their files."""
-    studies = [dict(zip(STUDY_COLUMNS, _study(one), strict=True)) for one in found]
+    studies = [_study(one) for one in found]
     outcomes = [
-        dict(zip(OUTCOME_COLUMNS, _outcome(one, kind, outcome), strict=True))
+        _outcome(one, kind, outcome)
         for one in found
         for kind, listed in (
             ("primary", one.outcomes.primary_outcomes),
@@ -199,9 +192,6 @@ def _kind(said: str) -> str:
     return {"ACTUAL": "Actual", "ESTIMATED": "Anticipated"}.get(said, "")
 
 
-def _table(columns: Sequence[str], rows: Iterable[Row]) -> bytes:
-    lines = io.StringIO(newline="")
-    writer = csv.DictWriter(lines, columns, delimiter="|", lineterminator="\n")
-    writer.writeheader()
-    writer.writerows({name: " ".join(said.split()) for name, said in row.items()} for row in rows)
-    return lines.getvalue().encode()
+def _table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> bytes:
+    lines = ([" ".join(cell.split()) for cell in row] for row in rows)
+    return csv_writer.write([columns, *lines], separator="|", newline="\n", escape=False)

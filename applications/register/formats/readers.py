@@ -46,7 +46,7 @@ def read(files: Sequence[bytes]) -> list[Registration]:
         if len(raw) > FILE_BYTES_MAX:
             raise BAD_FILE(f"{len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
         text = as_utf8(raw)
-        table = None if text.lstrip()[:1] in (b"{", b"[", b"<") else aact.rows_of(text)
+        table = aact.rows_of(text)
         if table is None:
             found += _of_one(text)
         else:

@@ -193,7 +193,7 @@ def test_the_other_registrations_are_named_too() -> None:
         (b'{"resourceType": "Patient"}', "register.bad_file"),
         (b"nct_id|overall_status\nNCT1\n", "register.bad_file"),
         (b"nct_id|outcome_type|measure\nNCT1|primary|Pain\n", "register.bad_file"),
-        (b"nct_id|overall_status\n\xff|Recruiting\n", "register.bad_file"),
+        (b"nct_id|overall_status\n\0|Recruiting\n", "register.bad_file"),
         (b'{"protocolSection": {}, "protocolSection": {}}', "bundle.duplicate_key"),
     ],
 )

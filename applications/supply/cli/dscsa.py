@@ -13,11 +13,9 @@ Source: FD&C Act, sections 581(26), 581(27) and 582.
 
 from __future__ import annotations
 
-import csv
 import sqlite3
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from io import StringIO
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -27,11 +25,10 @@ from consilium.applications.supply.store import trades
 from consilium.applications.supply.store.database import Book, lots_of
 from consilium.applications.supply.store.trades import COUNTED, Trade
 from consilium.client.user_files import read_given
+from consilium.formats import csv_reader
 from consilium.ledger.errors import Refused
-from consilium.runtime.encodings import as_utf8
 
 TABLE_BYTES_MAX: Final = 64 * 1024 * 1024
-SEPARATORS: Final = ",;\t"
 OF_PRODUCT: Final = ("name", "strength", "form", "container")
 OF_PARTY: Final = ("name", "address")
 STATEMENT: Final = (
@@ -63,16 +60,13 @@ def read_table(path: Path | None) -> Table:
     if path is None:
         return {}
     try:
-        text = as_utf8(read_given(path, TABLE_BYTES_MAX)).decode("utf-8-sig")
-        separator = max(SEPARATORS, key=text.partition("\n")[0].count)
-        rows = list(csv.DictReader(StringIO(text, ""), strict=True, delimiter=separator))
-    except (UnicodeDecodeError, csv.Error) as error:
+        table = csv_reader.read_table(read_given(path, TABLE_BYTES_MAX), ["code"], allow_short_rows=True)
+        rows = [row for _, row in table.records()]
+    except ValueError as error:
         raise Refused("cli.bad_value", f"{path}: {error}") from None
     if rows and not {"code", "name"} <= rows[0].keys():
         raise Refused("cli.bad_value", f"{path}: the first line must say code,name and what else is known")
-    return {
-        _code(row["code"] or ""): {name: cell or "" for name, cell in row.items() if name} for row in rows
-    }
+    return {_code(row["code"]): row for row in rows}
 
 
 async def statement(book: Book, me: bytes, shipment: bytes, table: Table) -> Paper:

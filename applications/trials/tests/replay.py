@@ -6,8 +6,6 @@ time; a table of people is enrolled pair by pair; a published randomisation is r
 
 from __future__ import annotations
 
-import csv
-import io
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -15,12 +13,13 @@ from pathlib import Path
 from typing import Any, ClassVar, Final
 
 from consilium.applications.trials.errors import BAD_FILE
-from consilium.applications.trials.formats import fhir, odm, randomisation_file, spreadsheet
+from consilium.applications.trials.formats import fhir, odm, randomisation_file
 from consilium.applications.trials.formats.odm import Export
 from consilium.applications.trials.model import random_draw
 from consilium.applications.trials.tests.replay_course import Course, Parties
 from consilium.client.operations.identity import patients
 from consilium.client.wallet import Wallet
+from consilium.formats import csv_reader
 from consilium.formats.national_identifiers import official_number
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import Refused
@@ -195,9 +194,8 @@ def _does(document: Mapping[str, Any]) -> str | None:
 
 
 def _rows(case: Case) -> list[dict[str, str]]:
-    text = spreadsheet.text_of(case.read(case.files[0]))
-    separator = max(spreadsheet.SEPARATORS, key=text.partition("\n")[0].count)
-    return list(csv.DictReader(io.StringIO(text), delimiter=separator))
+    names, rows = csv_reader.read_table(case.read(case.files[0]))
+    return [dict(zip(names, cells, strict=True)) for _, cells in rows]
 
 
 def _export(case: Case) -> Export:

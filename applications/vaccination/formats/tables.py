@@ -6,29 +6,20 @@ names, and empty rows anywhere. Each row is taken or refused by itself.
 
 from __future__ import annotations
 
-import csv
-import io
-import re
-import unicodedata
 from collections.abc import Mapping, Sequence
 from datetime import date
-from itertools import pairwise
 from typing import Final, NamedTuple
 
 from consilium.applications.vaccination.errors import BAD_ENTRY, BAD_FILE
 from consilium.applications.vaccination.formats import cells
 from consilium.applications.vaccination.model import vaccines
 from consilium.applications.vaccination.model.entry import Vaccination
+from consilium.formats import csv_reader
 from consilium.ledger.errors import Refused
 from consilium.runtime.encodings import as_utf8
 
 ROWS_MAX: Final = 10_000
 FILE_BYTES_MAX: Final = 16 * 1024 * 1024
-TITLE_ROWS_MAX: Final = 40
-WORKBOOKS: Final = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
-"""How files begin of Excel and LibreOffice, newer and older."""
-SEPARATORS: Final = ";\t|,"
-"""Those first that nobody writes within a cell."""
 KNOWN_MIN: Final = 3
 """A row with so many known names is the one that names the columns."""
 CALLED: Final = {
@@ -53,8 +44,9 @@ CALLED: Final = {
     "place": "place|location|site|clinic|ort|impfort|praxis|lieu|lugar",
 }
 
-_NAMED: Final = {name: field for field, names in CALLED.items() for name in names.split("|")}
-_WORD: Final = re.compile(r"[^\W_]+")
+_NAMED: Final = {
+    csv_reader.column_key(name): field for field, names in CALLED.items() for name in names.split("|")
+}
 
 
 class Read(NamedTuple):
@@ -72,17 +64,16 @@ def is_table(raw: bytes) -> bool:
 
 def read(raw: bytes, today: date) -> list[Read]:
     """All rows; `today` is for years of two digits. Raises Refused `vaccination.bad_file`."""
-    rows = _rows(_text(raw))
-    header = next(
-        (place for place, (_, row) in enumerate(rows[:TITLE_ROWS_MAX]) if len(_columns(row)) >= KNOWN_MIN),
-        None,
-    )
-    if header is None:
-        if not rows:
-            raise BAD_FILE("it is empty")
-        first = ", ".join(rows[0][1])[:80]
+    if len(raw) > FILE_BYTES_MAX:
+        raise BAD_FILE(f"{len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
+    try:
+        (_, header), *rows = csv_reader.read_sheet(raw, _NAMED, known_min=KNOWN_MIN, rows_max=ROWS_MAX).rows
+    except ValueError as error:
+        raise BAD_FILE(str(error)) from None
+    columns = _columns(header)
+    if len(columns) < KNOWN_MIN:
+        first = ", ".join(header)[:80]
         raise BAD_FILE(f"no row names the columns, such as name, born, cvx, dose, day; the first is: {first}")
-    columns = _columns(rows[header][1])
     missing = [
         told
         for told, fields in (("name", ("name", "given", "family")), ("born", ("born",)), ("day", ("day",)))
@@ -91,8 +82,9 @@ def read(raw: bytes, today: date) -> list[Read]:
     if missing:
         raise BAD_FILE(f"it has no column for: {', '.join(missing)}")
     data = [
-        (line, {field: row[place].strip() for field, place in columns.items() if place < len(row)})
-        for line, row in rows[header + 1 :]
+        (line, {field: row[place] for field, place in columns.items() if place < len(row)})
+        for line, row in rows
+        if row != header
     ]
     if not data:
         raise BAD_FILE("nothing stands below the names of the columns")
@@ -137,64 +129,11 @@ def _vaccination(row: Mapping[str, str], today: date, day_first: bool | None) ->
     )
 
 
-# --- text, rows, columns ----------------------------------------------------------------------------------------------
-
-
-def _text(raw: bytes) -> str:
-    if len(raw) > FILE_BYTES_MAX:
-        raise BAD_FILE(f"{len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
-    if raw.startswith(WORKBOOKS):
-        raise BAD_FILE("it is a workbook of a spreadsheet program: open it there, and save it as CSV")
-    utf8 = as_utf8(raw)
-    try:
-        text = utf8.decode()
-    except UnicodeDecodeError:
-        text = utf8.decode("cp1252", errors="replace")  # as spreadsheets on Windows still save it
-    if "\0" in text:
-        raise BAD_FILE("it has zero bytes, as no table has: save it as CSV")
-    return text.replace("\r\n", "\n").replace("\r", "\n")
-
-
-def _rows(text: str) -> list[tuple[int, Sequence[str]]]:
-    """All that have something in them, with the line on which each ends."""
-    first, _, rest = text.partition("\n")
-    separator = ""
-    if first.strip().casefold().startswith("sep="):  # so Excel is told
-        separator, text = first.strip("\n ")[4:5], f"\n{rest}"
-    rows: list[tuple[int, Sequence[str]]] = []
-    try:
-        reader = csv.reader(io.StringIO(text), delimiter=separator or _separator(text), skipinitialspace=True)
-        for row in reader:
-            if any(cell and not cell.isspace() for cell in row):
-                rows.append((reader.line_num, row))
-                if len(rows) > ROWS_MAX + TITLE_ROWS_MAX:
-                    raise BAD_FILE(f"more than {ROWS_MAX} rows: part the table")
-    except csv.Error as error:
-        raise BAD_FILE(f"no table: {error}") from None
-    return rows
-
-
-def _separator(text: str) -> str:
-    """The one that parts most rows into as many cells as the row before."""
-
-    def fit(separator: str) -> tuple[int, int]:
-        rows = csv.reader(io.StringIO(text[: 64 * 1024]), delimiter=separator)
-        widths = [len(row) for row in rows if row]
-        return sum(one == other > 1 for one, other in pairwise(widths)), max(widths, default=0)
-
-    return max(SEPARATORS, key=fit)
-
-
 def _columns(row: Sequence[str]) -> dict[str, int]:
     """Where each known field stands; of two with one name the first."""
     found: dict[str, int] = {}
     for place, cell in enumerate(row):
-        field = _NAMED.get(_plain(cell))
+        field = _NAMED.get(csv_reader.column_key(cell))
         if field is not None:
             found.setdefault(field, place)
     return found
-
-
-def _plain(cell: str) -> str:
-    parted = unicodedata.normalize("NFKD", cell.casefold())
-    return " ".join(_WORD.findall("".join(one for one in parted if not unicodedata.combining(one))))

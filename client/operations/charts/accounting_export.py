@@ -3,8 +3,6 @@ and compares (`disclosures.Accounting.to_json`). `gateway.consent.audit_events` 
 
 from __future__ import annotations
 
-import csv
-import io
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Final
@@ -20,6 +18,7 @@ from consilium.contracts.access.accounting import (
     compartments_of,
 )
 from consilium.contracts.access.emergency import EMERGENCY_PURPOSE
+from consilium.formats import csv_writer
 
 SUMMARY: Final = "emergency summary"
 """The category of what is opened without a quorum."""
@@ -54,7 +53,6 @@ COLUMNS: Final = (
 """Of the CSV. A line that may not be seen, or that only a newer program can read (`unknown`), has a number, a kind and
 a digest, and nothing else."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_FORMULA: Final = ("=", "+", "-", "@", "\t", "\r")
 
 Names = Mapping[bytes, str]
 """What whoever exports calls some identities."""
@@ -74,23 +72,13 @@ def instant(time_ms: int) -> str:
 
 def to_csv(found: Accounting, names: Names = NO_NAMES) -> bytes:
     """One row a line, oldest first; a verdict's row also says what was released on it since (RFC 4180, UTF-8)."""
-    text = io.StringIO(newline="")
-    writer = csv.DictWriter(text, COLUMNS, restval="", lineterminator="\r\n")
-    writer.writeheader()
-    writer.writerows({name: _cell(value) for name, value in row.items()} for row in rows(found, names))
-    return text.getvalue().encode()
+    return csv_writer.write([COLUMNS, *(map(row.get, COLUMNS) for row in rows(found, names))])
 
 
 def rows(found: Accounting, names: Names = NO_NAMES) -> list[dict[str, object]]:
     """The rows of the CSV, as values of JSON; what does not apply is left out."""
     released = _releases(found.lines)
     return [_row(entry, found, released, names) for entry in found.entries]
-
-
-def _cell(value: object) -> str:
-    """A name that a spreadsheet would take for a formula is none."""
-    text = str(value)
-    return f"'{text}" if text.startswith(_FORMULA) else text
 
 
 def _releases(lines: Sequence[Line]) -> dict[tuple[bytes, int, int], dict[bytes, Released]]:
