@@ -1,1 +1,40 @@
-"""The toolkit for applications: commands, hooks, staff actions and demos."""
+"""The toolkit for applications: manifests, commands, hooks, staff actions, local files and demos.
+
+The names in `__all__` are part of the application API (docs/application-api.md). Each is imported on first use.
+"""
+
+from typing import TYPE_CHECKING, Final
+
+from consilium.runtime.lazy_exports import lazy_exports
+
+if TYPE_CHECKING:
+    from consilium.appkit import plugins
+    from consilium.appkit.cli import options
+    from consilium.appkit.cli.commands import group
+    from consilium.appkit.cli.listing import listing
+    from consilium.appkit.cli.output import Answer, example, table
+    from consilium.appkit.cli.signing import committed, institution, signed, unsigned
+    from consilium.appkit.manifest import Application, Store
+else:
+    __getattr__ = lazy_exports(__name__)
+
+__all__ = [
+    "Answer",
+    "Application",
+    "Store",
+    "committed",
+    "example",
+    "group",
+    "institution",
+    "listing",
+    "options",
+    "plugins",
+    "signed",
+    "table",
+    "unsigned",
+]
+
+MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
+    "plugins": ("all_offered", "offered"),
+}
+"""The names that applications may use in each exported module. An unlisted module is exported whole."""

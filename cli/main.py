@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, cast
 import typer
 
 import consilium
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.cli.commands import PLAIN, Commands, Loaded, when_asked_for
 from consilium.appkit.cli.help_pages import example
 from consilium.cli import help_index
@@ -114,11 +114,19 @@ SINGLE: Final = ("demo", "doctor", "error", "inspect", "portal", "support", "top
 """Commands that stand alone: the module `standalone` has them."""
 
 
+def is_built_in(name: str) -> bool:
+    """Return whether `name` belongs to a command or group that no application provides."""
+    return name in MODULES or name in SINGLE
+
+
 class Consilium(Commands):
     """The commands of this module, those that stand alone, and all groups."""
 
     def __init__(self, *, commands: Mapping[str, Any], **settings: Any) -> None:
-        rare = {name: applications.summary(name) for name in applications.names()}
+        rare = {name: plugins.summary(name) for name in plugins.names()}
+        for name in filter(is_built_in, rare):
+            folder = plugins.installed()[name].folder
+            raise Refused("application.broken", f"{folder}: `consilium {name}` is a built-in command")
         self.sections = {**SECTIONS, RARE: {**SECTIONS[RARE], **rare}}
         known = {name: line for lines in self.sections.values() for name, line in lines.items()}
 
@@ -142,8 +150,8 @@ def _subject(name: str) -> typer.Typer:
     from consilium.appkit.cli import lazy_imports
 
     with lazy_imports.quickly():
-        if name in applications.names():
-            return cast(typer.Typer, applications.commands(name).app)
+        if plugin := plugins.installed().get(name):
+            return cast(typer.Typer, plugin.attribute(plugin.manifest.commands, "app"))
         return cast(typer.Typer, import_module(f"consilium.cli.{MODULES[name]}").app)
 
 

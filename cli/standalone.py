@@ -9,7 +9,7 @@ from typing import Annotated
 import typer
 
 import consilium
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.cli import completion, options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.output import Answer, example, reporting, table
@@ -41,8 +41,8 @@ def explain_error(
 ) -> None:
     """Say what an error code means and what to do."""
     with reporting(as_json) as report:
-        for application in applications.names():
-            applications.refusals(application)  # they bring their own codes
+        for application in plugins.names():
+            plugins.refusals(application)  # they bring their own codes
         if code is not None and code not in CATALOGUE:
             near = difflib.get_close_matches(code, CATALOGUE, 3)
             raise Refused(

@@ -130,8 +130,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
     },
     "Founding a network": {
         "application.broken": _entry(
-            "A folder that should hold an application is incomplete or does not load.",
-            "Install Consilium again. A folder that an earlier version left behind can be removed.",
+            "An installed application is incomplete, does not load, or conflicts with another one.",
+            "Reinstall or uninstall the package that the message names, or remove its leftover folder.",
         ),
         "application.not_offered": _entry(
             "No application here can do this together with another one's act.",

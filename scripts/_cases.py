@@ -19,7 +19,7 @@ sys.path.insert(0, str(ROOT))
 
 from rich.console import Console  # noqa: E402
 
-from consilium import applications  # noqa: E402
+from consilium.appkit import plugins  # noqa: E402
 from consilium.appkit.cli.runner import complete  # noqa: E402
 from consilium.runtime.logging.setup import configure_logging  # noqa: E402
 from consilium.testkit.cases import Adapter  # noqa: E402
@@ -63,10 +63,10 @@ def adapters() -> dict[str, type[Adapter]]:
     """The adapters of all applications that have one."""
     names = [
         name
-        for name in applications.names()
-        if (applications.FOLDER / name / "tests" / "replay.py").is_file()
+        for name in plugins.names()
+        if (plugins.installed()[name].folder / "tests" / "replay.py").is_file()
     ]
-    return {name: applications.module(name, "tests.replay").Replay for name in names}
+    return {name: plugins.installed()[name].module("tests.replay").Replay for name in names}
 
 
 def choose(about: Mapping[str, Any], known: Mapping[str, type[Adapter]]) -> type[Adapter] | str:

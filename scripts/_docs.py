@@ -24,7 +24,7 @@ from typing import Final
 ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT))
 
-from consilium import applications  # noqa: E402
+from consilium.appkit import plugins  # noqa: E402
 from scripts.tables import (  # noqa: E402
     browser,
     commands,
@@ -62,7 +62,7 @@ TABLES: Final[dict[str, Callable[[], str]]] = {
     "settings": contracts.terms,
     "state keys": state.page,
     "subjects": sdk.subjects,
-    **{f"application {name}": partial(contracts.application, name) for name in applications.names()},
+    **{f"application {name}": partial(contracts.application, name) for name in plugins.names()},
 }
 FILES: Final[dict[str, Callable[[], str]]] = {
     "cli/help_index.json": commands.described,

@@ -19,7 +19,7 @@ from typing import Final
 
 import msgspec
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.hooks import Waits
 from consilium.applications.datasets import contract
 from consilium.applications.datasets.contract import Ordered, Word
@@ -126,13 +126,11 @@ async def offer(
     if units.startswith("-"):
         raise BAD_OFFER(f"the price is {described.price}")
     if units.strip("0.,"):
-        found = await applications.offered("currency_of_price")(session, code)
+        found = await plugins.offered("currency_of_price")(session, code)
         currency, price = found.id, money.minor_units(units, found.digits)
     share = price * described.share // 100
     if share:
-        await applications.offered("start_programme")(
-            session, PROGRAMME, until_ms + 2 * contract.DELIVER_MS_MAX
-        )
+        await plugins.offered("start_programme")(session, PROGRAMME, until_ms + 2 * contract.DELIVER_MS_MAX)
     body = contract.Offer(
         offer=made,
         terms=described.terms,
@@ -226,7 +224,7 @@ async def order(
         for part in contract.parts_of(word.order, known.owner, offer)
     ]
     await _rehearse(session, "datasets.order", body, _as_if_waiting(session, currency, waits))
-    set_aside = applications.offered("set_aside")
+    set_aside = plugins.offered("set_aside")
     holds = [partial(set_aside, currency=currency, waits=one, maker=known.owner) for one in waits]
     await as_one(session, *holds, partial(_hand_in, name="datasets.order", body=body))
     return Placed(word.order, await look_order(session, word.order))
@@ -343,7 +341,7 @@ async def earn(
     until_ms = await session.tip_ms() + VOUCHER_MS
     until_ms -= until_ms % DAY_MS  # an exact end would tie together what was made in one go
     give = partial(
-        applications.offered("vouchers"),
+        plugins.offered("vouchers"),
         currency=offer.currency,
         until_ms=until_ms,
         programme=fund,
@@ -392,10 +390,10 @@ def _as_if_waiting(session: Session, currency: bytes, waits: Sequence[Waits]) ->
 
 async def _collect(session: Session, subject: bytes, programme: bytes | None) -> None:
     """The act before it makes the fact."""
-    if not await applications.offered("collect")(session, subject, is_seen=False, programme=programme):
+    if not await plugins.offered("collect")(session, subject, is_seen=False, programme=programme):
         raise contract.NOT_PAID("its money is gone: the order is over")
 
 
 async def _give_back(session: Session, identifier: bytes) -> int:
-    back: int = await applications.offered("give_back")(session, identifier, contract.people_of(identifier))
+    back: int = await plugins.offered("give_back")(session, identifier, contract.people_of(identifier))
     return back

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable
 from typing import Any, Final
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.demo_output import Stage
 from consilium.applications.datasets import client
 from consilium.applications.datasets.contract.duo import Asked
@@ -103,8 +103,8 @@ async def tell(stage: Stage) -> None:
 
 
 async def _fund(bank: Session, university: Session) -> None:
-    currency = await applications.offered("issue")(bank, CODE, 10 * PAID_IN)
-    await applications.offered("payments")(bank, currency.id, [(university.identity, PAID_IN, new_id())])
+    currency = await plugins.offered("issue")(bank, CODE, 10 * PAID_IN)
+    await plugins.offered("payments")(bank, currency.id, [(university.identity, PAID_IN, new_id())])
 
 
 async def _patient(hospital: Session, name: str) -> Session:

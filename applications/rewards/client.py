@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.hooks import Bind, Earned, MakeEarned
 from consilium.applications.rewards import contract
 from consilium.applications.rewards.errors import NO_BUDGET, WRONG_NUMBER
@@ -91,7 +91,7 @@ async def open(session: Session, rules: contract.Open, places: Places | None = N
 
     if places is None:
         return await say(session)
-    bind: Bind = applications.offered("bind")
+    bind: Bind = plugins.offered("bind")
     fact, at, lifetime_ms = contract.EARNED.name, places.institutions, places.lifetime_ms
     done: Committed
     _, done = await as_one(
@@ -174,7 +174,7 @@ def signed(
     """What a member signs at home who has the secret of a thing, too: that they earned something, and the voucher that
     it becomes."""
     end_ms = (time_ms // SIGNED_FOR_MS + 2) * SIGNED_FOR_MS
-    make: MakeEarned = applications.offered("earned")
+    make: MakeEarned = plugins.offered("earned")
     secret = member.voucher_secret(about_key(thing.public))
     voucher = make(secret, chain_id, programme, currency, seen.kind.amount, end_ms)
     bare = contract.Earn(

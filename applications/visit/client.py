@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.hooks import Waits
 from consilium.applications.visit import contract
 from consilium.applications.visit.errors import BAD_LETTER, NOT_PAID
@@ -199,7 +199,7 @@ async def _pledged(
 ) -> Carried[Any]:
     """What lets the fee wait, in front of the booking. Raises Refused `visit.not_paid`."""
     until_ms = contract.pledged_until_ms(found.begins_ms(place + 1))
-    funds = None if voucher is None else await applications.offered("funds")(session, voucher)
+    funds = None if voucher is None else await plugins.offered("funds")(session, voucher)
     if funds is None:
         raise NOT_PAID("" if voucher is None else "nothing is left of the voucher")
     if funds.currency.id != found.offer.currency:
@@ -211,7 +211,7 @@ async def _pledged(
             f"and the visit takes {fee} {funds.code} until {until_ms} ms"
         )
     waits = Waits(found.offer.clinic, found.offer.fee, contract.OWED.name, own.visit, until_ms)
-    signed: Carried[Any] = applications.offered("pledge")(voucher, session.chain_id, waits, soon)
+    signed: Carried[Any] = plugins.offered("pledge")(voucher, session.chain_id, waits, soon)
     return signed
 
 
@@ -364,8 +364,8 @@ async def _moved(session: Session, found: Found) -> bool:
     if found.offer is None or not found.offer.fee:
         return False
     if found.visit.state == "cancelled":
-        return bool(await applications.offered("waive")(session, found.id))
-    return found.visit.settled and bool(await applications.offered("collect")(session, found.id))
+        return bool(await plugins.offered("waive")(session, found.id))
+    return found.visit.settled and bool(await plugins.offered("collect")(session, found.id))
 
 
 # --- inside ---------------------------------------------------------------------------------------------------------
@@ -387,11 +387,11 @@ async def _in_time(session: Session) -> Session:
 
 def _collecting(visit: bytes) -> Callable[[Session], Awaitable[Any]]:
     """Take the fee, with the fact that the act before makes."""
-    return lambda part: applications.offered("collect")(part, visit, is_seen=False)
+    return lambda part: plugins.offered("collect")(part, visit, is_seen=False)
 
 
 def _waiving(visit: bytes) -> Callable[[Session], Awaitable[Any]]:
-    return lambda part: applications.offered("waive")(part, visit)
+    return lambda part: plugins.offered("waive")(part, visit)
 
 
 def _signed(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from types import ModuleType
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.demo_output import Stage, Teller
 from consilium.cli.demo.interruption import Interruption
 from consilium.testkit.local_cluster import LocalCluster
@@ -16,7 +16,8 @@ def show(name: str, teller: Teller) -> None:
 
     Raises Refused `cluster.*`, `application.broken` and what the story is refused; KeyboardInterrupt.
     """
-    demo = applications.module(name, "demo")
+    plugin = plugins.installed()[name]
+    demo = plugin.module(str(plugin.manifest.demo))
     with Interruption() as interruption:
         interruption.run(_show(demo, teller))
 

@@ -9,7 +9,7 @@ from typing import Annotated
 
 import typer
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.cli.output import Report, example, reporting
 from consilium.appkit.cli.parameters import argument, option
 from consilium.ledger.errors import Refused
@@ -24,7 +24,7 @@ EPILOG = example(
 
 def that_show_themselves(typed: str) -> list[str]:
     """Applications by the beginning of their names, for completion."""
-    return [name for name in applications.shown() if name.startswith(typed)]
+    return [name for name in plugins.demos() if name.startswith(typed)]
 
 
 def demo(
@@ -90,7 +90,7 @@ def _tell(report: Report, folder: Path | None) -> None:
 
 
 def _show_application(report: Report, name: str) -> None:
-    known = applications.shown()
+    known = plugins.demos()
     if name not in known:
         meant = [one for one in known if one.startswith(name.lower().removesuffix("s") or " ")]
         if len(meant) != 1:

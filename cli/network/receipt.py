@@ -8,7 +8,7 @@ from typing import Annotated, Any, NamedTuple
 
 import typer
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import exact, hexadecimal, transaction_id, when
@@ -233,16 +233,16 @@ def _words(proved: Proved) -> list[str]:
     try:
         if proved.leaf is not None and proved.transaction is not None:
             return describe_receipt(
-                proved.leaf, list(proved.transaction.operations), registry=applications.registry()
+                proved.leaf, list(proved.transaction.operations), registry=plugins.registry()
             )
         if proved.transaction is not None:
             return [
                 line
                 for one in proved.transaction.operations
-                for line in describe_operation(one, registry=applications.registry())
+                for line in describe_operation(one, registry=plugins.registry())
             ]
         if proved.key is not None and proved.value is not None:
-            return describe_entry(proved.key, proved.value, registry=applications.registry())
+            return describe_entry(proved.key, proved.value, registry=plugins.registry())
     except Refused as refusal:
         return [f"This program has no words for it: {refusal.detail or refusal.entry.cause}"]
     return []

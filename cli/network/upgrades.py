@@ -6,7 +6,7 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.cli.commands import Subject
 from consilium.appkit.cli.inputs import time_from_now, when
 from consilium.appkit.cli.output import Answer, Report, example, table
@@ -112,7 +112,7 @@ async def agree(session: Session) -> Answer:
 def _version_of(name: str, version: int | None) -> int:
     """The version that is meant, else the newest. Raises Refused `rules.unknown` where this program lacks it: whoever
     votes for it would be left behind."""
-    known = applications.rulebook().versions()
+    known = plugins.rulebook().versions()
     versions = known.get(name, [])
     if not versions or (version is not None and version not in versions):
         asked = repr(name) if version is None else f"{name!r}, version {version}"

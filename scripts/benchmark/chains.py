@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.client.crypto.sharing import make_compartment
 from consilium.client.wallet import Wallet
 from consilium.consensus.context import make_block
@@ -60,10 +60,10 @@ class LoneChain:
         )
         self.chain_id = self.genesis.chain_id
         store: KeyValue = LevelKV(folder, create=True)
-        outcome = execute_genesis(self.genesis, MemoryState(), applications.registry())
+        outcome = execute_genesis(self.genesis, MemoryState(), plugins.registry())
         create_chain(store, genesis_block(self.genesis), outcome, self.genesis.validator_set)
         self.store = ChainStore(wrap(store) if wrap is not None else store, self.chain_id)  # type: ignore[call-arg]
-        self.executor = Executor(self.store, applications.rulebook())
+        self.executor = Executor(self.store, plugins.rulebook())
         self.compartments: list[bytes] = []
         self._sequence = 0
 

@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.consensus.context import make_block
 from consilium.consensus.promise import no_promise
 from consilium.ledger import codec
@@ -62,7 +62,7 @@ def grow(cluster: LocalCluster, keys: int, progress: Callable[[str], None]) -> N
         store = ChainStore(
             kv, cluster.genesis.chain_id, node_cache_bytes=max(NODE_CACHE_BYTES, keys * CACHE_KEY_BYTES)
         )
-        executor = Executor(store, applications.rulebook())
+        executor = Executor(store, plugins.rulebook())
         signing = {key.public: key for key in (load_node_key(n.config().key_path) for n in cluster.nodes)}
         # Empty ones at the end: a start goes through the last heights again, and no real block is as large as these.
         blocks = -(-keys // KEYS_PER_BLOCK) + BRANCH_HEIGHTS_MAX

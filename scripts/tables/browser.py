@@ -18,7 +18,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import inspect
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.client.crypto import envelope, release, sharing
 from consilium.client.documents import share_link
 from consilium.client.rpc import local_access_log
@@ -58,7 +58,7 @@ def shapes() -> str:
     """Every type that a client encodes or decodes, and which of them belongs to what."""
     found = Shapes()
     operations, events, state = {}, {}, {}
-    contracts: tuple[Contract, ...] = (*CONTRACTS, *applications.contracts())
+    contracts: tuple[Contract, ...] = (*CONTRACTS, *plugins.contracts())
     named = {prefix: name.lower() for name, prefix in vars(keys).items() if isinstance(prefix, bytes)}
     for name, kind in FURTHER.items():
         found.name(kind, name)

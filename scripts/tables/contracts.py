@@ -17,7 +17,7 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.contracts.access.decision import CONDITIONS, TABLE
 from consilium.contracts.kernel import classes, settings
 from consilium.contracts.kernel.fields import reasons_of
@@ -47,15 +47,15 @@ def operations() -> str:
 
 def application(name: str) -> str:
     """An application's operations, and why their fields stand on the chain: for its own README."""
-    (contract,) = (one for one in applications.contracts() if one.name == name)
+    (contract,) = (one for one in plugins.contracts() if one.name == name)
     return "\n".join(map(_operation, contract.operations)) + "\n\n" + _reasons([contract])
 
 
 def application_names() -> str:
     """Each application with what it is for, and where it says more."""
     rows = [
-        (f"[{name}](/applications/{name}/README.md)", prose(applications.summary(name)))
-        for name in applications.names()
+        (f"[{name}](/applications/{name}/README.md)", prose(plugins.summary(name)))
+        for name in plugins.names()
     ]
     return table(("application", "what for"), rows)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.ledger.catalogue import AREAS
 from scripts.tables.markdown import prose, table
 
@@ -14,8 +14,8 @@ def page() -> str:
     sections = [
         _section(title, [(code, *entry) for code, entry in area.items()]) for title, area in AREAS.items()
     ]
-    for name in applications.names():
-        sections.append(_section(f"Application: {name.replace('_', ' ')}", applications.refusals(name)))
+    for name in plugins.names():
+        sections.append(_section(f"Application: {name.replace('_', ' ')}", plugins.refusals(name)))
     return "\n\n".join(sections)
 
 

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.client.crypto import envelope, obligations, release, sharing, tag_keys
 from consilium.client.custody import encrypted_files
 from consilium.client.documents import share_link
@@ -134,7 +134,7 @@ def page(found: Shapes | None = None) -> str:
     events: dict[str, list[str]] = {}
     state: dict[str, list[str]] = {}
     shared = [one for version in sorted(SHARED, reverse=True) for one in SHARED[version]]
-    for contract in dict.fromkeys((*shared, *applications.in_every_version())):
+    for contract in dict.fromkeys((*shared, *plugins.in_every_version())):
         for spec in contract.operations:
             bodies, results = operations.setdefault(spec.name, [[], []])
             _add(bodies, found.name(spec.body))

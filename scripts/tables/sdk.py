@@ -5,14 +5,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from consilium import applications, sdk
+from consilium import sdk
+from consilium.appkit import plugins
 from consilium.cli.operations import COMMANDS
 from scripts.tables.markdown import prose, table
 
 
 def subjects() -> str:
     """Every module of functions, those of applications among them."""
-    own = {name: applications.summary(name) for name in applications.names()}
+    own = {name: plugins.summary(name) for name in plugins.names()}
     about = {**sdk.SUBJECTS, **{name: text[:1].lower() + text[1:].rstrip(".") for name, text in own.items()}}
     return table(("module", "what it is for"), [(f"`{name}`", prose(about[name])) for name in sorted(about)])
 
@@ -34,8 +35,11 @@ def others() -> str:
 
 def imports() -> str:
     """Code that tells type checkers what `sdk.<application>` is."""
-    names = applications.names()
-    lines = [f"    from consilium.applications.{name} import client as {name}" for name in names]
+    names = plugins.names()
+    lines = [
+        f"    from {plugin.package} import {plugin.manifest.client} as {name}"
+        for name, plugin in plugins.installed().items()
+    ]
     offered = [f'        "{name}",' for name in names]
     return "\n".join(["if TYPE_CHECKING:", *lines, "", "    __all__ += [", *offered, "    ]"])
 
@@ -47,6 +51,6 @@ def _shared() -> Iterator[tuple[str, str]]:
 
 def _of_applications() -> Iterator[tuple[str, str, str]]:
     """Function and command are named as the operation is."""
-    for contract in applications.contracts():
+    for contract in plugins.contracts():
         for spec in contract.operations:
             yield spec.name, spec.name, spec.name.replace(".", " ").replace("_", "-")

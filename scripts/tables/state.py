@@ -10,7 +10,7 @@ import re
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.contracts.kernel import keys
 from consilium.contracts.kernel.operation import Contract, Slot
 from consilium.contracts.registry import CONTRACTS
@@ -45,7 +45,7 @@ def families() -> dict[bytes, Family]:
 
 def slots() -> dict[bytes, tuple[Contract, Slot[Any]]]:
     """What the contracts declare, by prefix."""
-    every = (*CONTRACTS, *applications.contracts())
+    every = (*CONTRACTS, *plugins.contracts())
     return {slot.prefix: (contract, slot) for contract in every for slot in contract.slots}
 
 

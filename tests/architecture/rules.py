@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from consilium import applications
+from consilium.appkit import contract_digests, plugins
 
 PROJECT = Path(__file__).resolve().parent.parent.parent
 FLOORS = (
@@ -59,7 +59,7 @@ def product_files(*floors: str) -> list[Path]:
 
 def agreed_files() -> list[Path]:
     """What must give the same bytes on every node."""
-    of_applications = [path for name in applications.names() for path in applications.agreed_files(name)]
+    of_applications = [path for name in plugins.names() for path in contract_digests.agreed_files(name)]
     return product_files(*AGREED_PATH) + of_applications
 
 

@@ -7,7 +7,7 @@ from types import ModuleType
 
 import pytest
 
-from consilium import applications
+from consilium.appkit import contract_digests, plugins
 from consilium.contracts.kernel.operation import Refusal
 from consilium.ledger.catalogue import AREAS, CATALOGUE
 from scripts.tables.handlers import outcomes
@@ -17,8 +17,8 @@ from tests.tables import for_each
 CODE = re.compile(r"[a-z][a-z0-9_]*\.[a-z][a-z0-9_]*")
 RAISED = re.compile(r"""\bRefused\(\s*(["'])(?P<code>[^"']+)\1""")
 
-for _name in applications.names():
-    applications.refusals(_name)  # adds the codes of applications
+for _name in plugins.names():
+    plugins.refusals(_name)  # adds the codes of applications
 SOURCES = {
     path: path.read_text(encoding="utf-8")
     for path in product_files(*FLOORS, "applications")
@@ -60,26 +60,26 @@ def test_every_code_that_is_raised_is_in_the_catalogue() -> None:
 
 
 def _part_of(name, path):
-    parts = path.relative_to(applications.FOLDER / name).with_suffix("").parts
+    parts = path.relative_to(plugins.installed()[name].folder).with_suffix("").parts
     return ".".join(parts).removesuffix(".__init__")
 
 
-@pytest.mark.parametrize("name", applications.names())
+@pytest.mark.parametrize("name", plugins.names())
 def test_an_application_declares_every_refusal_and_raises_it(name: str) -> None:
-    contract = applications.module(name, "contract")
+    contract = plugins.installed()[name].module("contract")
     found: dict[str, Refusal] = {}
-    for path in applications.agreed_files(name):
-        found |= _refusals(applications.module(name, _part_of(name, path)))
+    for path in contract_digests.agreed_files(name):
+        found |= _refusals(plugins.installed()[name].module(_part_of(name, path)))
     assert sorted(found.values()) == sorted(contract.CONTRACT.refusals)
     reached = {code for one in contract.CONTRACT.operations for code in outcomes(one.handler).refusals}
     assert [constant for constant, refusal in found.items() if refusal.code not in reached] == []
 
 
-@pytest.mark.parametrize("name", applications.names())
+@pytest.mark.parametrize("name", plugins.names())
 def test_what_an_application_s_clients_refuse_is_declared_and_raised(name: str) -> None:
-    if not (applications.FOLDER / name / "errors.py").is_file():
+    if not (plugins.installed()[name].folder / "errors.py").is_file():
         return
-    module = applications.module(name, "errors")
+    module = plugins.installed()[name].module("errors")
     found = _refusals(module)
     assert sorted(found.values()) == sorted(module.REFUSALS)
     own = "\n".join(

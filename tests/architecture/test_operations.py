@@ -8,14 +8,15 @@ from typing import Any
 
 import typer
 
-from consilium import applications, sdk
+from consilium import sdk
+from consilium.appkit import plugins
 from consilium.cli.main import app
 from consilium.cli.operations import COMMANDS
 from consilium.contracts.registry import CONTRACTS
 from tests.tables import for_each
 
 SHARED = sorted(spec.name for contract in CONTRACTS for spec in contract.operations)
-OF_APPLICATIONS = sorted(spec.name for contract in applications.contracts() for spec in contract.operations)
+OF_APPLICATIONS = sorted(spec.name for contract in plugins.contracts() for spec in contract.operations)
 
 
 def _function(operation: str) -> Callable[..., Any]:
@@ -23,7 +24,7 @@ def _function(operation: str) -> Callable[..., Any]:
     if operation in sdk.OPERATIONS:
         return sdk.OPERATIONS[operation]
     name, verb = operation.split(".")
-    found: Callable[..., Any] = getattr(applications.module(name, "client"), verb)
+    found: Callable[..., Any] = getattr(plugins.installed()[name].module("client"), verb)
     return found
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.contracts.kernel import keys
 from consilium.contracts.people.preferences import PREFERENCES
 from consilium.contracts.registry import CONTRACTS
@@ -23,7 +23,7 @@ def test_the_page_has_each_key_with_its_parts_and_value() -> None:
         _prefix(prefix): (tuple(map(int, re.findall(r":(\d+)", parts))), kind, tuple(fields.split(", ")))
         for prefix, parts, kind, fields in rows
     }
-    slots = [slot for one in (*CONTRACTS, *applications.contracts()) for slot in one.slots]
+    slots = [slot for one in (*CONTRACTS, *plugins.contracts()) for slot in one.slots]
     assert told == {one.prefix: (one.parts, one.kind.__name__, one.kind.__struct_fields__) for one in slots}
 
 

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.client.crypto.envelope import Context, HeaderFields
 from consilium.client.operations.charts import access
 from consilium.client.operations.consent import consent
@@ -172,9 +172,9 @@ def replay(cluster: LocalCluster, node: int) -> int:
     level = LevelKV(cluster.nodes[node].config().data_dir / CHAIN_FOLDER)
     kept = ChainStore(level, genesis.chain_id)
     memory = MemoryKV()
-    outcome = execute_genesis(genesis, MemoryState(), applications.registry())
+    outcome = execute_genesis(genesis, MemoryState(), plugins.registry())
     create_chain(memory, genesis_block(genesis), outcome, genesis.validator_set)
-    again = Executor(ChainStore(memory, genesis.chain_id), applications.rulebook())
+    again = Executor(ChainStore(memory, genesis.chain_id), plugins.rulebook())
     for height in range(1, kept.tip.height + 1):
         certificate = kept.certificate(height)
         assert certificate is not None

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import cache
 from random import Random
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.contracts.network import ballot
 from consilium.contracts.people import identity
 from consilium.contracts.registry import Registry, operation
@@ -54,7 +54,7 @@ def wallet_seed(index: int) -> bytes:
 @cache
 def contracts() -> Registry:
     """The product's own."""
-    return applications.registry()
+    return plugins.registry()
 
 
 @cache
@@ -158,7 +158,7 @@ class Clients:
 def opened(store: MemoryKV, chain_id: bytes) -> Executor:
     """The product's chain and state on a store."""
     chain = ChainStore(store, chain_id, node_cache_bytes=CACHE_BYTES, value_cache_bytes=CACHE_BYTES)
-    return Executor(chain, applications.rulebook())
+    return Executor(chain, plugins.rulebook())
 
 
 def replayed(founding: Founding, chain: ChainStore, verify: Sequence[VerifiedBatch]) -> Executor:

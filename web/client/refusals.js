@@ -44,7 +44,7 @@ export default {
   "accounts.unseen": ["What the money waits for has not happened, or served already.", "Wait until it has."],
   "address.closed": ["Other nodes look for this one at an address at which it does not listen.", "Let it listen there: `host` in `[p2p]`, with `::` for every address of the machine."],
   "address.private": ["Other nodes have a private address of this one, which leads nowhere from another network.", "Have the other institutions put an address or name into their `peers.toml` that is reachable from outside."],
-  "application.broken": ["A folder that should hold an application is incomplete or does not load.", "Install Consilium again. A folder that an earlier version left behind can be removed."],
+  "application.broken": ["An installed application is incomplete, does not load, or conflicts with another one.", "Reinstall or uninstall the package that the message names, or remove its leftover folder."],
   "application.not_offered": ["No application here can do this together with another one's act.", "Do both one after the other, or install a program that has the application."],
   "attestation.bad_signature": ["The second signature does not verify for this operation by this sender.", "Have the other person sign again, over exactly the body that is submitted."],
   "attestation.missing": ["The operation takes a second signature, and has none.", "Ask a witness, a second person or another institution to sign: docs/contracts.md says who may for each operation."],

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.cli.output import Report
 from consilium.appkit.hooks import Waits
 from consilium.applications.accounts import client, contract, hooks
@@ -224,7 +224,7 @@ async def test_the_currency_is_the_one_that_both_have() -> None:
 
 
 async def test_another_application_pays_in_one_transaction_with_its_own_act() -> None:
-    payments, currency = applications.offered("payments"), applications.offered("currency")
+    payments, currency = plugins.offered("payments"), plugins.offered("currency")
     async with bank() as here:
         found = await currency(here.north, "USD", here.south.identity)
         parts = [(here.south.identity, 25_00, some("one")), (here.west.identity, 5_00, some("other"))]

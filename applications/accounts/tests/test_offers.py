@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.hooks import Waits
 from consilium.applications.accounts import client as accounts
 from consilium.applications.accounts.contract import currency_of
@@ -17,7 +17,7 @@ from tests.unit.contracts.world import some
 
 
 async def test_what_a_patient_set_aside_at_home_goes_with_the_filling() -> None:
-    pledge, collect = applications.offered("pledge"), applications.offered("collect")
+    pledge, collect = plugins.offered("pledge"), plugins.offered("collect")
     async with town() as here:
         await fund(here.care)
         usd, end_ms = currency_of(here.harbour.identity, "USD"), later(here.care)
@@ -33,5 +33,5 @@ async def test_what_a_patient_set_aside_at_home_goes_with_the_filling() -> None:
         assert (filled.given, is_paid) == (20, True)
         (has,) = await accounts.balance(here.linden)
         assert has.units == 50_00 + 25_00
-        funds = await applications.offered("funds")(here.linden, money.code)
+        funds = await plugins.offered("funds")(here.linden, money.code)
         assert funds.amount == 15_00

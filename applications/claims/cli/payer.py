@@ -10,7 +10,7 @@ from importlib.resources import files
 from pathlib import Path
 from typing import Annotated, Final
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.cli import naming
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import hexadecimal, identity_id
@@ -408,10 +408,10 @@ async def _pay_due(office: Office, source: str | None, due: list[Due]) -> Outcom
 
 async def _account(session: Session, code: str, provider: bytes) -> Account:
     """Money on the ledger, as whichever application has it. Raises Refused as that one does."""
-    found = await applications.offered("currency")(session, code, provider)
+    found = await plugins.offered("currency")(session, code, provider)
     if found.digits != money.digits_of(code):
         raise Refused("money.bad_currency", f"{code} has {found.digits} digits on the ledger")
-    transfer = applications.offered("payments")
+    transfer = plugins.offered("payments")
 
     async def move(part: Session, moved: Sequence[tuple[bytes, int, bytes]]) -> None:
         await transfer(part, found.id, moved)

@@ -6,7 +6,7 @@ import json
 from dataclasses import dataclass
 from functools import partial
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.active_items import Standing, standing
 from consilium.applications.datasets import contract
 from consilium.applications.datasets.contract import Offer, Offered, Ordered
@@ -76,7 +76,7 @@ async def written(session: Session, currency: bytes | None, units: int) -> str:
     """A sum as people read it: `120.50 USD`; `free` without a currency."""
     if currency is None:
         return "free"
-    found = (await applications.offered("prices")(session))[currency]
+    found = (await plugins.offered("prices")(session))[currency]
     return f"{money.written(units, found.digits)} {found.code}"
 
 

@@ -14,7 +14,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, ClassVar, Final
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.applications.datasets import client
 from consilium.applications.datasets.contract.duo import Answer, Asked, Condition
 from consilium.applications.datasets.formats import documents as forms, duos
@@ -47,7 +47,7 @@ class Replay(Adapter):
     """See the module."""
 
     called = frozenset({"data", "dataset", "datasets", "research"})
-    whys: ClassVar = {one.code: () for name in VERDICTS for one in applications.refusals(name)}
+    whys: ClassVar = {one.code: () for name in VERDICTS for one in plugins.refusals(name)}
 
     def __init__(self, network: Network) -> None:
         super().__init__(network)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Final
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.applications.datasets import client
 from consilium.applications.datasets.contract import Placed
 from consilium.applications.datasets.formats.documents import Described
@@ -55,7 +55,7 @@ class Parties:
 
     async def begin(self) -> None:
         """Let there be money."""
-        self._currency = (await applications.offered("issue")(self.bank, CURRENCY, 1_000 * PURSE)).id
+        self._currency = (await plugins.offered("issue")(self.bank, CURRENCY, 1_000 * PURSE)).id
 
     async def institution(self, name: str) -> Session:
         """One by its name, with money."""
@@ -67,7 +67,7 @@ class Parties:
                     self._free.append(self._network.session(0, wallet))
                 session = self._free.pop(0)
                 parts = [(session.identity, PURSE, new_id())]
-                await applications.offered("payments")(self.bank, self._currency, parts)
+                await plugins.offered("payments")(self.bank, self._currency, parts)
                 self._sessions[name] = session
         return self._sessions[name]
 

@@ -11,7 +11,7 @@ from hashlib import sha256
 from secrets import token_hex
 from typing import Any, Final
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.cli.inputs import moment
 from consilium.applications.datasets import client, contract
 from consilium.applications.datasets.client import Placed
@@ -196,8 +196,8 @@ class Sale:
         code = self._placed(said).vouchers.get(said["who"].removeprefix(PATIENT))
         if code is None:
             raise contract.NOT_HAD("there is no voucher for this person")
-        there = await applications.offered("funds")(self._parties.bank, code)
-        await applications.offered("take")(self._parties.bank, code)
+        there = await plugins.offered("funds")(self._parties.bank, code)
+        await plugins.offered("take")(self._parties.bank, code)
         self._after["patients"] += there.amount
 
     # --- what is known afterwards -------------------------------------------------------------------------------------
@@ -205,7 +205,7 @@ class Sale:
     async def known(self) -> Mapping[str, Any]:
         """By the names that files use. `held` is what the ledger keeps beside what the hospital may collect."""
         held = may_collect = delivered = 0
-        waiting, funds = applications.offered("waiting"), applications.offered("funds")
+        waiting, funds = plugins.offered("waiting"), plugins.offered("funds")
         for one in self._orders.values():
             now = await queries.order(one.buyer, one.placed.id)
             own = await waiting(one.buyer, one.placed.id)

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.cli.inputs import moment, wall_ms
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.hooks import Packs
@@ -78,7 +78,7 @@ class Given(NamedTuple):
         self, here: Counter, chosen: Node, codes: Sequence[str], found: Found, keep: Keep
     ) -> Found:
         """Fill it with these packs: both as one transaction, or nothing. The patient finds the packs in the slip."""
-        packs: Packs = applications.offered("packs")
+        packs: Packs = plugins.offered("packs")
         async with packs(here.session, chosen, codes) as sale:
             given = self._replace(notes=tuple(map(str, sale.notes)))
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, ClassVar, Final
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.applications.questions import client
 from consilium.applications.questions.contract import BUDGET_MAX
 from consilium.applications.questions.model import privacy_budget, rows
@@ -55,7 +55,7 @@ class Replay(Adapter):
     """See the module."""
 
     called = frozenset({"data", "questions", "research"})
-    whys: ClassVar = {one.code: () for one in applications.refusals("questions")}
+    whys: ClassVar = {one.code: () for one in plugins.refusals("questions")}
 
     def __init__(self, network: Network) -> None:
         super().__init__(network)

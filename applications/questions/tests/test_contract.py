@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.applications.questions.tests import cases
 from consilium.client.certified_state import CertifiedState
 from consilium.client.transactions.dry_run import rehearse
@@ -29,4 +29,4 @@ async def test_two_open_tables_for_the_same_study_at_the_same_time() -> None:
 
     operations = [operation("questions.open", cases.opening())]
     state = CertifiedState(Meanwhile())
-    assert await rehearse(node.session(NORTH), applications.registry(), operations, state, world.time_ms)
+    assert await rehearse(node.session(NORTH), plugins.registry(), operations, state, world.time_ms)

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.cli import signing
 from consilium.applications.register import client, contract
 from consilium.applications.register.cli import output as words
@@ -159,7 +159,7 @@ def test_a_receipt_proves_what_was_said_when() -> None:
     proved = verify_receipt(Path("first.receipt").read_bytes(), told.genesis)
     said = contract.VERSIONS.decode(proved.value or b"")
     assert (said.paper, (said.file or b"").hex()) == ("registration", done["sha256"])
-    words = describe_entry(proved.key or b"", proved.value or b"", registry=applications.registry())
+    words = describe_entry(proved.key or b"", proved.value or b"", registry=plugins.registry())
     assert "  paper: registration" in words
 
 

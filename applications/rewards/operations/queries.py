@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.hooks import Budget, FindBudget, FindFunds, Funds, MakeEarned
 from consilium.applications.rewards import contract
 from consilium.applications.rewards.model.codes import Member
@@ -59,7 +59,7 @@ async def programme(session: Session, identifier: bytes) -> Found | None:
     rules = await session.state(contract.PROGRAMMES, identifier)
     if rules is None:
         return None
-    budget: FindBudget = applications.offered("budget")
+    budget: FindBudget = plugins.offered("budget")
     return Found(identifier, rules, await budget(session, identifier, rules.currency))
 
 
@@ -94,8 +94,8 @@ async def members(session: Session, programme: bytes) -> list[bytes]:
 
 async def earned(session: Session, member: Member, thing: bytes | None = None) -> AsyncIterator[Reward]:
     """All that somebody earned, oldest first, or by one thing. The vouchers follow from their code: none is lost."""
-    make: MakeEarned = applications.offered("earned")
-    funds: FindFunds = applications.offered("funds")
+    make: MakeEarned = plugins.offered("earned")
+    funds: FindFunds = plugins.offered("funds")
     async for item in events_of(session.rpc, (contract.PAID.name,), thing or member.id):
         if member.id not in item.event.subjects:
             continue

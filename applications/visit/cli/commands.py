@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import digits, duration, identifier, identity_id, when
@@ -306,6 +306,6 @@ async def show(session: Session, report: Report, visit: patient.Whose) -> Answer
     letter = (await client.letters_of(session, [found], own)).get(found.id) if is_reader else None
     if is_reader and letter is None:
         report.note("What the patient wrote is not here. They send it again: consilium visit book … --slip")
-    prices = await applications.offered("prices")(session)
+    prices = await plugins.offered("prices")(session)
     why = (await client.obstacles(session, [found])).get(found.id)
     return output.sheet(found, letter, prices, await session.tip_ms(), why)

@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 from typing import Annotated, Final
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.cli import local_times
 from consilium.appkit.cli.inputs import duration, identifier, is_duration, open_wallet, wall_ms
 from consilium.appkit.cli.output import Report
@@ -135,7 +135,7 @@ async def fee(session: Session, text: str, notice_ms: int) -> Fee:
         raise Refused("cli.bad_value", f"{text[:40]!r}: say in which currency, such as {amount[:20]} EUR")
     if notice_ms > contract.NOTICE_MS_MAX:
         raise Refused("cli.bad_value", f"--notice is {contract.NOTICE_MS_MAX // DAY_MS} days at most")
-    find: FindPrice = applications.offered("currency_of_price")
+    find: FindPrice = plugins.offered("currency_of_price")
     currency = await find(session, code)
     units = money.minor_units(amount, currency.digits)
     if units <= 0:

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Annotated, Any, Final
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.cli import naming, options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id, in_utf8, open_wallet
@@ -80,7 +80,7 @@ async def offers(
         for one in await client.hours(session, clinic, time_ms - DAY_MS, time_ms + days * DAY_MS)
         if time_ms < one.offer.until_ms and who in (None, one.offer.practitioner) and not one.offer.withdrawn
     ]
-    return output.places(found, await applications.offered("prices")(session), time_ms)
+    return output.places(found, await plugins.offered("prices")(session), time_ms)
 
 
 @app.command(

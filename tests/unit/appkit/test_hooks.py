@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.applications.prescription import client
 from consilium.applications.prescription.cli.commands import app
 from consilium.applications.prescription.formats import typed_orders
@@ -114,9 +114,9 @@ def test_a_clerk_names_the_pack(tmp_path: Path) -> None:
 
 
 def test_what_nobody_offers_is_refused() -> None:
-    assert applications.offered("packs")
+    assert plugins.offered("packs")
     with pytest.raises(Refused, match=r"application\.not_offered"):
-        applications.offered("miracles")
+        plugins.offered("miracles")
 
 
 def test_notes_are_added_to_what_a_system_wrote() -> None:

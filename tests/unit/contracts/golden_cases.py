@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.contracts.access import readings
 from consilium.contracts.kernel.classes import (
     HIV,
@@ -49,7 +49,7 @@ from tests.unit.contracts import (
 from tests.unit.contracts.records.test_records import _SHARED, beginning, sharing
 from tests.unit.contracts.world import APP, DORA, NOBODY, NORTH, PAUL, PETRA, SOUTH, World
 
-_FIRST = Registry((*SHARED[1], *applications.contracts()))
+_FIRST = Registry((*SHARED[1], *plugins.contracts()))
 
 Case = tuple[str, Callable[[World], tuple[bytes, codec.Wire]]]
 """A name, and what prepares the world and returns (sender, body)."""
@@ -102,7 +102,7 @@ def perform(state: StateReader, case: dict[str, Any]) -> dict[str, Any]:
 def _rules(case: dict[str, Any]) -> Registry:
     """What version 1 of the shared rules has is executed by it, unless the case names another."""
     is_first = case["operation"] in _FIRST.operations and "shared" not in case
-    return _FIRST if is_first else applications.registry()
+    return _FIRST if is_first else plugins.registry()
 
 
 def _validators(case: dict[str, Any]) -> ValidatorSet | None:
@@ -125,7 +125,7 @@ def build() -> dict[str, list[dict[str, Any]]]:
         **golden_erasure_cases.CASES,
         **golden_writing_cases.CASES,
     }
-    for name in applications.names():
+    for name in plugins.names():
         everything |= of_application(name).CASES
     golden = {name: [_case(name, *case) for case in cases] for name, cases in everything.items()}
     for name, cases in golden_writing_cases.AMENDED.items():

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 from msgspec import inspect
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.contracts.access import access
 from consilium.contracts.access.decision import TABLE
 from consilium.contracts.kernel.purposes import PURPOSES
@@ -20,7 +20,7 @@ from consilium.ledger import codec
 from consilium.ledger.execution import EVENT_BYTES_MAX, RESULT_BYTES_MAX
 from tests.tables import for_each
 
-REGISTRY = applications.registry()
+REGISTRY = plugins.registry()
 WORDS = (*PURPOSES, *(row.basis for row in TABLE.rows), access.UNKNOWN, access.ERASED)
 
 

@@ -13,7 +13,7 @@ from typing import Any
 import msgpack
 import pytest
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.ledger.state import MemoryState
 from tests.tables import for_each
 from tests.unit.contracts import golden_cases, golden_writing_cases
@@ -22,13 +22,13 @@ PROJECT = Path(__file__).resolve().parents[3]
 FOLDER = PROJECT / "tests" / "golden" / "contracts"
 AMENDED = [f"third/{name}" for name in golden_writing_cases.AMENDED]
 """What version 3 of the shared rules does otherwise than version 1, whose files never change."""
-OPERATIONS = sorted([*applications.registry().operations, *AMENDED])
+OPERATIONS = sorted([*plugins.registry().operations, *AMENDED])
 
 
 def file_of(operation: str) -> Path:
     """An application's golden files stand with it."""
     name = operation.partition(".")[0]
-    folder = PROJECT / "applications" / name / "golden" if name in applications.names() else FOLDER
+    folder = PROJECT / "applications" / name / "golden" if name in plugins.names() else FOLDER
     return folder / f"{operation}.json"
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.contracts import registry
 from consilium.contracts.access import (
     access,
@@ -46,7 +46,7 @@ def run(handler, result: type[codec.Wire] | None = None) -> bytes:
 
 
 def test_names_follow_their_contract_and_every_operation_is_known() -> None:
-    known = applications.registry()
+    known = plugins.registry()
     for contract in known.contracts:
         for spec in contract.operations:
             assert spec.name.startswith(f"{contract.name}.")
@@ -98,7 +98,7 @@ def test_ranks() -> None:
 
 def test_an_unknown_operation_is_refused() -> None:
     with pytest.raises(Refused, match=r"transaction\.unknown_operation"):
-        applications.registry().run(Operation("records.shred", b""), context())
+        plugins.registry().run(Operation("records.shred", b""), context())
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.client.crypto import group
 from consilium.client.wallet.classes import class_commitment
 from consilium.consensus.evidence import Evidence, make_evidence
@@ -56,7 +56,7 @@ DAY_MS = 24 * 60 * 60 * 1000
 
 
 # A type's limits are read when its first value is. A test that lowers one must not lower it for those that follow.
-_everything = applications.registry()
+_everything = plugins.registry()
 for _kind in [one.kind for one in _everything.slots.values()] + [
     one.body for one in _everything.operations.values()
 ]:
@@ -116,7 +116,7 @@ class World:
     """The network's state, and a block for each transaction."""
 
     state: MemoryState = field(default_factory=MemoryState)
-    registry: Registry = field(default_factory=applications.registry)
+    registry: Registry = field(default_factory=plugins.registry)
     time_ms: int = START_MS
     height: int = 0
     counter: int = 0

@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.client.wallet import Wallet, file as wallets
 from consilium.consensus.context import HeightContext, make_block
 from consilium.consensus.evidence import Evidence, make_evidence
@@ -165,12 +165,12 @@ class Harness:
         """A chain with its genesis, or the one that `kv` holds."""
         if kv is None:
             kv = MemoryKV()
-            outcome = execute_genesis(self.genesis, MemoryState(), applications.registry())
+            outcome = execute_genesis(self.genesis, MemoryState(), plugins.registry())
             create_chain(kv, genesis_block(self.genesis), outcome, self.validators)
         return ChainStore(kv, self.chain_id, node_cache_bytes=1 << 20, value_cache_bytes=1 << 20)
 
     def executor(self, kv: MemoryKV | None = None) -> Executor:
-        return Executor(self.store(kv), applications.rulebook())
+        return Executor(self.store(kv), plugins.rulebook())
 
     def transaction(
         self,

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from consilium import applications
+from consilium.appkit import plugins
 from scripts import _docs
 from scripts.tables.contracts import OF_ALL, duration
 from scripts.tables.handlers import outcomes
@@ -88,14 +88,14 @@ def test_times_are_for_people() -> None:
     assert found == ["30 days", "24 hours", "15 minutes", "1500 ms"]
 
 
-@for_each("operation", sorted(applications.registry().operations))
+@for_each("operation", sorted(plugins.registry().operations))
 def test_whatever_an_operation_does_was_found_in_its_handler(operation: str) -> None:
     """Golden cases have the codes and events that really came."""
     name = operation.partition(".")[0]
     folder = PROJECT / "applications" / name / "golden"
     file = (folder if folder.exists() else PROJECT / "tests" / "golden" / "contracts") / f"{operation}.json"
     cases = json.loads(file.read_text(encoding="ascii"))
-    spec = applications.registry().operations[operation]
+    spec = plugins.registry().operations[operation]
     found = outcomes(spec.handler)
     refused = {case["refused"] for case in cases if "refused" in case}
     if spec.founding:

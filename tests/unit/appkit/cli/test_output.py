@@ -9,14 +9,14 @@ import pytest
 import typer
 from rich.console import Console
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.cli.output import ExitStatus, Report, example, exit_status, reporting, say, table
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import Contradicted, InvariantBroken, Refused
 from tests.tables import for_each
 
-for _name in applications.names():
-    applications.refusals(_name)  # adds the codes of applications
+for _name in plugins.names():
+    plugins.refusals(_name)  # adds the codes of applications
 
 
 def _end(error: BaseException, as_json: bool = False) -> int:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from typer.testing import CliRunner
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.demo_output import Stage
 from consilium.cli.demo import application
 from consilium.cli.main import app
@@ -41,8 +42,7 @@ async def tell(stage: Stage) -> None:
 def test_it_is_given_a_network_that_is_gone_afterwards(monkeypatch: pytest.MonkeyPatch) -> None:
     demo = SimpleNamespace(INSTITUTIONS=("Hillside", "Linden"), tell=tell)
     monkeypatch.setattr(application, "LocalCluster", Network)
-    monkeypatch.setattr(applications, "shown", lambda: ("visits",))
-    monkeypatch.setattr(applications, "module", lambda name, part: demo)
+    monkeypatch.setitem(sys.modules, "consilium.applications.visit.demo", demo)
     done = CliRunner().invoke(app, ["demo", "visits"])
     assert (done.exit_code, ended.pop()) == (0, "Hillside")
     assert "2 institutions start a network on this computer: Hillside and Linden." in done.stdout
@@ -56,7 +56,7 @@ def test_what_shows_nothing_is_refused(typed: tuple[str, ...]) -> None:
 
 
 def test_whoever_has_a_demo_is_found() -> None:
-    for name in applications.shown():
-        demo = applications.module(name, "demo")
+    for name in plugins.demos():
+        demo = plugins.installed()[name].module("demo")
         assert len(demo.INSTITUTIONS) >= 2
         assert demo.tell.__module__ == demo.__name__

@@ -7,7 +7,7 @@ import threading
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
-from consilium import applications
+from consilium.appkit import contract_digests
 from consilium.config.sections import Peer
 from consilium.ledger.crypto import SigningKey
 from consilium.p2p.mesh import Address, Mesh
@@ -36,7 +36,7 @@ def answering(
             listen=Address(HOST, port),
             limits={1: 100},
             handler=_ignore,
-            about=applications.about() if about is None else about,
+            about=contract_digests.about() if about is None else about,
         )
         await mesh.start()
         return mesh

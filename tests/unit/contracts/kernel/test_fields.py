@@ -6,13 +6,13 @@ import inspect
 
 import msgspec
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.contracts.kernel.fields import BELOW, reasons_of
 from consilium.ledger import codec
 from scripts.tables.contracts import wire_types
 from tests.tables import for_each
 
-TYPES = wire_types(applications.registry().contracts)
+TYPES = wire_types(plugins.registry().contracts)
 
 
 @for_each("name", sorted(TYPES))
@@ -86,9 +86,9 @@ def test_the_only_free_strings_are_codes() -> None:
     assert free == checked | {"called", "name", "scheme"}
 
 
-@for_each("operation", sorted(applications.registry().operations))
+@for_each("operation", sorted(plugins.registry().operations))
 def test_the_type_of_a_body_begins_with_its_operation(operation: str) -> None:
     """`scripts/docs` writes the page from these: who may submit it comes first."""
-    text = inspect.getdoc(applications.registry().operations[operation].body) or ""
+    text = inspect.getdoc(plugins.registry().operations[operation].body) or ""
     assert text.startswith(f"`{operation}`: ")
     assert text.endswith(".")

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.consensus.context import make_block
 from consilium.contracts.kernel import settings
 from consilium.contracts.kernel.facts import FactKind
@@ -157,7 +157,7 @@ def found(who: Actor) -> Operation:
 def first_store(genesis: Genesis) -> ChainStore:
     """A chain of the genesis block alone."""
     kv = MemoryKV()
-    outcome = execute_genesis(genesis, MemoryState(), applications.registry())
+    outcome = execute_genesis(genesis, MemoryState(), plugins.registry())
     create_chain(kv, genesis_block(genesis), outcome, genesis.validator_set)
     return ChainStore(kv, genesis.chain_id)
 
@@ -290,7 +290,7 @@ def operation(body: codec.Wire) -> Operation:
 
 
 _EVERYTHING: Final = {
-    **applications.registry().operations,
+    **plugins.registry().operations,
     **{one.name: one for one in noting(1).operations},
 }
 

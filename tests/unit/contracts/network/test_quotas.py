@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.contracts.access.disclosures import (
     AttestedRelease,
     AttestReleases,
@@ -224,4 +224,4 @@ def test_members_vote_on_quotas(world: World) -> None:
 
 
 def test_what_is_named_exists() -> None:
-    assert quotas.ENROLMENT in applications.registry().operations
+    assert quotas.ENROLMENT in plugins.registry().operations

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.contracts.kernel import settings
 from consilium.contracts.kernel.operation import Contract, OperationSpec, application_slot
 from consilium.contracts.kernel.settings import DEFAULTS
@@ -40,7 +40,7 @@ def noting(version: int) -> Contract:
     return Contract("notes", (OperationSpec("notes.keep", Note, keep),), (NOTES,), version=version)
 
 
-BOOK = Rulebook([*applications.contracts(), noting(1), noting(2)])
+BOOK = Rulebook([*plugins.contracts(), noting(1), noting(2)])
 
 
 @pytest.fixture
@@ -212,7 +212,7 @@ def test_the_list_stays_short(world: World) -> None:
 def test_a_program_that_lacks_what_is_in_force_does_not_run(world: World) -> None:
     from_ms = world.time_ms + DAY_MS
     switch(world, "notes", 1, from_ms)
-    lacking = Rulebook(applications.contracts())
+    lacking = Rulebook(plugins.contracts())
     lacking.at(world.state, from_ms - 1)
     with pytest.raises(Refused, match=r"rules\.missing.*notes, version 1"):
         lacking.at(world.state, from_ms)
@@ -227,5 +227,5 @@ def test_a_settings_vote_under_the_fixed_id_changes_no_setting(world: World) -> 
 def test_genesis_names_rules_in_order(world: World) -> None:
     body = rules.founded([Rules(SHARED, 2), Rules("notes", 1)])
     context = OperationContext(Overlay(MemoryState()), 0, 1, bytes(32), bytes(16), bytes(32), bytes(32))
-    applications.registry().run(Operation("rules.found", codec.encode(body)), context)
+    plugins.registry().run(Operation("rules.found", codec.encode(body)), context)
     assert rules.in_force(context.state, 0) == (Rules("notes", 1), Rules(SHARED, 2))

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.consensus.io import (
     BatchesHeld,
     Broadcast,
@@ -603,7 +603,7 @@ class Book:
     """The program's rules, which the network leaves behind at a height."""
 
     def __init__(self, executor: Executor, height: int) -> None:
-        self._executor, self._height, self._book = executor, height, applications.rulebook()
+        self._executor, self._height, self._book = executor, height, plugins.rulebook()
 
     def at(self, state: StateReader, time_ms: int) -> Registry:
         if self._executor.store.tip.height >= self._height:

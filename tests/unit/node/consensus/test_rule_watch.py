@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.contracts.network import rules
 from consilium.contracts.network.rules import Equipped, SwitchRules
 from consilium.contracts.registry import Rulebook
@@ -36,7 +36,7 @@ def watch(world: World, *known: Any) -> tuple[RuleWatch, Speaker, list[int]]:
     speaker, silent = Speaker(world), list[int]()
     made = RuleWatch(
         key=KEY,
-        book=Rulebook([*applications.contracts(), *known]),
+        book=Rulebook([*plugins.contracts(), *known]),
         state=lambda: world.state,
         tip_ms=lambda: world.time_ms,
         validators=lambda: world.validators,

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.ledger import codec
 from consilium.ledger.errors import InvariantBroken
 from consilium.node.consensus.executor import Executor
@@ -89,7 +89,7 @@ async def test_a_disk_that_fails_ends_it(run: Run, tmp_path: Path, monkeypatch: 
 
 
 def test_what_is_pruned_is_not_served_and_said_to_be_so(run: Run) -> None:
-    executor = Executor(run.chain, applications.rulebook())
+    executor = Executor(run.chain, plugins.rulebook())
     assert heights_in(executor.encoded_blocks(1, 3)) == [1, 2, 3]
     run.chain.prune(10)
     for first in (0, 1, 20):

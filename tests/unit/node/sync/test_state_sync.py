@@ -12,7 +12,7 @@ from collections.abc import Callable
 import msgspec
 import pytest
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.contracts.registry import operation
 from consilium.ledger import codec
 from consilium.ledger.batch import verify_batch
@@ -115,7 +115,7 @@ class World:
     def staging(self) -> Staging:
         genesis = self.harness.genesis
         return Staging(
-            self.kv, genesis_block(genesis), execute_genesis(genesis, MemoryState(), applications.registry())
+            self.kv, genesis_block(genesis), execute_genesis(genesis, MemoryState(), plugins.registry())
         )
 
     def newcomer(

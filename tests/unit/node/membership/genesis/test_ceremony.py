@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.client.wallet.file import LOCAL_COST
 from consilium.config.layout import CONFIG_FILE, WALLET_FILE
 from consilium.config.loader import load_config
@@ -45,7 +45,7 @@ def test_the_genesis_does_not_depend_on_the_order_of_the_cards(cards: list[Found
 
 def test_every_founder_is_an_institution_with_all_roles(cards: list[FoundingCard]) -> None:
     genesis = ceremony.found("three", cards, TIME_MS)
-    outcome = execute_genesis(genesis, MemoryState(), applications.registry())
+    outcome = execute_genesis(genesis, MemoryState(), plugins.registry())
     state = dict(outcome.changes)
     for card in cards:
         raw = state[identity.IDENTITIES.key(card.institution)]

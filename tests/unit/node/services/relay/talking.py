@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.client.operations.identity import carried
 from consilium.client.operations.identity.carried import Carried
 from consilium.client.session import Session
@@ -33,7 +33,7 @@ class _Rules:
     """All that this program has, and the sample."""
 
     def __init__(self) -> None:
-        self._all = Registry((*CONTRACTS, *applications.contracts(), talks.CONTRACT))
+        self._all = Registry((*CONTRACTS, *plugins.contracts(), talks.CONTRACT))
 
     def at(self, state: Any, time_ms: int) -> Registry:
         return self._all

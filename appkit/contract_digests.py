@@ -1,0 +1,87 @@
+"""Digests of the contracts' source code, with which peers detect that they run different rules under one version."""
+
+from __future__ import annotations
+
+import ast
+import hashlib
+from collections.abc import Iterator, Sequence
+from functools import cache
+from importlib.util import resolve_name
+from pathlib import Path
+from typing import Final
+
+from consilium import contracts as shared
+from consilium.appkit import plugins
+from consilium.appkit.discovery import Plugin, source_file
+from consilium.contracts.registry import SHARED
+
+ABOUT_CHARS_MAX: Final = 800
+DIGEST_CHARS: Final = 16
+
+
+@cache
+def about() -> str:
+    """Return the text that a node sends to its peers: the name, newest version and digest of each contract."""
+    folder = Path(shared.__file__).parent
+    shared_files = [*sorted(folder.rglob("*.py")), *sorted(folder.rglob("*.json"))]
+    rules = [f"shared={max(SHARED)}:{_digest(shared_files)}"]
+    rules += [f"{one.name}={one.version}:{digest(one.name)}" for one in plugins.contracts()]
+    text = " ".join(rules)
+    if len(text) <= ABOUT_CHARS_MAX:
+        return text
+    return f"all={hashlib.sha256(text.encode()).hexdigest()[:DIGEST_CHARS]}"
+
+
+def differing(ours: str, theirs: str) -> list[str]:
+    """Compare two results of `about`, and return the rules that have the same version but different digests."""
+    known = {rule.partition(":")[0]: rule for rule in ours.split()}
+    return [
+        named
+        for rule in theirs.split()
+        if (named := rule.partition(":")[0]) in known and "=" in named and known[named] != rule
+    ]
+
+
+def digest(name: str) -> str:
+    """Return a short hash of the source files and tables of an application's contract."""
+    return _digest([*agreed_files(name), *sorted(plugins.installed()[name].folder.glob("tables/*"))])
+
+
+def agreed_files(name: str) -> list[Path]:
+    """Return the source files of an application's contracts, and the application's files that they import."""
+    plugin = plugins.installed()[name]
+    found: list[Path] = []
+    pending = list(reversed(plugin.manifest.contracts))
+    while pending:
+        module = pending.pop()
+        path = source_file(plugin.folder, module)
+        if path is not None and path not in found:
+            for file in sorted(path.parent.rglob("*.py")) if path.name == "__init__.py" else [path]:
+                found.append(file)
+                pending += _imported(plugin, file)
+    return [found[0], *sorted(set(found) - {found[0]})]
+
+
+def _imported(plugin: Plugin, path: Path) -> Iterator[str]:
+    """Yield the names of the application's modules that a file may import."""
+    source = path.read_text(encoding="utf-8")
+    if plugin.package not in source and "from ." not in source:
+        return  # Parsing every contract would slow down a node's start.
+    package = ".".join((plugin.package, *path.parent.relative_to(plugin.folder).parts))
+    for node in ast.walk(ast.parse(source)):
+        names: list[str] = []
+        if isinstance(node, ast.Import):
+            names = [one.name for one in node.names]
+        elif isinstance(node, ast.ImportFrom):
+            module = resolve_name("." * node.level + (node.module or ""), package)
+            names = [module, *(f"{module}.{one.name}" for one in node.names)]
+        prefix = f"{plugin.package}."
+        yield from (name.removeprefix(prefix) for name in names if name.startswith(prefix))
+
+
+def _digest(files: Sequence[Path]) -> str:
+    state = hashlib.sha256()
+    for path in files:
+        content = path.read_bytes()
+        state.update(f"{path.name}\0{len(content)}\0".encode() + content)
+    return state.hexdigest()[:DIGEST_CHARS]

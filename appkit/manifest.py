@@ -1,0 +1,72 @@
+"""The manifest in which an application declares everything that it provides.
+
+A manifest names modules and does not import them, because every command and every node reads all manifests at start-up.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import Final
+
+NAME_PATTERN: Final = re.compile(r"[a-z][a-z0-9_]{0,31}")
+"""The names that a network can vote on (`contracts.network.rules.Name`)."""
+NAME_RULE: Final = "use a lowercase letter, followed by at most 31 lowercase letters, digits or underscores"
+
+
+@dataclass(frozen=True, slots=True)
+class Store:
+    """A file or folder in which an application stores an institution's data off the chain.
+
+    Attributes:
+        path: The default location, relative to the node's folder.
+        description: What the store contains, for the operator who must back it up.
+    """
+
+    path: str
+    description: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Application:
+    """The manifest of an application. Module names are relative to the package that contains the manifest.
+
+    Attributes:
+        name: The prefix of the application's operations, events and error codes, and the name of its command group
+            and its SDK attribute.
+        summary: One sentence for help pages.
+        contracts: One module for each contract version. Each exports `CONTRACT`. Never remove a version that a network
+            has run, because new nodes need it to replay old blocks.
+        client: The module that `consilium.sdk.<name>` returns.
+        commands: The module whose `app` holds the commands of `consilium <name>`.
+        errors: The module whose `REFUSALS` lists the errors that the client raises in addition to the contract's.
+        stores: The files and folders that the application writes in a node's folder.
+        hooks: The module with the functions that other applications may call (`appkit.hooks`).
+        staff_actions: The module whose `ACTS` holds the actions that staff perform in the portal.
+        portal: The folder with the application's portal pages.
+        demo: The module that `consilium demo <name>` runs.
+    """
+
+    name: str
+    summary: str
+    contracts: tuple[str, ...]
+    client: str
+    commands: str
+    errors: str | None = None
+    stores: tuple[Store, ...] = ()
+    hooks: str | None = None
+    staff_actions: str | None = None
+    portal: str | None = None
+    demo: str | None = None
+
+    def __post_init__(self) -> None:
+        if not NAME_PATTERN.fullmatch(self.name):
+            raise ValueError(f"{self.name!r} is not a valid application name: {NAME_RULE}")
+        if not self.contracts or not isinstance(self.contracts, tuple):
+            raise ValueError('`contracts` must be a tuple of module names, such as ("contract",)')
+
+    @property
+    def modules(self) -> tuple[str, ...]:
+        """The names of all modules that the manifest declares."""
+        optional = (self.errors, self.hooks, self.staff_actions, self.demo)
+        return (*self.contracts, self.client, self.commands, *filter(None, optional))

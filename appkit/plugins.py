@@ -1,0 +1,136 @@
+"""The registry of installed applications: their contracts, errors, hooks and staff actions.
+
+The registry says what this program can run. What a network runs depends only on its state (`contracts.network.rules`),
+so two nodes never disagree because of what is installed on them. Every function raises Refused `application.broken` if
+an application that it needs cannot be loaded.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from functools import cache
+from typing import TYPE_CHECKING, Any
+
+from consilium.appkit.discovery import Plugin, discover
+from consilium.ledger.errors import Refused
+
+if TYPE_CHECKING:  # A caller that only needs names does not wait for the contracts to load.
+    from consilium.appkit.staff_actions import Desks
+    from consilium.contracts.kernel.operation import Contract, Refusal
+    from consilium.contracts.registry import Registry, Rulebook
+
+
+@cache
+def installed() -> Mapping[str, Plugin]:
+    """Return the installed applications, sorted by name."""
+    return discover()
+
+
+def names() -> tuple[str, ...]:
+    """Return the sorted names of the installed applications."""
+    return tuple(installed())
+
+
+def summary(name: str) -> str:
+    """Return the sentence that describes an application."""
+    return installed()[name].manifest.summary
+
+
+@cache
+def versions(name: str) -> tuple[Contract, ...]:
+    """Return every version of an application's contract, newest first."""
+    from consilium.contracts.kernel.operation import Contract
+
+    plugin = installed()[name]
+    if name in reserved_names():
+        raise Refused("application.broken", f"{plugin.folder}: the shared contracts use the name {name}")
+    found: dict[int, Contract] = {}
+    for module in plugin.manifest.contracts:
+        # Release ef180154 listed the older versions in `EARLIER`.
+        earlier = getattr(plugin.module(module), "EARLIER", ())
+        for contract in (plugin.attribute(module, "CONTRACT"), *earlier):
+            source = f"{plugin.package}.{module}"
+            if not isinstance(contract, Contract) or contract.name != name:
+                raise Refused("application.broken", f"{source} has no CONTRACT with the name {name!r}")
+            if found.setdefault(contract.version, contract) is not contract:
+                raise Refused("application.broken", f"{source} repeats version {contract.version}")
+    return tuple(found[version] for version in sorted(found, reverse=True))
+
+
+@cache
+def reserved_names() -> frozenset[str]:
+    """Return the names that the shared contracts use for themselves, their operations and their events."""
+    from consilium.contracts.network.rules import SHARED
+    from consilium.contracts.registry import CONTRACTS
+
+    used = [spec.name for contract in CONTRACTS for spec in contract.operations]
+    used += [event.name for contract in CONTRACTS for event in contract.events]
+    return frozenset((SHARED, *(one.name for one in CONTRACTS), *(name.partition(".")[0] for name in used)))
+
+
+def contracts() -> tuple[Contract, ...]:
+    """Return the newest contract of each application."""
+    return tuple(versions(name)[0] for name in names())
+
+
+def in_every_version() -> tuple[Contract, ...]:
+    """Return the newest contracts, followed by the older versions that a node needs to replay old blocks."""
+    return (*contracts(), *(contract for name in names() for contract in versions(name)[1:]))
+
+
+def refusals(name: str) -> tuple[Refusal, ...]:
+    """Return the errors of an application's contract and client, and add their texts to the catalogue."""
+    plugin = installed()[name]
+    own = plugin.attribute(plugin.manifest.errors, "REFUSALS") if plugin.manifest.errors else ()
+    return (*versions(name)[0].refusals, *own)
+
+
+@cache
+def registry() -> Registry:
+    """Return all operations, state entries and events of the newest shared rules and of all applications."""
+    from consilium.contracts.registry import CONTRACTS, Registry
+
+    try:
+        return Registry((*CONTRACTS, *contracts()))
+    except ValueError as error:
+        raise Refused("application.broken", str(error)) from None
+
+
+@cache
+def rulebook() -> Rulebook:
+    """Return every version of the rules that this program can run."""
+    from consilium.contracts.registry import Rulebook
+
+    registry()  # A conflict between two contracts must stop start-up, not the block that activates one of them.
+    try:
+        return Rulebook(in_every_version())
+    except ValueError as error:
+        raise Refused("application.broken", str(error)) from None
+
+
+def demos() -> tuple[str, ...]:
+    """Return the names of the applications that have a demo."""
+    return tuple(name for name, plugin in installed().items() if plugin.manifest.demo)
+
+
+def all_offered(hook: str) -> Iterator[Any]:
+    """Yield each application's implementation of a hook that `appkit.hooks` describes."""
+    for plugin in installed().values():
+        if plugin.manifest.hooks and (found := getattr(plugin.module(plugin.manifest.hooks), hook, None)):
+            yield found
+
+
+def offered(what: str) -> Any:
+    """Return the first implementation of the hook named `what`. Raises Refused `application.not_offered`."""
+    for found in all_offered(what):
+        return found
+    raise Refused("application.not_offered", what)
+
+
+def staff_actions() -> Desks:
+    """Return the staff actions of each application that has some."""
+    return {
+        name: plugin.attribute(plugin.manifest.staff_actions, "ACTS")
+        for name, plugin in installed().items()
+        if plugin.manifest.staff_actions
+    }

@@ -1,0 +1,15 @@
+"""The manifest of the accounts application."""
+
+from consilium.appkit import Application, Store
+
+APPLICATION = Application(
+    name="accounts",
+    summary="Payments between institutions, in currencies that an issuer backs.",
+    contracts=("contract",),
+    client="client",
+    commands="cli.commands",
+    errors="errors",
+    stores=(Store("accounts", "Pending payments and the notes that say what each payment was for."),),
+    hooks="hooks",
+    demo="demo",
+)

@@ -1,0 +1,14 @@
+"""The manifest of the claims application."""
+
+from consilium.appkit import Application, Store
+
+APPLICATION = Application(
+    name="claims",
+    summary="Insurance claims that stay private and cannot be billed twice.",
+    contracts=("contract",),
+    client="client",
+    commands="cli.commands",
+    errors="errors",
+    stores=(Store("claims.sqlite", "Member cards, claim documents and adjudications."),),
+    demo="demo",
+)

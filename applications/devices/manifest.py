@@ -1,0 +1,15 @@
+"""The manifest of the devices application."""
+
+from consilium.appkit import Application, Store
+
+APPLICATION = Application(
+    name="devices",
+    summary="Readings from home devices, checked for gaps and added to the chart daily.",
+    contracts=("contract",),
+    client="client",
+    commands="cli.commands",
+    errors="errors",
+    stores=(Store("devices.sqlite", "Device assignments, readings and alerts."),),
+    portal="portal",
+    demo="demo",
+)

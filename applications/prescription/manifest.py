@@ -1,0 +1,16 @@
+"""The manifest of the prescription application."""
+
+from consilium.appkit import Application, Store
+
+APPLICATION = Application(
+    name="prescription",
+    summary="Prescriptions that are filled once, at any pharmacy of the network.",
+    contracts=("contract",),
+    client="client",
+    commands="cli.commands",
+    errors="errors",
+    stores=(Store("slips", "The prescription tokens that the institution holds."),),
+    staff_actions="staff",
+    portal="portal",
+    demo="demo",
+)

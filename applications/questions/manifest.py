@@ -1,0 +1,14 @@
+"""The manifest of the questions application."""
+
+from consilium.appkit import Application, Store
+
+APPLICATION = Application(
+    name="questions",
+    summary="Federated queries: institutions share counts, and records stay with them.",
+    contracts=("contract",),
+    client="client",
+    commands="cli.commands",
+    errors="errors",
+    stores=(Store("questions", "Table cohorts and the answers that the institution committed to."),),
+    demo="demo",
+)

@@ -1,0 +1,15 @@
+"""The manifest of the rewards application."""
+
+from consilium.appkit import Application, Store
+
+APPLICATION = Application(
+    name="rewards",
+    summary="Rewards for healthy activities, spent at places that the fund approves.",
+    contracts=("contract",),
+    client="client",
+    commands="cli.commands",
+    errors="errors",
+    stores=(Store("rewards", "Pending transactions of reward programmes."),),
+    portal="portal",
+    demo="demo",
+)

@@ -1,0 +1,16 @@
+"""The manifest of the supply application."""
+
+from consilium.appkit import Application, Store
+
+APPLICATION = Application(
+    name="supply",
+    summary="Track and trace for packs of medicines and devices, with recalls.",
+    contracts=("contract",),
+    client="client",
+    commands="cli.commands",
+    errors="errors",
+    stores=(Store("supply.sqlite", "Serial numbers, packaging and supply chain events."),),
+    hooks="hooks",
+    portal="portal",
+    demo="demo",
+)

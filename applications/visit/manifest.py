@@ -1,0 +1,16 @@
+"""The manifest of the visit application."""
+
+from consilium.appkit import Application
+
+APPLICATION = Application(
+    name="visit",
+    summary="Video visits: booking, joining and settlement signed by both sides.",
+    contracts=("contract",),
+    client="client",
+    commands="cli.commands",
+    errors="errors",
+    hooks="hooks",
+    staff_actions="staff",
+    portal="portal",
+    demo="demo",
+)

@@ -1,0 +1,41 @@
+"""Let a package export names without importing the modules that define them until a program asks for one."""
+
+from __future__ import annotations
+
+import ast
+import sys
+from collections.abc import Callable
+from functools import cache
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+
+def lazy_exports(package: str) -> Callable[[str], Any]:
+    """Return a module `__getattr__` that resolves the names in the package's `__all__`.
+
+    The package imports those names in an `if TYPE_CHECKING:` block. Type checkers and this function both read that
+    block, so they cannot disagree.
+    """
+
+    def resolve(name: str) -> Any:
+        if name not in sys.modules[package].__all__:
+            raise AttributeError(f"module {package!r} has no attribute {name!r}")
+        module, original = _origins(package)[name]
+        if module == package:
+            return import_module(f"{package}.{original}")
+        return getattr(__import__(module, fromlist=[original]), original)
+
+    return resolve
+
+
+@cache
+def _origins(package: str) -> dict[str, tuple[str, str]]:
+    tree = ast.parse(Path(str(sys.modules[package].__file__)).read_bytes())
+    block = next(node for node in tree.body if isinstance(node, ast.If))
+    return {
+        alias.asname or alias.name: (str(node.module), alias.name)
+        for node in block.body
+        if isinstance(node, ast.ImportFrom)
+        for alias in node.names
+    }
