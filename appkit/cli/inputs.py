@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
-from datetime import UTC, datetime, time, timedelta
+from datetime import datetime, time, timedelta
 from functools import cache, partial
 from pathlib import Path
 from typing import Final
@@ -25,6 +25,7 @@ from consilium.client.wallet.did import (
 )
 from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.contracts.kernel.purposes import require_purpose
+from consilium.formats import dates, typed_dates
 from consilium.ledger.crypto import DIGEST_BYTES
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import identity_of
@@ -38,7 +39,6 @@ KEPT_PASSPHRASE_FILE: Final = "passphrase"
 _ACCOUNT: Final = re.compile(r"[0-9a-f]{4,32}")
 _KEPT: Final = re.compile(r"(?:[0-9a-f]{32}-[0-9a-f]{16}|[0-9a-f]{64})\.wallet")
 _HEX: Final = re.compile(r"[0-9a-f]*")
-_DAY: Final = re.compile(r"\d{4}-\d{2}-\d{2}", re.ASCII)
 _DURATION: Final = re.compile(
     r"\s*([1-9][0-9]{0,5})\s*(?:([smhdwy])|(sec|min|hr|hour|day|week|wk|year|yr)(?:ond|ute)?s?)\s*", re.ASCII
 )
@@ -167,16 +167,15 @@ def moment(text: str, now_ms: int) -> int:
         if _DURATION.fullmatch(text):
             return now_ms + duration(text)
         if "T" not in text and " " not in text:
-            day = datetime.combine(datetime.strptime(text, "%Y-%m-%d").date(), time(), UTC)
-            return _milliseconds(day + timedelta(days=1))
-        given = datetime.fromisoformat(text)
+            return dates.to_ms(datetime.combine(typed_dates.parse_day(text) + timedelta(days=1), time()))
+        given = dates.parse_datetime(text)
     except (ValueError, OverflowError):
         raise Refused(
             "cli.bad_value", f"{text[:100]!r}: give 30d, 12h, 2026-12-31 or 2026-12-31T18:00:00+01:00"
         ) from None
     if given.tzinfo is None:
         raise Refused("cli.bad_value", f"{text}: a time needs its zone, such as Z or +01:00")
-    return _milliseconds(given)
+    return dates.to_ms(given)
 
 
 def purpose_code(text: str) -> str:
@@ -187,12 +186,8 @@ def purpose_code(text: str) -> str:
 
 def beginning(text: str) -> int:
     """As `moment`, for what begins then: a date means the beginning of that day in UTC."""
-    is_day = _DAY.fullmatch(text) is not None
+    is_day = bool(typed_dates.possible_days(text))
     return moment(text, wall_ms()) - (timedelta(days=1) // timedelta(milliseconds=1) if is_day else 0)
-
-
-def _milliseconds(given: datetime) -> int:
-    return (given - datetime(1970, 1, 1, tzinfo=UTC)) // timedelta(milliseconds=1)
 
 
 # --- secrets --------------------------------------------------------------------------------------------------------

@@ -10,30 +10,23 @@ from __future__ import annotations
 import re
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from typing import Final
-from zoneinfo import ZoneInfo, available_timezones
 
+from consilium.formats import dates, typed_dates
 from consilium.ledger.errors import Refused
 
 CHARS_MAX: Final = 80
 EXAMPLES: Final = "tomorrow 9:30, 2026-12-28 14:00, 28.12.2026 14:00, 2026-12-28T14:00+01:00"
 
-_MONTHS: Final = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 _CLOCK: Final = re.compile(
-    r"(?:^|[\sT,])(?P<hour>\d{1,2})(?:[:.h](?P<minute>\d{2})(?::\d{2}(?:\.\d+)?)?)?\s*(?P<half>[ap]\.?m\.?(?![a-z]))?"
-    r"(?:\s*(?P<zone>Z|UTC|GMT|(?:UTC|GMT)[+-]\d{1,2}(?::?\d{2})?|[+-]\d{2}:?\d{2}|[A-Z][A-Z_]+/[A-Z_/+-]+)"
-    r"|\s+(?P<short>[A-Z]{2,4}T))?$",
+    r"(?:^|[\sT,])(?P<clock>\d{1,2}(?:[:.h]\d{2}(?::\d{2}(?:\.\d+)?)?)?(?: ?[ap]\.?m\.?)?"
+    rf"(?: ?(?:{typed_dates.ZONE}))?)(?: (?P<short>[A-Z]{{2,4}}T))?$",
     re.IGNORECASE,
 )
-_OFFSET: Final = re.compile(r"(?:UTC|GMT)?([+-])(\d{1,2}):?(\d{2})?", re.IGNORECASE)
 _AT: Final = re.compile(r"(?:^|\s)at$", re.IGNORECASE)
 _WEEKDAYS: Final = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 _WEEKDAY: Final = re.compile(r"^(mon|tue|wed|thu|fri|sat|sun)[a-z]*\.?,?\s+", re.IGNORECASE)
 _AS_WRITTEN: Final = re.compile(r"\s*(?:[A-Z]{2,5}\s*)?\(?UTC([+-]\d{2}:\d{2})\)?$")
 """How `written` ends: what people copy from the screen is read again."""
-_ISO: Final = re.compile(r"(\d{4})-(\d{1,2})-(\d{1,2})")
-_DOTTED: Final = re.compile(r"(\d{1,2})\.\s*(\d{1,2})\.?(?:\s*(\d{4}|\d{2}))?")
-_NAMED: Final = re.compile(r"(\d{1,2})\.?\s+([a-z]{3,9})\.?(?:,?\s+(\d{4}))?", re.IGNORECASE)
-_NAMED_FIRST: Final = re.compile(r"([a-z]{3,9})\.?\s+(\d{1,2})(?:,?\s+(\d{4}))?", re.IGNORECASE)
 
 
 def read(text: str, now_ms: int) -> int:
@@ -45,22 +38,16 @@ def read(text: str, now_ms: int) -> int:
     found = _CLOCK.search(said) if len(text) <= CHARS_MAX else None
     if found is None:
         raise _unclear(text, "a time of day is missing")
-    if found["minute"] is None and found["half"] is None:
-        raise _unclear(text, "write the minutes too")
-    zone = _zone(found["zone"], text)
+    try:
+        clock = typed_dates.parse_clock(found["clock"])
+    except ValueError as error:
+        raise _unclear(text, str(error)) from None
+    zone = clock.tzinfo
     today, named = _here(now_ms).astimezone(zone).date(), _AT.sub("", said[: found.start()]).strip(" ,")
     day = _day(named, today, text) if named or weekday is None else _next(weekday[1], today)
     if weekday is not None and not _is(weekday[1], day):
         raise _unclear(text, f"{day} is a {_WEEKDAYS[day.weekday()].capitalize()}")
-    hour, minute = int(found["hour"]), int(found["minute"] or 0)
-    if found["half"]:
-        if not 1 <= hour <= 12:
-            raise _unclear(text, f"{hour} o'clock has no {found['half']}")
-        hour = hour % 12 + (12 if found["half"][0].lower() == "p" else 0)
-    try:
-        plain = datetime.combine(day, time(hour, minute))
-    except ValueError:
-        raise _unclear(text, f"there is no {hour}:{minute:02}") from None
+    plain = datetime.combine(day, time(clock.hour, clock.minute))
     if weekday is not None and not named and plain <= _here(now_ms).astimezone(zone).replace(tzinfo=None):
         plain += timedelta(weeks=1)  # today's is over
     try:
@@ -95,24 +82,7 @@ def zone_of(time_ms: int) -> str:
 
 
 def _here(time_ms: int) -> datetime:
-    return datetime.fromtimestamp(time_ms / 1000, UTC).astimezone()
-
-
-def _zone(said: str | None, text: str) -> tzinfo | None:
-    """None for the computer's own."""
-    if said is None:
-        return None
-    if said.upper() in ("Z", "UTC", "GMT"):
-        return UTC
-    if offset := _OFFSET.fullmatch(said):
-        try:
-            return datetime.strptime(f"{offset[1]}{offset[2]:0>2}{offset[3] or '00'}", "%z").tzinfo
-        except ValueError:
-            raise _unclear(text, f"no zone has the offset {said}") from None
-    for name in available_timezones():
-        if name.lower() == said.lower():
-            return ZoneInfo(name)
-    raise _unclear(text, f"no zone is called {said}")
+    return dates.from_ms(time_ms).astimezone()
 
 
 def _day(said: str, today: date, text: str) -> date:
@@ -120,27 +90,15 @@ def _day(said: str, today: date, text: str) -> date:
         return today
     if said.lower() == "tomorrow":
         return today + timedelta(days=1)
+    # A day without a year is the next such day.
+    for year in (today.year, today.year + 1):
+        days = typed_dates.possible_days(f"{said} {year}")
+        if len(days) == 1 and days[0] >= today:
+            return days[0]
     try:
-        if found := _ISO.fullmatch(said):
-            return date(int(found[1]), int(found[2]), int(found[3]))
-        if found := _DOTTED.fullmatch(said):
-            return _dated(found[3], int(found[2]), int(found[1]), today)
-        if found := _NAMED.fullmatch(said):
-            return _dated(found[3], _month(found[2]), int(found[1]), today)
-        if found := _NAMED_FIRST.fullmatch(said):
-            return _dated(found[3], _month(found[1]), int(found[2]), today)
-    except ValueError:
-        raise _unclear(text, f"there is no {said}") from None
-    raise _unclear(
-        text, "a day with slashes is read in several ways" if "/" in said else "the day is not clear"
-    )
-
-
-def _dated(year: str | None, month: int, day: int, today: date) -> date:
-    """Without a year it is the next such day. Raises ValueError."""
-    if year is not None:
-        return date(int(year) + (2000 if len(year) == 2 else 0), month, day)
-    return date(today.year + ((month, day) < (today.month, today.day)), month, day)
+        return typed_dates.parse_day(said, window=typed_dates.THIS_CENTURY if "." in said else None)
+    except ValueError as error:
+        raise _unclear(text, str(error)) from None
 
 
 def _is(weekday: str, day: date) -> bool:
@@ -149,11 +107,6 @@ def _is(weekday: str, day: date) -> bool:
 
 def _next(weekday: str, today: date) -> date:
     return next(day for day in (today + timedelta(days=more) for more in range(7)) if _is(weekday, day))
-
-
-def _month(name: str) -> int:
-    """Raises ValueError."""
-    return _MONTHS.index(name[:3].lower()) + 1
 
 
 def _moment(plain: datetime, zone: tzinfo | None, text: str, short: str | None) -> int:
@@ -169,7 +122,7 @@ def _moment(plain: datetime, zone: tzinfo | None, text: str, short: str | None) 
         first, second = named[0], named[-1]
     if first != second:
         raise _unclear(text, "the clocks show it twice: add the offset, such as +02:00 or +01:00")
-    return (first - datetime(1970, 1, 1, tzinfo=UTC)) // timedelta(milliseconds=1)
+    return dates.to_ms(first)
 
 
 def _unclear(text: str, why: str) -> Refused:

@@ -10,10 +10,11 @@ from collections.abc import Iterator, Mapping
 from datetime import date
 from typing import Any, Final
 
+from consilium.formats import dates
+
 CODED: Final = ("code", "medicationCodeableConcept", "vaccineCode", "medication", "type")
 """Members that say what a resource is about."""
 NOT_SO: Final = frozenset({"entered-in-error", "not-done", "refuted"})
-DAY_CHARS: Final = len("2026-03-02")
 
 Resource = Mapping[str, Any]
 
@@ -59,7 +60,7 @@ def is_denied(resource: Resource) -> bool:
 def years(born: str, today: date) -> int | None:
     """Full years; of a birth date without its day, as if it was the first. None where it is no date."""
     try:
-        day = date.fromisoformat(f"{born}-01-01"[:DAY_CHARS] if len(born) < DAY_CHARS else born)
+        day = dates.parse(born).start
     except ValueError:
         return None
     return today.year - day.year - ((today.month, today.day) < (day.month, day.day))

@@ -6,14 +6,14 @@ by its name, and never guessed: `MedicationRequest.dispenseRequest.quantity.valu
 
 from __future__ import annotations
 
-import calendar
 import re
 import unicodedata
 from collections.abc import Collection, Iterator
-from datetime import date, datetime, tzinfo
+from datetime import date, tzinfo
 from decimal import Decimal
 from typing import Any, Final
 
+from consilium.formats import dates
 from consilium.formats.fhir.primitives import REASON
 from consilium.ledger.errors import Refusal
 
@@ -26,7 +26,7 @@ YEARS: Final = range(1971, 2201)
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0e-\x1f\x7f-\x84\x86-\x9f]")
 """Characters that change how a terminal shows what follows; not those that part words."""
 _NUMBER: Final = re.compile(r"\+?([0-9]{1,12})(?:([.,])([0-9]{1,6}))?")
-_DAY: Final = re.compile(r"([0-9]{4})(?:-([0-9]{2})(?:-([0-9]{2})(?:[T ](.*))?)?)?")
+_DAY: Final = re.compile(r"([0-9]{4})(?:-[0-9]{2}(?:-[0-9]{2}(?:[T ](.*))?)?)?")
 
 
 class Member:
@@ -132,11 +132,10 @@ class Member:
         if int(parts[1]) not in years:
             raise self.refuse(f"{text[:40]!r}: the year must be from {years[0]} to {years[-1]}")
         try:
-            if zone is not None and parts[4] and REASON["dateTime"](text) is None:
-                return datetime.fromisoformat(_short(text)).astimezone(zone).date()
-            year, month = int(parts[1]), int(parts[2] or (12 if last else 1))
-            day = int(parts[3]) if parts[3] else calendar.monthrange(year, month)[1] if last else 1
-            return date(year, month, day)
+            if zone is not None and parts[2] and REASON["dateTime"](text) is None:
+                return dates.parse_datetime(text).astimezone(zone).date()
+            found = dates.parse(text[:10])
+            return found.last_day if last else found.start.date()
         except (ValueError, OverflowError) as error:
             raise self.refuse(f"{text[:40]!r}: {error}") from None
 
@@ -170,8 +169,3 @@ def _objects(value: Any, member: Member) -> list[dict[str, Any]]:
         if not isinstance(one, dict):
             raise member.refuse("no object")
     return found
-
-
-def _short(text: str) -> str:
-    """Python 3.11 reads at most six digits of a second; a leap second has no place in its calendar."""
-    return re.sub(r"(\.[0-9]{6})[0-9]+", r"\1", text).replace(":60", ":59")

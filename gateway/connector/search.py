@@ -15,6 +15,7 @@ from email.utils import parsedate_to_datetime
 from typing import Final
 from urllib.parse import urlencode
 
+from consilium.formats import dates
 from consilium.gateway.connector.http_client import Answer, Asking
 from consilium.gateway.connector.pages import Page, page_of
 from consilium.ledger.errors import Refused
@@ -133,7 +134,7 @@ class Search:
 def moment(said: str) -> datetime | None:
     """A time as a resource has it; None where it is none."""
     try:
-        found = datetime.fromisoformat(said)
+        found = dates.parse_datetime(said)
     except ValueError:
         return None
     return found if found.tzinfo is not None and found > EVER else None

@@ -1,66 +1,31 @@
 """Dates and times as spans: `2024-03` is all of March, a Period what lies within it.
 
-A span is a pair of microseconds since the year 1, the second one no longer in it. What has no time zone is UTC.
+A span is a pair of microseconds since 1970, the second one no longer in it. What has no time zone is UTC.
 
 Source: FHIR R4 search.html#date, search.html#prefix.
 """
 
 from __future__ import annotations
 
-import calendar
-import re
 from collections.abc import Callable, Iterator, Mapping
-from datetime import date
 from typing import Any, Final
 
+from consilium.formats import dates
 from consilium.gateway.search.wanting import Wanted, bad_value, split_prefix
 
 Span = tuple[int, int]
 
-EARLIEST: Final = -1
+EARLIEST: Final = -(10**18)
 LATEST: Final = 10**18
 """Ends of a Period that has none: before the year 1, and after 9999."""
-
-_SECOND: Final = 1_000_000
-_DAY: Final = 86_400 * _SECOND
-_WRITTEN: Final = re.compile(
-    r"(?P<year>[0-9]{4})(?:-(?P<month>[0-9]{2})(?:-(?P<day>[0-9]{2})"
-    r"(?:T(?P<hour>[0-9]{2}):(?P<minute>[0-9]{2})(?::(?P<second>[0-9]{2})(?:\.(?P<fraction>[0-9]+))?)?"
-    r"(?P<zone>Z|[+ -][0-9]{2}:[0-9]{2})?)?)?)?",
-    re.ASCII,
-)
-"""A plus that nobody escaped in an address arrives as a space."""
 
 
 def span(written: str) -> Span:
     """The time that a date, dateTime or instant means, as exactly as it was written. Raises ValueError."""
-    found = _WRITTEN.fullmatch(written)
-    if found is None:
-        raise ValueError(written)
-    year, month, day = int(found["year"]), int(found["month"] or 1), int(found["day"] or 1)
-    start = _DAY * date(year, month, day).toordinal()
-    if found["month"] is None:
-        return start, start + _DAY * (366 if calendar.isleap(year) else 365)
-    if found["day"] is None:
-        return start, start + _DAY * calendar.monthrange(year, month)[1]
-    if found["hour"] is None:
-        return start, start + _DAY
-    hour, minute, second = int(found["hour"]), int(found["minute"]), int(found["second"] or 0)
-    if hour > 23 or minute > 59 or second > 60:
-        raise ValueError(written)
-    start += ((hour * 60 + minute) * 60 + second) * _SECOND - _offset(found["zone"])
-    if found["second"] is None:
-        return start, start + 60 * _SECOND
-    digits = (found["fraction"] or "")[:6]
-    start += int(digits.ljust(6, "0"))
-    return start, start + 10 ** (6 - len(digits))
-
-
-def _offset(zone: str | None) -> int:
-    if zone in (None, "Z"):
-        return 0
-    minutes = int(zone[1:3]) * 60 + int(zone[4:6])
-    return (-minutes if zone[0] == "-" else minutes) * 60 * _SECOND
+    found = dates.parse(written.replace(" ", "+"))  # An unescaped plus in a URL arrives as a space.
+    if found.precision == "hour":
+        raise ValueError("FHIR requires the minutes with the hour")
+    return found.span_us()
 
 
 def read(value: Any, data_type: str) -> Iterator[Span]:

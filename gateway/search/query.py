@@ -11,7 +11,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import date
 from typing import Final, Literal
 
 from consilium.gateway.search import dates, index, quantities, references, texts, tokens
@@ -32,7 +31,6 @@ TOTALS: Final = ("none", "estimate", "accurate")
 IGNORED: Final = frozenset({"_format", "_pretty"})
 """They are for who writes the answer."""
 _IDENTITY: Final = re.compile(r"[0-9a-f]{32}")
-_EPOCH_MS: Final = date(1970, 1, 1).toordinal() * 86_400_000
 _BOOLEANS: Final = {"true": True, "false": False}
 
 
@@ -179,7 +177,7 @@ class _Reader:
 
     def __init__(self, base: str, now_ms: int) -> None:
         self._base = base
-        self._now = (_EPOCH_MS + now_ms) * 1_000
+        self._now = now_ms * 1_000
 
     def criterion(self, kind: str, name: str, value: str, *, chained: bool = False) -> Criterion:
         """What one name and its values ask of resources of a type. Raises Refused."""

@@ -11,22 +11,16 @@ Source: FHIR R4 datatypes.html#dateTime, datatypes.html#Period.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
-from datetime import UTC, date, datetime, timedelta, tzinfo
+from datetime import UTC, date, tzinfo
 from typing import Any, Final, NamedTuple
 
 from consilium.client.crypto.envelope import TIME_MS_MAX, TIME_MS_MIN
+from consilium.formats import dates
+from consilium.formats.fhir.primitives import REASON
 
-_DATE: Final = re.compile(
-    r"(?P<year>[0-9]{4})(?:-(?P<month>[0-9]{2})(?:-(?P<day>[0-9]{2})"
-    r"(?:T(?P<minute>(?:[01][0-9]|2[0-3]):[0-5][0-9]):(?P<second>[0-5][0-9]|60)(?P<fraction>\.[0-9]+)?"
-    r"(?P<zone>Z|[+-][0-9]{2}:[0-9]{2}))?)?)?"
-)
 _FIRST_YEAR: Final = "0001"
 _LAST_YEAR: Final = "9999"
-_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_MILLISECOND: Final = timedelta(milliseconds=1)
 
 _WHEN: Final = (
     *("effectivePeriod", "effectiveDateTime", "effectiveInstant", "performedPeriod", "performedDateTime"),
@@ -46,23 +40,14 @@ class Interval(NamedTuple):
 
 def moment(text: str, zone: tzinfo = UTC) -> Interval:
     """The time that a date or dateTime stands for; `zone` is for those that have no offset. Raises ValueError."""
-    match = _DATE.fullmatch(text)
-    if match is None:
+    if REASON["dateTime"](text) is not None:
         raise ValueError(f"{text[:40]!r} is no date of FHIR")
-    if match["minute"] is not None:
-        return _instant(match)
-    year, month, day = int(match["year"]), int(match["month"] or 1), int(match["day"] or 1)
-    start = datetime(year, month, day)
-    if match["month"] is None:
-        after = _first_of(year + 1, 1)
-    elif match["day"] is None:
-        after = _first_of(year + month // 12, month % 12 + 1)
-    else:
-        # the next calendar day in the zone, whatever the clocks do in between
-        after = start + timedelta(days=1) if start.date() < date.max else None
-    return _interval(
-        _ms(start.replace(tzinfo=zone)), TIME_MS_MAX if after is None else _ms(after.replace(tzinfo=zone))
-    )
+    found = dates.parse(text)
+    start_ms, end_ms = found.span_ms(zone)
+    if not found.has_time and found.last_day == date.max:
+        end_ms = TIME_MS_MAX
+    # A time with a fraction is one millisecond long, however many digits the fraction has.
+    return _interval(start_ms, start_ms + 1 if found.fraction else end_ms)
 
 
 def interval(period: Mapping[str, Any], zone: tzinfo = UTC) -> Interval:
@@ -93,24 +78,6 @@ def data_period(resource: Mapping[str, Any], zone: tzinfo = UTC) -> Interval | N
 
 def _bound(text: str, boundless: str, time_ms: int | None) -> int | None:
     return None if text.startswith(boundless) else time_ms
-
-
-def _instant(match: re.Match[str]) -> Interval:
-    """A leap second counts as the second before it: no clock here has one."""
-    second = "59" if match["second"] == "60" else match["second"]
-    day = f"{match['year']}-{match['month']}-{match['day']}"
-    text = f"{day}T{match['minute']}:{second}{match['fraction'] or ''}{match['zone']}"
-    start_ms = _ms(datetime.fromisoformat(text))
-    return _interval(start_ms, start_ms + (1 if match["fraction"] else 1_000))
-
-
-def _first_of(year: int, month: int) -> datetime | None:
-    """The first day of a month, or None behind the last year that there is."""
-    return datetime(year, month, 1) if year <= date.max.year else None
-
-
-def _ms(instant: datetime) -> int:
-    return (instant - _EPOCH) // _MILLISECOND
 
 
 def _interval(start_ms: int, end_ms: int) -> Interval:

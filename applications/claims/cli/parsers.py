@@ -31,7 +31,7 @@ from consilium.applications.claims.model.documents import (
 from consilium.applications.claims.store import KnownClaim, KnownCover
 from consilium.applications.claims.workflows.eligibility import Question, read_questions
 from consilium.contracts.network.documents import NAME_CHARS_MAX
-from consilium.formats import money
+from consilium.formats import money, typed_dates
 from consilium.formats.fhir.document import encoded, items
 from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused
@@ -70,9 +70,9 @@ def units(text: str) -> Decimal:
 def day(text: str) -> date:
     """A day of the calendar. Raises Refused `cli.bad_value`."""
     try:
-        return date.fromisoformat(text.strip())
-    except ValueError:
-        raise Refused("cli.bad_value", f"{text[:40]!r}: give a day such as 2026-03-02") from None
+        return typed_dates.parse_day(text)
+    except ValueError as error:
+        raise Refused("cli.bad_value", str(error)) from None
 
 
 def document_name(title: str) -> str:

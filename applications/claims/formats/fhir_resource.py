@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from consilium.applications.claims.errors import BAD_DOCUMENT, BAD_MEMBER, OTHER_CURRENCY, TOO_LONG
 from consilium.applications.claims.model.documents import DOCUMENT_BYTES_MAX, NAMES_MAX, WORD_CHARS_MAX, Names
-from consilium.formats.fhir.dates import readings
+from consilium.formats import typed_dates
 from consilium.formats.fhir.document import Document, Found
 from consilium.formats.fhir.elements import YEARS, Member
 from consilium.formats.money import currency_code, digits_of, minor_units
@@ -198,7 +198,7 @@ def day_in(member: Member, *, last: bool = False, years: range = YEARS) -> date 
     """The day that a member names, however it is written, at the place where it was written; of a month the first or
     the last. Raises Refused `claims.bad_member`, also where it may be two days."""
     if member and not _AS_FHIR.fullmatch(str(member.value)):
-        meant = sorted(readings(member.text()))
+        meant = [str(day) for day in typed_dates.possible_days(member.text())]
         if len(meant) > 1:
             raise member.refuse(f"{member.text()[:40]!r} may be {' or '.join(meant)}: write it so")
         if meant:

@@ -22,6 +22,7 @@ from joserfc.errors import JoseError, SecurityWarning
 from joserfc.jwk import KeySet, RSAKey
 
 from consilium.applications.datasets.errors import BAD_KEYS, BAD_PASSPORT
+from consilium.formats import dates
 from consilium.runtime.encodings import as_utf8
 
 ALGORITHMS: Final = ("RS256", "ES256")
@@ -244,8 +245,7 @@ def _object(raw: bytes) -> dict[str, Any]:
 
 def seconds(text: str) -> float:
     """A date-time as seconds since 1970; without a zone, in UTC. Raises ValueError."""
-    found = datetime.fromisoformat(text)
-    return (found if found.tzinfo else found.replace(tzinfo=UTC)).timestamp()
+    return dates.to_ms(dates.parse(text).start) / 1_000
 
 
 def day(time_s: float) -> str:

@@ -9,7 +9,9 @@ from datetime import UTC, date, datetime, time, tzinfo
 from typing import Final, NamedTuple
 
 from consilium.appkit.cli.inputs import duration
-from consilium.applications.devices.model.timestamps import at, day_of
+from consilium.applications.devices.model.timestamps import at
+from consilium.formats import typed_dates
+from consilium.formats.dates import day_of
 from consilium.ledger.errors import Refused
 
 AHEAD_MS: Final = 60_000
@@ -17,12 +19,6 @@ AHEAD_MS: Final = 60_000
 HELP: Final = "2026-03-02, '2026-03-02 9:15', 9:15 for today, or 2h for two hours ago."
 
 _DURATION: Final = re.compile(r"[0-9]+[a-z]")
-_TYPED: Final = re.compile(
-    r"(?:(?P<year>[0-9]{4})-(?P<month>[0-9]{1,2})-(?P<day>[0-9]{1,2})"
-    r"|(?P<day_>[0-9]{1,2})\.(?P<month_>[0-9]{1,2})\.(?P<year_>[0-9]{4}))?"
-    r"(?:(?:^|[Tt ,]+)(?P<clock>[0-9]{1,2}:[0-9]{2}(?::[0-9]{2}(?:\.[0-9]+)?)?)"
-    r" ?(?P<zone>Z|z|[+-][0-9]{2}:?[0-9]{2})?)?"
-)
 
 
 class Past(NamedTuple):
@@ -30,7 +26,7 @@ class Past(NamedTuple):
 
     typed: str
     ago_ms: int | None = None
-    day: tuple[int, int, int] | None = None
+    day: date | None = None
     clock: time = time()
 
     def ms(self, now_ms: int, zone: tzinfo) -> int:
@@ -44,9 +40,7 @@ class Past(NamedTuple):
         """The same, whether or not it has come: a file may be from a computer with another clock."""
         if self.ago_ms is not None:
             return max(0, now_ms - self.ago_ms)
-        today = day_of(now_ms, zone)
-        day = self.day or (today.year, today.month, today.day)
-        return at(datetime.combine(date(*day), self.clock), zone)
+        return at(datetime.combine(self.day or day_of(now_ms, zone), self.clock), zone)
 
 
 def past(text: str) -> Past:
@@ -54,19 +48,15 @@ def past(text: str) -> Past:
     typed = " ".join(text.split())
     if _DURATION.fullmatch(typed):
         return Past(typed, ago_ms=duration(typed))
-    found = _TYPED.fullmatch(typed)
+    day, clock = typed_dates.split(typed) or ("", typed)
     try:
-        if not typed or found is None:
+        if not day and ":" not in clock:
             raise ValueError(typed)
-        day = [found[name] or found[f"{name}_"] for name in ("year", "month", "day")]
-        clock = f"{found['clock'] or '0:00'}{(found['zone'] or '').upper()}"
         read = Past(
-            typed,
-            day=(int(day[0]), int(day[1]), int(day[2])) if day[0] else None,
-            clock=time.fromisoformat(clock.rjust(len(clock) + (clock[1] == ":"), "0")),
+            typed, None, typed_dates.parse_day(day) if day else None, typed_dates.parse_clock(clock or "0:00")
         )
         if read.day:
-            at(datetime(*read.day), UTC)
+            at(datetime.combine(read.day, time()), UTC)
     except ValueError:
         raise Refused("cli.bad_value", f"{text[:40]!r} is no time: give {HELP}") from None
     return read

@@ -25,7 +25,8 @@ from consilium.applications.devices.cli.plot_descriptions import Plot, described
 from consilium.applications.devices.errors import NO_PLOTS
 from consilium.applications.devices.model.measurements import Kind
 from consilium.applications.devices.model.series import Series
-from consilium.applications.devices.model.timestamps import HOUR_MS, day_of
+from consilium.applications.devices.model.timestamps import HOUR_MS
+from consilium.formats.dates import day_of
 
 INCHES: Final = (9.0, 4.4)
 DOTS_PER_INCH: Final = 160

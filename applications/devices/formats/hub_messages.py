@@ -13,6 +13,7 @@ Numbers and times may be written as in a table, for many gateways pass on what a
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from datetime import MAXYEAR, UTC, datetime, time, timedelta, tzinfo
 from decimal import Decimal
 from typing import Annotated, Any, Final
@@ -35,14 +36,13 @@ from consilium.applications.devices.model.measurements import (
     measured,
 )
 from consilium.applications.devices.model.readings import ClockNote, Reading, Value, Word
-from consilium.applications.devices.model.timestamps import at, read_moment, shown_by_a_clock
+from consilium.applications.devices.model.timestamps import at, shown_by_a_clock
 from consilium.applications.devices.model.units import UNITS, ucum
+from consilium.formats import dates
 from consilium.ledger import codec
 
 LINE_BYTES_MAX: Final = 1024 * 1024
 
-DAY_CHARS: Final = 10
-"""Of a day without a time: 2026-03-02."""
 
 SECONDS_MIN: Final = 10**9
 MILLISECONDS_MIN: Final = 10**11
@@ -237,11 +237,8 @@ def _moment(member: str, written: Written) -> tuple[datetime, bool] | None:
     text = str(written)
     if text.startswith("0000"):  # so many devices write that they have no time
         return None
-    if len(text) > DAY_CHARS:
-        try:  # as most write it
-            return read_moment(text), False
-        except ValueError:
-            pass
+    with suppress(ValueError):  # Most devices use ISO 8601.
+        return dates.parse_datetime(text), False
     try:
         found = time_in(text)
     except ValueError as error:

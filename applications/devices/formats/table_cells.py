@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import re
 import unicodedata
-from collections.abc import Iterable, Sequence
-from datetime import UTC, date, datetime, timedelta
+from collections.abc import Sequence
+from datetime import timedelta
 from decimal import Decimal
 from typing import Final
 
-from consilium.formats.fhir.dates import readings
+from consilium.formats import dates, typed_dates
 
 DIGITS_MAX: Final = 20
 NUMBER_CHARS_MAX: Final = 60
@@ -31,24 +31,8 @@ _GROUPED: Final = re.compile(r"[1-9][0-9]{0,2}(?:[.,][0-9]{3})+")
 _NOT_SIGNS: Final = re.compile(r"[^.,]")
 _PAIR: Final = re.compile(r"([0-9]{2,3}) ?/ ?([0-9]{2,3})(?: ?/ ?([0-9]{2,3}))?(?: ?mm ?Hg)?", re.IGNORECASE)
 
-_NAMED: Final = r"(?:[0-9]{1,2}|[A-Za-z]{3,9})"
-_YEAR_LAST: Final = rf"{_NAMED}(?:[-/.] ?| ){_NAMED}(?:[-/.,] ?| )(?:[0-9]{{4}}|[0-9]{{2}})"
-_DAY: Final = rf"[0-9]{{4}}[-/.]{_NAMED}[-/.][0-9]{{1,2}}|{_YEAR_LAST}"
-_TIME: Final = re.compile(rf"({_DAY})(?:(?:T|,? +)([0-9]{{1,2}}[:.][0-9]{{2}}.*))?")
-_COMPACT: Final = re.compile(r"((?:19|20)[0-9]{6})(?:T?([0-9]{4,6}.*))?")
-_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _SINCE_1970: Final = re.compile(r"(1[0-9]{9})([0-9]{3})?(?:\.[0-9]+)?")
 """Seconds or milliseconds, from 2001 to 2033."""
-_SHORT_YEAR: Final = re.compile(r"([0-9A-Za-z]{1,3}[-/. ].*[-/. ])([0-9]{2})")
-_SLASHED: Final = re.compile(r"([0-9]{1,2})[-/]([0-9]{1,2})[-/]([0-9]{4})")
-
-
-class NoDay(ValueError):
-    """One cell of a column is no day, or may mean two."""
-
-    def __init__(self, cell: str, why: str) -> None:
-        super().__init__(f"{cell[:40]!r} {why}")
-        self.cell = cell
 
 
 # --- numbers --------------------------------------------------------------------------------------------------------
@@ -144,34 +128,6 @@ def parts_of_time(cell: str) -> tuple[str, str] | None:
     text = cell.strip()
     if is_since_1970(text):
         counted = Decimal(text) / (1 if text[10:11] in ("", ".") else 1_000)
-        moment = _EPOCH + timedelta(microseconds=int(counted * 1_000_000))
+        moment = dates.EPOCH + timedelta(microseconds=int(counted * 1_000_000))
         return f"{moment:%Y-%m-%d}", f"{moment:%H:%M:%S.%fZ}"
-    found = _TIME.fullmatch(text) or _COMPACT.fullmatch(text) if text[:1].isalnum() else None
-    return None if found is None else (found[1], found[2] or "")
-
-
-def days_in(written: Iterable[str]) -> dict[str, date]:
-    """The days of a column, by how they are written there. Raises NoDay."""
-    texts = {
-        one: _SHORT_YEAR.sub(r"\g<1>20\g<2>", one) if _SHORT_YEAR.fullmatch(one) else one for one in written
-    }
-    slashed = {one: found for one, text in texts.items() if (found := _SLASHED.fullmatch(text))}
-    day_first = all(int(found[2]) <= 12 for found in slashed.values())
-    month_first = all(int(found[1]) <= 12 for found in slashed.values())
-    open_one = next((one for one, found in slashed.items() if int(found[1]) != int(found[2])), None)
-    if day_first and month_first and open_one is not None:
-        said = " or ".join(sorted(readings(texts[open_one])))
-        raise NoDay(open_one, f"may be {said}: write days so")
-    days: dict[str, date] = {}
-    for one, text in texts.items():
-        found = slashed.get(one)
-        try:
-            if found is None:
-                (said,) = readings(text)
-                days[one] = date.fromisoformat(said)
-            else:
-                month, day = (found[2], found[1]) if day_first else (found[1], found[2])
-                days[one] = date(int(found[3]), int(month), int(day))
-        except ValueError:
-            raise NoDay(one, "is no day: write 2026-03-02") from None
-    return days
+    return typed_dates.split(text)

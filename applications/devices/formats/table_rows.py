@@ -5,7 +5,6 @@ Titles, export details and a row of units may stand above the data, empty rows a
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -14,7 +13,7 @@ from consilium.applications.devices.errors import BAD_DOCUMENT, BAD_TABLE, TOO_M
 from consilium.applications.devices.formats.table_cells import is_number, parts_of_time
 from consilium.applications.devices.model.readings import READINGS_MAX
 from consilium.applications.devices.model.units import UNITS, ucum
-from consilium.formats import csv_reader
+from consilium.formats import csv_reader, typed_dates
 from consilium.formats.csv_reader import SAMPLE_ROWS, TITLE_ROWS_MAX, Row
 
 TABLE_BYTES_MAX: Final = 32 * 1024 * 1024
@@ -36,8 +35,6 @@ TOTALS: Final = frozenset(
         "total",
     )
 )
-
-_SERIAL: Final = re.compile(r"[2-6][0-9]{4}(?:\.[0-9]+)?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +80,7 @@ def _header(rows: Sequence[Row]) -> int:
         if above < 0 or sum(bool(cell) for cell in rows[above][1]) < 2:
             raise BAD_TABLE("no row names the columns: write one above, such as time,glucose_mg_dl")
         return above
-    serial = next((cell for _, row in rows[:SAMPLE_ROWS] for cell in row if _SERIAL.fullmatch(cell)), "")
+    serial = next((cell for _, row in rows[:SAMPLE_ROWS] for cell in row if typed_dates.is_serial(cell)), "")
     said = (
         f"; {serial!r} may be one in a spreadsheet's own count: format its column as a date" if serial else ""
     )

@@ -6,40 +6,34 @@ later was taken later.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from datetime import date, datetime, time, timedelta, tzinfo
+from functools import cache, partial
 from typing import Final
 
 from consilium.applications.devices.errors import BAD_TABLE
-from consilium.applications.devices.formats.table_cells import NoDay, days_in, is_since_1970, parts_of_time
+from consilium.applications.devices.formats.table_cells import parts_of_time
 from consilium.applications.devices.model.timestamps import at
+from consilium.formats import dates, typed_dates
 from consilium.formats.csv_reader import Row
 
 SPAN: Final = timedelta(days=1)
 
-_CLOCK: Final = re.compile(
-    r"([0-9]{1,2})[:.]?([0-9]{2})(?:[:.]?([0-9]{2})(?:[.,]([0-9]{1,9}))?)?(?: ?([AaPp])\.?[Mm]\.?)?"
-    r"(?: ?(Z|z|UTC|[+-][0-9]{2}:?[0-9]{2}))?(?: Uhr)?"
-)
-
 
 def is_clock(cell: str) -> bool:
     """Whether a cell has the time of a day alone."""
-    return ":" in cell and _CLOCK.fullmatch(cell.strip()) is not None
+    try:
+        typed_dates.parse_clock(cell.strip())
+    except ValueError:
+        return False
+    return ":" in cell
 
 
 def time_in(text: str) -> date | datetime:
     """A time that stands by itself, written as in a table. Raises ValueError with the reason."""
-    found = parts_of_time(text)
-    if found is None:
-        raise ValueError(f"{text[:40]!r} is no time: write 2026-03-02 08:00")
-    day, clock = found
-    days = days_in((day,))
-    try:
-        return _together(days[day], clock)
-    except ValueError:
-        raise ValueError(f"{clock[:40]!r} is no time of the day: write 08:00") from None
+    day, clock = _parts(text)
+    return _together(typed_dates.parse_day(day, window=typed_dates.THIS_CENTURY), clock)
 
 
 def times_in(
@@ -55,7 +49,7 @@ def times_in(
         try:
             if isinstance(one, datetime):
                 taken_ms = at(one, zone)
-                if taken_ms < before_ms and one.tzinfo is None:
+                if taken_ms < before_ms:
                     again_ms = at(one.replace(fold=1), zone)
                     taken_ms = again_ms if again_ms >= before_ms else taken_ms
                 times.append((taken_ms, None))
@@ -73,51 +67,29 @@ def _naive(one: date | datetime) -> datetime:
 
 
 def _read(rows: Sequence[Row], day_at: int, clock_at: int | None) -> Iterator[date | datetime]:
-    cells = [(line, row[day_at].strip() if day_at < len(row) else "") for line, row in rows]
-    if clock_at is None and not any(is_since_1970(cell) for _, cell in cells[:1]):
-        try:  # as most write it
-            read = datetime.fromisoformat
-            yield from [read(cell) if len(cell) > 10 else date.fromisoformat(cell) for _, cell in cells]
-        except ValueError:
-            pass
-        else:
+    cells = [row[day_at] if day_at < len(row) else "" for _, row in rows]
+    if clock_at is None:
+        with suppress(ValueError):  # Most tables use ISO 8601, which is much faster to parse.
+            yield from [dates.parse_datetime(cell) for cell in cells]
             return
-    parts = [(line, cell, parts_of_time(cell)) for line, cell in cells]
-    for line, cell, found in parts:
-        if found is None:
-            raise BAD_TABLE(f"line {line}: {cell[:40]!r} is no time: write 2026-03-02 08:00")
-    known = [found for _, _, found in parts if found is not None]
-    first: dict[str, int] = {}
-    for (line, _), (day, _) in zip(cells, known, strict=True):
-        first.setdefault(day, line)
-    try:
-        days = days_in(first)
-    except NoDay as error:
-        raise BAD_TABLE(f"line {first[error.cell]}: {error}") from None
-    for (line, row), (day, clock) in zip(rows, known, strict=True):
-        if clock_at is not None and clock_at < len(row):
-            clock = row[clock_at].strip()
+    day_first = typed_dates.is_day_first(cells)
+    parse_day = cache(partial(typed_dates.parse_day, day_first=day_first, window=typed_dates.THIS_CENTURY))
+    for (line, row), cell in zip(rows, cells, strict=True):
         try:
-            yield _together(days[day], clock)
-        except ValueError:
-            raise BAD_TABLE(f"line {line}: {clock[:40]!r} is no time of the day: write 08:00") from None
+            day, clock = _parts(cell)
+            if clock_at is not None and clock_at < len(row):
+                clock = row[clock_at]
+            yield _together(parse_day(day), clock)
+        except ValueError as error:
+            raise BAD_TABLE(f"line {line}: {error}") from None
+
+
+def _parts(cell: str) -> tuple[str, str]:
+    found = parts_of_time(cell)
+    if found is None:
+        raise ValueError(f"{cell[:40]!r} is no time: write 2026-03-02 08:00")
+    return found
 
 
 def _together(day: date, clock: str) -> date | datetime:
-    """A day and a time of it. Raises ValueError."""
-    if not clock:
-        return day
-    found = _CLOCK.fullmatch(clock)
-    if found is None:
-        raise ValueError(clock)
-    hour, minute, second, fraction, half, zone = found.groups()
-    hours = int(hour)
-    if half:
-        if not 1 <= hours <= 12:
-            raise ValueError(clock)
-        hours = hours % 12 + 12 * (half in "Pp")
-    microsecond = int(f"{fraction or '':0<6.6}")
-    known = (
-        datetime.fromisoformat(f"{day}T00:00:00{zone.upper().replace('UTC', 'Z')}").tzinfo if zone else None
-    )
-    return datetime.combine(day, time(hours, int(minute), int(second or 0), microsecond, tzinfo=known))
+    return datetime.combine(day, typed_dates.parse_clock(clock)) if clock else day

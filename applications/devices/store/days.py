@@ -18,7 +18,8 @@ from zoneinfo import ZoneInfo
 from consilium.applications.devices.model.acceptance import UNCOUNTED
 from consilium.applications.devices.model.entries import reading_of
 from consilium.applications.devices.model.readings import Reading
-from consilium.applications.devices.model.timestamps import HOUR_MS, at, day_of
+from consilium.applications.devices.model.timestamps import HOUR_MS, at
+from consilium.formats.dates import day_of
 
 OVER_AFTER_MS: Final = HOUR_MS
 """So long a day is waited for after its end: most of what is late comes within it."""

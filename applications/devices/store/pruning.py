@@ -10,8 +10,9 @@ import sqlite3
 from typing import Final
 
 from consilium.applications.devices.contract import MINUTE_MS
-from consilium.applications.devices.model.timestamps import DAY_MS, day_of
+from consilium.applications.devices.model.timestamps import DAY_MS
 from consilium.applications.devices.store.days import Days
+from consilium.formats.dates import day_of
 
 KEPT_MS: Final = 400 * DAY_MS
 KEPT_MS_MIN: Final = 35 * DAY_MS

@@ -17,7 +17,8 @@ from consilium.applications.devices.model.billing_codes import payable_days
 from consilium.applications.devices.model.measurements import Kind
 from consilium.applications.devices.model.pulse import pulse_of
 from consilium.applications.devices.model.readings import Contents, Reading
-from consilium.applications.devices.model.timestamps import QUARTER_MS, day_of, written
+from consilium.applications.devices.model.timestamps import QUARTER_MS, written
+from consilium.formats.dates import day_of
 
 MONTH: Final = timedelta(days=30)
 PRESSURE_ALARM: Final = "systolic blood pressure above 180 mmHg or diastolic blood pressure above 120 mmHg"

@@ -47,6 +47,11 @@ def test_the_same_readings_however_they_are_written(text: str) -> None:
     assert kind_of(first.values[0].kind) is measurements.GLUCOSE
 
 
+def test_a_dot_separates_hours_and_minutes() -> None:
+    dotted, plain = (read_table(f"time,pulse\n2026-03-02 08{sign}30,70\n".encode(), UTC) for sign in ".:")
+    assert dotted == plain
+
+
 def test_two_words_mean_something_together() -> None:
     found = table("time,weight_kg,peak flow (L/min)\n2026-03-02 08:00,80,420\n")
     assert [kind_of(one.kind) for one in found[0].values] == [measurements.WEIGHT, measurements.PEAK_FLOW]
@@ -107,7 +112,7 @@ def test_in_the_night_when_clocks_go_back_an_hour_comes_twice(newest_first: bool
             "line 3, column 'pulse': 'seventy' is no",
         ),
         ("time,pulse\n2026-03-02 08:00,70\nsoon,71\n", "line 3: 'soon' is no time"),
-        ("time,pulse\n2026-03-02 08:00,70\n2026-02-30 08:00,71\n", "line 3: '2026-02-30' is no day"),
+        ("time,pulse\n2026-03-02 08:00,70\n2026-02-30 08:00,71\n", "line 3: '2026-02-30' is not a date"),
         ("time,pulse\n46083.5,70\n", "'46083.5' may be one in a spreadsheet's own count"),
     ],
 )

@@ -6,21 +6,16 @@ them: nobody guesses the middle of a month.
 
 from __future__ import annotations
 
-import calendar
-import re
-from datetime import date, datetime
+from datetime import date
 from typing import Final, Literal, NamedTuple
 
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.formats.fhir.dates import readings
+from consilium.formats import dates, typed_dates
 
 YEARS: Final = range(1900, 2201)
 """Others are slips of the pen."""
 EPOCH: Final = date(1970, 1, 1)
 
-_DAY: Final = re.compile(r"([0-9]{4})(?:-([0-9]{2})(?:-([0-9]{2}))?)?(?:T[0-9:.Z+-]*)?")
-_WRITTEN: Final = ("%B %d, %Y", "%B %Y")
-_MONTHS: Final = (_WRITTEN[1], "%b %Y", "%Y/%m")
 
 Order = Literal["after", "before", "cannot tell"]
 
@@ -42,18 +37,11 @@ class Compared(NamedTuple):
 
 def span(text: str) -> Span | None:
     """What a date means, or a time; None where it is neither, or of no such century."""
-    parts = _DAY.fullmatch(text)
-    if parts is None or int(parts[1]) not in YEARS:
-        return None
-    year, month, day = int(parts[1]), int(parts[2] or 0), int(parts[3] or 0)
     try:
-        if day:
-            return Span(date(year, month, day), date(year, month, day))
-        if parts[2]:
-            return Span(date(year, month, 1), date(year, month, calendar.monthrange(year, month)[1]))
-    except ValueError:  # calendar's own error for a month is one too
+        found = dates.parse(text)
+    except ValueError:
         return None
-    return Span(date(year, 1, 1), date(year, 12, 31))
+    return Span(found.start.date(), found.last_day) if found.start.year in YEARS else None
 
 
 def compare(one: Span | None, other: Span | None) -> Compared:
@@ -70,13 +58,10 @@ def compare(one: Span | None, other: Span | None) -> Compared:
 def iso(text: str) -> str:
     """`July 29, 2008` and `July 2008`, as the registry wrote once, and `29 Jul 2008` or `2008/07/29`, as others do, in
     today's form. Others are as they are, also what may be two days: `05/12/2008`."""
-    for form in _MONTHS:
-        try:
-            return datetime.strptime(text, form).date().isoformat()[:7]
-        except ValueError:
-            continue
-    found = readings(text)
-    return found.pop() if len(found) == 1 else text
+    if month := typed_dates.parse_month(text):
+        return month.isoformat()[:7]
+    days = typed_dates.possible_days(text)
+    return days[0].isoformat() if len(days) == 1 else text
 
 
 def in_words(text: str) -> str:
@@ -85,7 +70,7 @@ def in_words(text: str) -> str:
     if meant is None or len(text) < 7:
         return text
     first = meant.first
-    return f"{first:%B} {first.day}, {first.year}" if len(text) >= 10 else first.strftime(_WRITTEN[1])
+    return f"{first:%B} {first.day}, {first.year}" if len(text) >= 10 else f"{first:%B %Y}"
 
 
 def day_of(time_ms: int) -> date:

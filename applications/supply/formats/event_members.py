@@ -18,6 +18,7 @@ from consilium.applications.supply.model.events import Amount, Measured
 from consilium.applications.supply.model.gs1_keys import LOT_CHARS_MAX, Key, Party, Place, written
 from consilium.applications.supply.model.timestamps import is_offset, ms_of
 from consilium.applications.supply.model.vocabulary import Vocabulary, is_uri
+from consilium.formats import dates
 from consilium.ledger.errors import Refused
 
 COUNT_MAX: Final = 2**53
@@ -201,7 +202,7 @@ class Written:
         text = self.text(name)
         day = _DAY.fullmatch(text)
         try:
-            return date.fromisoformat(day[1] if day else "")
+            return dates.parse_day(day[1] if day else "")
         except ValueError:
             if text:
                 self.fault(name, f"{said(text)} is no day as in 2028-02-29")

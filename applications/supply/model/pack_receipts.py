@@ -21,6 +21,7 @@ from consilium.applications.supply.errors import NO_NOTE
 from consilium.applications.supply.model import gs1_keys
 from consilium.client.user_files import read_given
 from consilium.contracts.kernel.operation import ID_BYTES
+from consilium.formats import dates
 from consilium.ledger.errors import Refused
 
 SCHEME: Final = "consilium:pack/"
@@ -59,7 +60,7 @@ def found_in(text: str) -> list[Note]:
     for day, lots, gtin, serial in _NOTE.findall(text):
         try:
             note = Note(
-                date.fromisoformat(day),
+                dates.parse_day(day),
                 tuple(bytes.fromhex(one) for one in lots.split(".")),
                 gs1_keys.gtin(gtin),
                 unquote(serial),

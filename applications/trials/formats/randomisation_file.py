@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from datetime import date
 from hashlib import sha256
 from string import ascii_uppercase
 from typing import Final
@@ -20,6 +19,7 @@ import msgspec
 from consilium.applications.trials.contract.trial import BLOCK_PLACES_MAX, PLACES_MAX, SEEDERS, Design
 from consilium.applications.trials.errors import BAD_FILE, OTHER_LIST
 from consilium.applications.trials.model import allocation_list as lists
+from consilium.formats import dates
 from consilium.runtime.encodings import as_utf8
 
 FILE_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -121,7 +121,7 @@ def _read(raw: bytes) -> File:
         for text in (*file.revealed_seeds, *file.commitments):
             bytes.fromhex(text or "")
         for text in filter(None, (file.committed_at, file.first_enrolment)):
-            date.fromisoformat(text[:10])
+            dates.parse_day(text[:10])
     except (msgspec.DecodeError, RecursionError, ValueError) as error:
         raise BAD_FILE(f"no randomisation: {error}") from None
     lengths = file.blocks or (file.block,)

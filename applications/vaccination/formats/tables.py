@@ -14,7 +14,7 @@ from consilium.applications.vaccination.errors import BAD_ENTRY, BAD_FILE
 from consilium.applications.vaccination.formats import cells
 from consilium.applications.vaccination.model import vaccines
 from consilium.applications.vaccination.model.entry import Vaccination
-from consilium.formats import csv_reader
+from consilium.formats import csv_reader, typed_dates
 from consilium.ledger.errors import Refused
 from consilium.runtime.encodings import as_utf8
 
@@ -88,7 +88,7 @@ def read(raw: bytes, today: date) -> list[Read]:
     ]
     if not data:
         raise BAD_FILE("nothing stands below the names of the columns")
-    day_first = cells.is_day_first(row.get(one, "") for _, row in data for one in ("born", "day"))
+    day_first = typed_dates.is_day_first(row.get(one, "") for _, row in data for one in ("born", "day"))
     return [_read(f"line {line}", row, today, day_first) for line, row in data]
 
 

@@ -9,13 +9,13 @@ others, and what was once shown of the old one opens nothing of the new.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from datetime import date
 from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
 from consilium.applications.vaccination.model.entry import Vaccination
 from consilium.applications.vaccination.model.vaccines import Code
+from consilium.formats import dates
 from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, Tag
 
@@ -72,8 +72,8 @@ def vaccination_of(texts: Mapping[str, str]) -> Vaccination:
     dose, _, doses = texts["dose"].partition(" of ")
     return Vaccination(
         name=texts["name"],
-        born=date.fromisoformat(texts["born"]),
-        day=date.fromisoformat(texts["day"]),
+        born=dates.parse_day(texts["born"]),
+        day=dates.parse_day(texts["day"]),
         vaccine=texts["vaccine"],
         codes=tuple(Code(*one.split("|", 1)) for one in texts["code"].split()),
         against=tuple(filter(None, texts["against"].split(", "))),

@@ -65,7 +65,7 @@ def test_one_row_that_is_wrong_is_named_and_the_others_are_taken() -> None:
     good, *bad = tables.read(raw.encode(), TODAY)
     assert good.found is not None
     assert [one.where for one in bad] == ["line 3", "line 4"]
-    assert "'yesterday' is no day: write 2026-12-24" in str(bad[0].refusal)
+    assert "'yesterday' is not a date: write it like 2026-03-02" in str(bad[0].refusal)
     assert "no code of CVX" in str(bad[1].refusal)
 
 
@@ -96,9 +96,9 @@ def test_days_as_people_write_them(text: str, day: date) -> None:
     ("text", "says"),
     [
         ("02.03.20", "may be 1920-03-02 or 2020-03-02"),
-        ("46379", "a spreadsheet's own count of days"),
-        ("30.02.2026", "is no day"),
-        ("", "is no day"),
+        ("46379", "a spreadsheet's serial number"),
+        ("30.02.2026", "is not a date"),
+        ("", "is not a date"),
     ],
 )
 def test_days_that_say_nothing_certain(text: str, says: str) -> None:

@@ -34,6 +34,7 @@ def in_berlin(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         "2026-12-28T09:30:00",
         "28.12.2026 9:30",
         "28.12.26 9:30",
+        "12/28/2026 9:30",
         "28.12. 9:30",
         "28 Dec 9:30",
         "Monday 9:30",
@@ -64,8 +65,9 @@ def test_one_moment_in_many_spellings(text: str) -> None:
     [
         ("tomorrow", "a time of day is missing"),
         ("tomorrow 9", "write the minutes too"),
-        ("12/28/2026 9:30", "in several ways"),
-        ("2026-02-30 9:30", "there is no 2026-02-30"),
+        ("3/4/2027 9:30", "may be 2027-03-04 or 2027-04-03"),
+        ("26-12-28 9:30", "is not a date"),
+        ("2026-02-30 9:30", "'2026-02-30' is not a date"),
         ("2026-12-28 25:00", "there is no 25:00"),
         ("2026-12-28 13:00 pm", "has no pm"),
         ("2027-03-28 02:30", "the clocks skip that hour"),
@@ -75,7 +77,7 @@ def test_one_moment_in_many_spellings(text: str) -> None:
         ("tomorrow 9:30 EST", "EST is not your zone"),
         ("tomorrow 9:30 +25:00", "no zone has the offset"),
         ("9999-12-31 23:59 -05:00", "look at the year 9999"),
-        ("29.2. 9:30", "there is no 29.2"),
+        ("29.2. 9:30", "'29.2.' is not a date"),
         ("x" * 5_000, "a time of day is missing"),
     ],
 )

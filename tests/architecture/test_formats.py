@@ -1,0 +1,21 @@
+"""Only the `formats` package parses CSV files and dates."""
+
+import re
+
+from tests.architecture.rules import PROJECT, product_files
+
+PARSING = re.compile(r"^\s*(?:import|from) csv\b|\.(?:strptime|fromisoformat)\b", re.MULTILINE)
+EXCEPTIONS = {
+    # The runtime is a lower layer than `formats`, and this module only reads the timestamps of its own log.
+    "runtime/logging/console.py",
+    "applications/accounts/operations/statement.py",
+}
+
+
+def test_only_formats_parses_csv_and_dates():
+    parsing = {
+        path.relative_to(PROJECT).as_posix()
+        for path in product_files()
+        if PARSING.search(path.read_text(encoding="utf-8"))
+    }
+    assert {name for name in parsing if not name.startswith("formats/")} == EXCEPTIONS
