@@ -28,6 +28,8 @@ from typer import testing  # noqa: E402
 if TYPE_CHECKING:
     from tests.portal.browsers import Browsers
 
+pytest_plugins = ["tests.tiers", "tests.isolation"]
+
 PROFILE = os.environ.get("HYPOTHESIS_PROFILE", "ci")
 """`HYPOTHESIS_PROFILE=explore` looks for new examples."""
 

@@ -203,6 +203,15 @@ def _of_python(environment):
     return {name: value for name, value in environment.items() if name.startswith("PYTHON")}
 
 
+_is_cluster_test = False
+
+
+def pytest_runtest_protocol(item):
+    """Only cluster tests use preloaded nodes. Other tests may examine how a process is really started."""
+    global _is_cluster_test
+    _is_cluster_test = item.get_closest_marker("cluster") is not None
+
+
 def pytest_configure(config):
     """Nothing starts before the first node does."""
     if sys.platform != "linux":
@@ -215,7 +224,7 @@ def pytest_configure(config):
 
     def spawn(command, **how):
         command = [str(word) for word in command]
-        if not _is_known(command) or _of_python(how["env"]) != started_with:
+        if not _is_cluster_test or not _is_known(command) or _of_python(how["env"]) != started_with:
             return subprocess.Popen(command, **how)
         if not parents:
             parents.extend(Parent() for _ in range(PARENTS))

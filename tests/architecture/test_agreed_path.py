@@ -6,6 +6,8 @@ import ast
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
+
 from consilium import applications
 from tests.architecture import rules
 from tests.architecture.rules import Finding
@@ -29,6 +31,7 @@ def test_the_agreed_path_is_the_same_on_every_node() -> None:
     )
 
 
+@pytest.mark.integration
 def test_all_product_code() -> None:
     given = rules.assert_statements, rules.unbounded_queues, rules.bare_floor_imports
     assert _findings(rules.product_files(), *given) == []

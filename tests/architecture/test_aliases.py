@@ -35,6 +35,7 @@ def test_an_unknown_module_of_an_aliased_package_is_not_found():
         importlib.import_module("consilium.client.terminal.no_such_module")
 
 
+@pytest.mark.integration
 def test_python_runs_an_alias_as_a_program():
     command = [sys.executable, "-P", "-m", "consilium.node.cli.main", "--version"]
     assert subprocess.run(command, capture_output=True, text=True, check=True).stdout.startswith("consilium ")

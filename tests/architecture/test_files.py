@@ -28,6 +28,7 @@ def _project_files() -> list[Path]:
     return [path for path in paths if path.is_file() and not path.is_symlink()]
 
 
+@pytest.mark.integration
 def test_no_file_names_a_path_of_one_machine() -> None:
     found = [
         f"{path.relative_to(PROJECT)}:{number}: {line.strip()[:120]}"
@@ -51,6 +52,7 @@ def test_other_paths_are_left_alone(text: str) -> None:
     assert MACHINE_PATH.search(text) is None
 
 
+@pytest.mark.integration
 def test_module_names_say_something() -> None:
     names = [
         path for path in _project_files() if path.suffix == ".py" and set(path.stem.split("_")) & EMPTY_NAMES

@@ -131,6 +131,7 @@ def _lint(house: Path) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.integration
 def test_the_contracts_allow_what_the_house_allows(small_house: Path) -> None:
     (small_house / "consilium" / "node" / "wire.py").write_text(
         "import asyncio\nfrom consilium import client, consensus, contracts, ledger, p2p, storage\n",
@@ -140,6 +141,7 @@ def test_the_contracts_allow_what_the_house_allows(small_house: Path) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("floor", "line"),
     [
@@ -169,6 +171,7 @@ def test_the_contracts_find_what_the_house_forbids(small_house: Path, floor: str
     assert "BROKEN" in done.stdout or floor == "cellar", done.stdout
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "line", ["from consilium import client", "from consilium import storage", "import random"]
 )
@@ -179,6 +182,7 @@ def test_an_applications_contract_is_pure_and_knows_the_shared_ones_alone(
     assert _lint(small_house).returncode == 1
 
 
+@pytest.mark.integration
 def test_the_contracts_find_two_neighbours_that_import_each_other(small_house: Path) -> None:
     """Two rooms, by way of what stands in them."""
     for room, other in (("attic", "porch"), ("porch", "attic")):

@@ -60,6 +60,7 @@ def terminal(tmp_path: Path) -> Iterator[Terminal]:
         here.run("cluster", "stop", "demo")
 
 
+@pytest.mark.smoke
 def test_import_consent_read_revoke_prove(terminal: Terminal) -> None:
     made = terminal.run("cluster", "create", "demo", "--nodes", "4")
     institutions = [node["institution"] for node in made["nodes"]]

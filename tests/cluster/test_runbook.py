@@ -25,7 +25,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.architecture.rules import PROJECT
 from tests.cluster.server_room import CLOCK_FILE, FREE_FILE
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 
 PAGE = (PROJECT / "docs" / "runbook.md").read_text(encoding="utf-8")
 SECTIONS = dict(re.findall(r"^## (.+?)\n(.*?)(?=^## |\Z)", PAGE, re.DOTALL | re.MULTILINE))

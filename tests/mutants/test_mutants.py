@@ -147,6 +147,7 @@ def fault_in_timers(find: str, text: str) -> Mutant:
 FIRED_TWICE = ("        del self._at[kind]\n        return True, []", "        return True, []")
 
 
+@pytest.mark.integration
 def test_a_fault_that_is_noticed_is_killed(ground: Ground, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_mutants, "suites_for", lambda file: pytest_of("test_a_timer_fires_once_at_its_time"))
     fate = _mutants.judge(ground, fault_in_timers(*FIRED_TWICE))
@@ -155,6 +156,7 @@ def test_a_fault_that_is_noticed_is_killed(ground: Ground, monkeypatch: pytest.M
     assert ground.read("consensus/timers.py") == (PROJECT / "consensus" / "timers.py").read_bytes()
 
 
+@pytest.mark.integration
 def test_a_fault_that_nobody_notices_survives(ground: Ground, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         _mutants, "suites_for", lambda file: pytest_of("test_nothing_runs_while_the_host_commits")
@@ -164,6 +166,7 @@ def test_a_fault_that_nobody_notices_survives(ground: Ground, monkeypatch: pytes
     assert importlib.util.find_spec("consilium.consensus.timers") is not None
 
 
+@pytest.mark.integration
 def test_what_would_not_run_the_copy_is_no_verdict(ground: Ground) -> None:
     """`inside.py` refuses where imports lead elsewhere; and a suite that cannot start kills nothing."""
     inside = ground.root / "tests" / "mutants" / "inside.py"
@@ -178,6 +181,7 @@ def test_what_would_not_run_the_copy_is_no_verdict(ground: Ground) -> None:
         ground.run(pytest_of("test_that_is_not_there")[0])
 
 
+@pytest.mark.integration
 def test_a_suite_that_hangs_is_stopped(ground: Ground) -> None:
     waits = ground.root / "tests" / "test_waits.py"
     waits.write_text("import threading\n\n\ndef test_waits():\n    threading.Event().wait()\n")

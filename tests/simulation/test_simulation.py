@@ -46,6 +46,7 @@ def holds(outcome: Outcome) -> bool:
     return True
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("seed", "nodes"), regressions())
 def test_what_once_failed_holds(seed: int, nodes: int) -> None:
     assert holds(run_schedule(seed, nodes))
@@ -81,7 +82,7 @@ def test_a_schedule_does_not_depend_on_how_fast_the_machine_is(monkeypatch: pyte
     assert found == expected
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_a_schedule_is_the_same_in_another_process_with_another_hash_seed() -> None:
     places = ["6 4", "5 7", f"{OBSERVED} 6"]
     traces = [

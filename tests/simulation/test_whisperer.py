@@ -61,12 +61,12 @@ def deposed() -> int:
     return cluster.checkers.view_changes
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_a_whisperer_deposes_nobody() -> None:
     assert deposed() <= NODES  # itself, at most
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_without_passing_on_it_deposes_one_after_the_other(monkeypatch: pytest.MonkeyPatch) -> None:
     """What the rule is there for."""
 

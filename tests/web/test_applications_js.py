@@ -8,6 +8,8 @@ import pytest
 
 from scripts import _portal
 
+pytestmark = pytest.mark.integration
+
 INDEX = 'export default { patient: () => import("./patient.js") };'
 PATIENT = """
 import { t } from "consilium-web/portal/parts/language.js";

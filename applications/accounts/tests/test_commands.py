@@ -30,6 +30,8 @@ from tests.unit.client.acting import later
 from tests.unit.node.care import Ward
 from tests.unit.node.harness import START_MS, wallet_of
 
+pytestmark = pytest.mark.integration
+
 PASSPHRASE = "a sentence of words"
 NORTH, SOUTH, WEST = (wallet_of(f"institution {number}").identity.hex() for number in range(3))
 PAPER = Voucher(bytes(range(16)))

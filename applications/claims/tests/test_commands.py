@@ -54,6 +54,8 @@ from tests.unit.appkit.cli.memory import MemoryNode
 from tests.unit.node.care import Ward
 from tests.unit.node.harness import START_MS, wallet_of
 
+pytestmark = pytest.mark.integration
+
 IDS = tuple(wallet_of(f"institution {place}").identity for place in range(3))
 PETRA = wallet_of("petra").identity.hex()
 LOOKING, PATIENT = queries.app, patient.app

@@ -465,6 +465,7 @@ def as_claim(one: Bill) -> Json:
     )
 
 
+@pytest.mark.integration
 @given(
     billed=lines(),
     currency=st.sampled_from(["EUR", "JPY", "USD"]),

@@ -101,6 +101,7 @@ def test_an_answer_is_the_same_in_both_forms() -> None:
         sums.require_reply(asked, back)
 
 
+@pytest.mark.integration
 @given(any_plan(), bills)
 def test_sums_survive(terms: Plan, asked: Bill) -> None:
     reply = decide(terms, cover(last_day=None), asked)

@@ -31,6 +31,8 @@ from consilium.client.crypto import group
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 
+pytestmark = pytest.mark.integration
+
 HOUR_MS = DAY_MS // 24
 DEVIATIONS = 3.0
 """Chance alone gets so far once in a thousand times."""

@@ -293,6 +293,7 @@ lines = st.builds(
 bills = st.lists(lines, min_size=1, max_size=5).map(lambda some: bill(*some, written=date(2027, 2, 1)))
 
 
+@pytest.mark.integration
 @given(any_plan(), st.lists(bills, min_size=1, max_size=4), st.randoms())
 def test_sums_agree_and_everybody_finds_the_same(terms: Plan, claims: list[Bill], chance: Any) -> None:
     before: list[Used] = []
@@ -317,6 +318,7 @@ def test_sums_agree_and_everybody_finds_the_same(terms: Plan, claims: list[Bill]
             assert sum(one.patient_pays for one in own) <= terms.patient_pays_at_most
 
 
+@pytest.mark.integration
 @given(any_plan(), any_plan(), bills)
 def test_two_payers_pay_no_more_than_the_first_one_accepts(one: Plan, other: Plan, asked: Bill) -> None:
     first = decide(one, cover(last_day=None), asked)

@@ -149,6 +149,7 @@ async def test_a_refused_order_costs_nothing_and_names_the_code() -> None:
         assert await there.has(there.university) == PURSE
 
 
+@pytest.mark.integration
 async def test_if_nothing_comes_the_buyer_has_the_money_back() -> None:
     async with market() as there:
         placed = await there.order(await there.offer(deliver_within_days=1))

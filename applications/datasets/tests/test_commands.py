@@ -167,6 +167,7 @@ def test_a_person_decides() -> None:
     assert refused["error"]["code"] == "datasets.not_possible"
 
 
+@pytest.mark.integration
 def test_the_buyer_disputes_rates_and_has_money_back() -> None:
     assert after(delivered, kind=Buyer).typed("dispute", ORDER.hex())["order"] == ORDER.hex()
     assert after(delivered, kind=Buyer).typed("rate", OFFER.hex(), "4")["stars"] == 4

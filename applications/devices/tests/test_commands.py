@@ -153,6 +153,7 @@ def test_a_table_needs_the_name_of_its_device() -> None:
     assert run("gateway", "home.csv", "--device", "urn:serial|4711")["kept"] == 1
 
 
+@pytest.mark.integration
 def test_a_port_that_is_taken_is_named() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = str(taken.getsockname()[1])

@@ -9,6 +9,8 @@ from datetime import UTC
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from consilium.applications.devices.store.days import Mark, readings
 from consilium.applications.devices.tests.home import Home, home
 from consilium.applications.devices.workflows.listener import (
@@ -34,6 +36,7 @@ def line(number: int, **more: Any) -> bytes:
     ).encode()
 
 
+@pytest.mark.integration
 async def test_a_port_answers_each_line_once_it_is_safe(tmp_path: Path) -> None:
     async with home(tmp_path) as at, serving(at.gateway, 0, UTC, Tally()) as port:
         reader, writer = await asyncio.open_connection(HOST, port)

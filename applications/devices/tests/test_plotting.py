@@ -34,6 +34,7 @@ def table(tmp_path: Path) -> Path:
     return file
 
 
+@pytest.mark.integration
 def test_a_file_is_drawn_without_a_node(table: Path, tmp_path: Path) -> None:
     said = run(table, "--out", tmp_path / "home.png", "--target", "90-135")
     assert (said["what"], said["others"]) == ("pressure", ["pulse"])

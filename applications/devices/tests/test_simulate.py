@@ -22,6 +22,7 @@ async def run(folder: Path, seed: str, size: Size) -> Found:
         return await simulate(care.north, folder, size, seed, pass_time)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", ["one", "two"])
 async def test_every_fault_is_found(seed: str, tmp_path: Path) -> None:
     found = await run(tmp_path, seed, Size(300, 30))

@@ -14,6 +14,7 @@ from collections import Counter
 from typing import Any, NamedTuple
 
 import msgspec
+import pytest
 from hypothesis import given, settings, strategies as st
 
 from consilium.applications.prescription import contract
@@ -177,6 +178,7 @@ def lived(seed: int) -> Run:
     return run
 
 
+@pytest.mark.integration
 @settings(max_examples=EXAMPLES, derandomize=True, deadline=None, database=None)
 @given(st.integers(0, 2**32 - 1))
 def test_never_more_than_prescribed(seed: int) -> None:

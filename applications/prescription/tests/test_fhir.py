@@ -373,6 +373,7 @@ def places(value: Any) -> list[tuple[Any, Any]]:
     return held + [place for _, one in inner if isinstance(one, dict | list) for place in places(one)]
 
 
+@pytest.mark.integration
 @settings(max_examples=300)
 @given(st.data())
 def test_whatever_stands_in_a_member_is_read_or_refused(data: st.DataObject) -> None:

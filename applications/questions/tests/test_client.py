@@ -15,6 +15,8 @@ from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
 from tests.unit.client.acting import code_of
 
+pytestmark = pytest.mark.integration
+
 COST = 2_000_000
 FREE = {"columns": COLUMNS}
 HOW_MANY = raw([{"count": {"diagnoses": "ASTHMA"}}, {"mean": "age"}])

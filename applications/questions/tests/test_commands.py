@@ -20,6 +20,8 @@ from tests.unit.appkit.cli.memory import MemoryNode
 from tests.unit.node.care import Ward
 from tests.unit.node.harness import START_MS
 
+pytestmark = pytest.mark.integration
+
 AT = ("--shelf", "shelf", "--until", "90d")
 
 

@@ -17,6 +17,8 @@ from consilium.applications.questions.operations import engine
 from consilium.applications.questions.operations.counting_process import Counter, exact, noisy
 from consilium.ledger.errors import Refused
 
+pytestmark = pytest.mark.integration
+
 NASTY = "x'); drop table people; --"
 COLUMNS: dict[str, Any] = {"site": {}, "age": {"from": 0, "to": 100}, "ill": {"several": True}}
 VALUES: list[list[Any]] = [

@@ -27,7 +27,7 @@ async def test_recorded_answers_agree(test_data: Path) -> None:
     assert found["agree"] == len(OURS)
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 @pytest.mark.timeout(600)
 async def test_a_cohort_of_hundreds_is_counted_as_recorded(
     test_data: Path, monkeypatch: pytest.MonkeyPatch

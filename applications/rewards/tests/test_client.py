@@ -84,6 +84,7 @@ async def test_a_vaccination_earns_by_its_certificate() -> None:
         assert (await client.earn(here.at_home(), me, key)).amount == 15_00
 
 
+@pytest.mark.integration
 async def test_one_person_is_one_member_at_all_clinics(tmp_path: Path) -> None:
     async with fund() as here, founders(here.care, tmp_path) as three:
         await three.found_key()

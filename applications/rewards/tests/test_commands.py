@@ -267,6 +267,7 @@ class Town(MemoryNode):
                 self.three.clear()
 
 
+@pytest.mark.integration
 def test_one_person_is_admitted_once_by_their_number(monkeypatch: pytest.MonkeyPatch) -> None:
     async def member_of(client: Any) -> Institution:
         members = town.three[0].members

@@ -259,6 +259,7 @@ async def test_what_was_signed_comes_to_its_end_after_a_crash(
         assert known.made == 3
 
 
+@pytest.mark.integration
 async def test_what_never_left_is_undone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with trade(tmp_path) as here:
         session = here.sessions[MAKER]

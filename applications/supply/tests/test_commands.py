@@ -20,6 +20,8 @@ from tests.unit.appkit.cli.memory import MemoryNode
 from tests.unit.node.care import Ward
 from tests.unit.node.harness import START_MS, wallet_of
 
+pytestmark = pytest.mark.integration
+
 MAKER, LINDEN, HARBOUR = (("--book", f"{number}.sqlite") for number in range(3))
 THE_LOT = f"(01){GTIN}(10){LOT}"
 

@@ -15,6 +15,8 @@ from scripts.known_answers import report
 from scripts.known_answers.replaying import replay
 from tests.unit.client.one_node import OneNode
 
+pytestmark = pytest.mark.integration
+
 
 def step(number: int, told: Event) -> dict[str, Any]:
     event = told.get("event", told)

@@ -82,6 +82,7 @@ def test_files_that_are_none_are_refused_before_anything_is_written() -> None:
     assert not Path("trials").exists()
 
 
+@pytest.mark.integration
 def test_a_site_sees_who_signs_again_and_takes_no_consent_that_does_not_hold(tmp_path: Path) -> None:
     trial = bytes.fromhex("9f" * 16)
 
@@ -106,6 +107,7 @@ def test_a_site_sees_who_signs_again_and_takes_no_consent_that_does_not_hold(tmp
     assert run("randomise", "P01")["error"]["code"] == "trials.of_age"
 
 
+@pytest.mark.integration
 def test_who_only_looks_is_told_a_refusal() -> None:
     """In a process of its own: this one has imported the contract, and with it all codes."""
     program = f"import {queries.__name__} as commands; print(commands.looking.trial.UNKNOWN())"

@@ -107,6 +107,7 @@ async def patient(care: Ward, hospital: Session, said: list[Any], purpose: str |
     return own
 
 
+@pytest.mark.integration
 async def test_a_few_are_no_count_and_who_is_asked_answers_or_leaves_no_trace(tmp_path: Path) -> None:
     async with network() as care:
         trial = await begun(care)  # South is its site

@@ -27,7 +27,7 @@ def recomputed(file: Path) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 @pytest.mark.timeout(600)
 async def test_two_hundred_people_from_registration_to_report(tmp_path: Path) -> None:
     async with network() as care, Book(tmp_path / "south.book") as book:

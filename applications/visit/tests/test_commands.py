@@ -29,6 +29,8 @@ from tests.unit.client.acting import later, staff
 from tests.unit.node.care import Ward
 from tests.unit.node.harness import START_MS, wallet_of
 
+pytestmark = pytest.mark.integration
+
 PASSPHRASE = "a sentence of words"
 NORTH = wallet_of("institution 0").identity.hex()
 AT_HOME = ("--name", "Ada Example", "--region", "de-by", "--voucher", PAPER.code)

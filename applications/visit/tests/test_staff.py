@@ -27,6 +27,7 @@ def ended(here: Clinic, until_ms: int) -> str:
     return codec.encode(said.body).hex()
 
 
+@pytest.mark.integration
 async def test_both_sign_the_end_and_the_fee_is_the_clinics() -> None:
     async with clinic() as here:
         await here.book()

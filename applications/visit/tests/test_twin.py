@@ -16,6 +16,8 @@ from consilium.applications.visit.tests.cases import BEGINS_MS, VISIT, joining
 from consilium.applications.visit.tests.test_outcomes import FEE, PLEDGED_UNTIL_MS, free, pledging
 from tests.unit.contracts.world import DAY_MS, NORTH, SOUTH, World
 
+pytestmark = pytest.mark.integration
+
 NEVER: Final = None
 COMES: Final = (NEVER, -16, -5, 12, 25)
 """So many minutes after the start. The visit lasts thirty."""

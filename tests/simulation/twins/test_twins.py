@@ -25,7 +25,7 @@ TWO_VIEWS = 16**2
 """Divisions of five hosts into two parts, twice."""
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_two_views_hold_in_every_way() -> None:
     walk = Walk(Council(4, (0,)), cuts_max=1)
     walk.deepen()
@@ -61,7 +61,7 @@ def test_a_walk_that_is_limited_says_so() -> None:
     assert not walk.deepen().complete
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_a_walk_is_the_same_in_another_process_with_another_hash_seed() -> None:
     command = [
         sys.executable,
@@ -123,6 +123,7 @@ def test_a_quorum_that_is_too_small_is_found() -> None:
     assert any(violation.startswith("agreement") for violation in found)
 
 
+@pytest.mark.integration
 def test_a_forgotten_lock_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     def forget(promise: Promise, view: int) -> Promise:
         votes = promise_view_change(promise, view).votes
@@ -132,6 +133,7 @@ def test_a_forgotten_lock_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     assert any(violation.startswith("agreement") for violation in _violations(Council(4, (0,)), 1, 2))
 
 
+@pytest.mark.integration
 def test_an_ignored_certificate_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """Neither the new primary nor those who judge its proposal ask what was prepared."""
 

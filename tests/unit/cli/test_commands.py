@@ -103,6 +103,7 @@ def test_a_node_is_made_with_a_card_that_checks() -> None:
         assert Path("anna", name).stat().st_mode & 0o777 == 0o600, name
 
 
+@pytest.mark.integration
 def test_addresses_must_be_usable() -> None:
     for address in ("nowhere", "host:0", "host:99999", ":7100"):
         code = refused("node", "init", "x", "--name", "x", "--address", address, "--generate-passphrase")
@@ -262,6 +263,7 @@ def test_an_application_is_signed_and_read_strictly() -> None:
         assert "institution's wallet" not in answer["detail"]
 
 
+@pytest.mark.integration
 def test_a_receipt_is_not_overwritten() -> None:
     Path("r").write_bytes(b"earlier")
     with Reservation(1) as reserved:
@@ -289,6 +291,7 @@ def test_a_card_that_was_changed_is_refused() -> None:
     assert not Path("g.json").exists()
 
 
+@pytest.mark.integration
 def test_a_cluster_that_is_stopped_says_so() -> None:
     made = run("cluster", "create", "demo", "--nodes", "2")
     assert [node["name"] for node in made["nodes"]] == ["node-0", "node-1"]
@@ -317,6 +320,7 @@ def test_no_cluster_is_no_cluster() -> None:
     assert done.exit_code == 2
 
 
+@pytest.mark.integration
 def test_a_node_that_does_not_answer_is_unreachable(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(failover, "RETRY_MAX_S", failover.RETRY_MIN_S)
     with Reservation(1) as reserved:
@@ -416,6 +420,7 @@ def test_what_is_no_receipt_proves_nothing() -> None:
     assert refused(*verify) == "genesis.malformed"
 
 
+@pytest.mark.integration
 def test_a_bad_bundle_is_named_with_its_file() -> None:
     run("cluster", "create", "demo", "--nodes", "1")
     from consilium.config.loader import write_ports
@@ -441,6 +446,7 @@ def test_a_summary_is_not_opened_for_a_file_that_cannot_be_written(tmp_path: Pat
     assert json.loads(done.stdout)["error"]["code"] == "cli.unwritable", done.output
 
 
+@pytest.mark.integration
 def test_two_nodes_that_are_made_side_by_side_do_not_collide() -> None:
     ports = []
     for index, name in enumerate(("anna", "berg")):
@@ -459,6 +465,7 @@ def test_two_nodes_that_are_made_side_by_side_do_not_collide() -> None:
     assert ports[1] > ports[0]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("encoding", ["ascii", "latin-1"])
 def test_a_name_that_the_terminal_cannot_show_ends_no_command(encoding: str) -> None:
     run("keys", "create", "--out", "ada.wallet", "--label", "Zoë Αδα")

@@ -117,6 +117,7 @@ def test_help_fits_80_columns_and_is_wrapped_once(name: str, monkeypatch: pytest
             assert len(line) + 1 + len(following.split()[0]) > 80, line
 
 
+@pytest.mark.integration
 def test_the_version_needs_no_command() -> None:
     assert CliRunner().invoke(app, ["--version"]).stdout == f"consilium {consilium.__version__}\n"
     module = subprocess.run([sys.executable, "-m", "consilium", "--version"], capture_output=True, check=True)

@@ -15,6 +15,8 @@ from consilium.cli import help_index, main
 from consilium.client.address_book import AddressBook
 from tests.tables import for_each
 
+pytestmark = pytest.mark.integration
+
 DESCRIBED = json.loads(help_index.FILE.read_text("utf-8"))
 COMMANDS = [(*filter(None, [group]), *name.split()) for group in DESCRIBED for name in DESCRIBED[group]]
 INSTALLED = """

@@ -14,6 +14,8 @@ from consilium.config.layout import node_config, require_node
 from consilium.ledger.errors import Refused
 from consilium.testkit.cluster.folder import create_cluster
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Path:

@@ -17,6 +17,8 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.net.ports import LOOPBACK, first_free
 from consilium.testkit.cluster.folder import create_cluster
 
+pytestmark = pytest.mark.integration
+
 SEES_PROCESSES = pytest.mark.skipif(sys.platform != "linux", reason="elsewhere it takes lsof")
 
 

@@ -49,6 +49,7 @@ async def test_others_come_by_https_under_a_name(shown: Any) -> None:
             await shown(**settings)
 
 
+@pytest.mark.integration
 async def test_a_node_that_is_away_is_called_so(unused_tcp_port: int) -> None:
     with pytest.raises(Refused, match=r"rpc\.unreachable"):
         await addresses.require_pages(f"http://127.0.0.1:{unused_tcp_port}/")

@@ -14,6 +14,8 @@ from consilium.config.reload import Reloads
 from consilium.testkit.cluster import folder as cluster
 from tests.unit.node.harness import until
 
+pytestmark = pytest.mark.integration
+
 
 async def test_peers_and_logs_are_taken_and_the_rest_is_named(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

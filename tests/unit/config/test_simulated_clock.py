@@ -14,6 +14,8 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.clock import CLOCK_VARIABLE
 from consilium.testkit.cluster import folder as cluster
 
+pytestmark = pytest.mark.integration
+
 DAY_MS = 86_400_000
 
 

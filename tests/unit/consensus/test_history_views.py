@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+import pytest
+
 from consilium.consensus.io import Advanced, VoteFloor
 from consilium.consensus.limits import RESEND_MS, VIEW_TIMEOUT_MAX_MS
 from consilium.consensus.messages import Prepare, PrePrepare, ViewChange
@@ -111,6 +113,7 @@ def test_besu_6613_a_stall_with_fewer_than_a_third_down() -> None:
 # Long pauses --------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.integration
 def test_besu_7642_round_timers_of_an_hour() -> None:
     """QBFT in Besu doubles its round timer without end: after a bad night the next round is due in an hour.
     Here it grows by halves up to a cap: whatever went before, a dead primary costs at most the cap."""
@@ -131,6 +134,7 @@ def test_besu_7642_round_timers_of_an_hour() -> None:
     assert took_ms <= VIEW_TIMEOUT_MAX_MS + 2 * RESEND_MS
 
 
+@pytest.mark.integration
 def test_besu_7642_views_run_away_in_a_minority() -> None:
     """There, nodes without a quorum went on to ever higher rounds, each alone, and found each other no more.
     Here the timer of a view runs only once a quorum wants it: an hour apart is one view apart."""

@@ -93,6 +93,8 @@ from tests.unit.contracts.records.test_records import _SHARED
 from tests.unit.contracts.test_golden import file_of
 from tests.unit.contracts.world import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, World
 
+pytestmark = pytest.mark.integration
+
 EXAMPLES = int(os.environ.get("CONSILIUM_FUZZ_EXAMPLES", "30"))
 BLOCKS = 40
 TRANSACTIONS_PER_BLOCK_MAX = 8

@@ -42,6 +42,8 @@ from tests.unit.contracts import care, golden_erasure_cases, world as w
 from tests.unit.contracts.test_fuzz import SEEDS, SLOW, crowded, draw, forget, lived, pool_of, signer_of
 from tests.unit.contracts.world import DORA, NORTH, PETRA, SOUTH, Actor, World, some
 
+pytestmark = pytest.mark.integration
+
 FACTOR: Final = 2
 """So much more than its weight an operation may cost: a block of BLOCK_WEIGHT_MAX so many times a second."""
 CALL_US: Final = 0.12

@@ -15,6 +15,8 @@ import consilium
 from consilium.runtime.files import SECRET_MODE
 from tests.deployed import DEPLOY, parse_command, program, unknown_variables
 
+pytestmark = pytest.mark.integration
+
 CHART = DEPLOY / "helm" / "consilium"
 EVERYTHING = (
     "fhir.enabled=true",

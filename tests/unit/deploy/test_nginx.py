@@ -8,12 +8,15 @@ import subprocess
 import tomllib
 from pathlib import Path
 
+import pytest
+
 from consilium.config.loader import load_config, write_config
 from consilium.runtime.net.ports import Reservation
 from tests.certificates import self_signed
 from tests.deployed import NGINX, nginx_for, program
 
 
+@pytest.mark.integration
 def test_nginx_takes_the_file(tmp_path: Path) -> None:
     nginx = program("nginx")
     with Reservation(4) as reserved:

@@ -40,6 +40,7 @@ def test_a_node_that_contradicts_itself_is_not_started_again() -> None:
     assert int(status) == HALTED_STATUS
 
 
+@pytest.mark.integration
 def test_systemd_takes_the_services(tmp_path: Path) -> None:
     """With this Python as the program, because systemd looks whether that is there."""
     analyze = program("systemd-analyze")
@@ -53,6 +54,7 @@ def test_systemd_takes_the_services(tmp_path: Path) -> None:
     assert (done.returncode, ours) == (0, []), done.stderr
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("unit", UNITS, ids=lambda unit: unit.stem)
 def test_a_service_is_hardened(unit: Path) -> None:
     done = subprocess.run(

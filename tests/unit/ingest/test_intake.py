@@ -233,6 +233,7 @@ async def test_a_file_that_was_imported_is_known_again(care: Ward, tmp_path: Pat
     await take.require_new(_checked(tmp_path, "b.json", generate_bundle(1, 6)))
 
 
+@pytest.mark.integration
 async def test_a_run_that_was_cut_off_is_begun_again(care: Ward, tmp_path: Path) -> None:
     take = _intake(care, tmp_path)
     file = _checked(tmp_path, "a.json", generate_bundle(1, 5))

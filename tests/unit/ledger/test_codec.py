@@ -249,6 +249,7 @@ def check_anything(raw: bytes, kind: Any) -> None:
     assert by_package(raw) == plain(value)
 
 
+@pytest.mark.integration
 @settings(max_examples=400)
 @given(st.sampled_from(KINDS), st.data())
 def test_changed_bytes(kind: Any, data: st.DataObject) -> None:
@@ -270,6 +271,7 @@ VALUES = st.recursive(
 )
 
 
+@pytest.mark.integration
 @settings(max_examples=300)
 @given(st.sampled_from(KINDS), VALUES)
 def test_any_message_pack(kind: Any, value: Any) -> None:

@@ -64,6 +64,7 @@ def test_digests_and_roots_are_the_same(parts) -> None:
     both(lambda: merkle.merkle_root(leaves))
 
 
+@pytest.mark.integration
 @needs_compiled
 @settings(max_examples=60)
 @given(st.integers())
@@ -81,6 +82,7 @@ def test_histories_make_the_same_nodes_and_moves_without_help_from_python(seed) 
         held = {path: value for path, value in {**held, **changes}.items() if value is not None}
 
 
+@pytest.mark.integration
 @needs_compiled
 @settings(max_examples=300)
 @given(st.integers())

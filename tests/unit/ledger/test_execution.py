@@ -406,6 +406,7 @@ def twin(block: list[Any], state: dict[bytes, bytes]) -> tuple[list[str], dict[b
     return codes, state
 
 
+@pytest.mark.integration
 @settings(max_examples=200)
 @given(BLOCKS, st.dictionaries(st.sampled_from([b"a", b"b", b"c"]), st.just(b"0")))
 def test_against_the_twin(block: list[Any], before: dict[bytes, bytes]) -> None:
@@ -428,6 +429,7 @@ def test_against_the_twin(block: list[Any], before: dict[bytes, bytes]) -> None:
 # ---- determinism
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("seed", "options"), [("0", []), ("1", ["-O"]), ("4294967295", ["-OO"])])
 def test_other_processes_give_the_same_bytes(seed: str, options: list[str]) -> None:
     """Whatever the seed of `hash()` and whatever is stripped."""

@@ -120,6 +120,7 @@ def test_what_is_wrong_is_refused(case: Forged) -> None:
     assert by_twin(case, case.receipt) is None
 
 
+@pytest.mark.integration
 @by_case
 def test_any_changed_byte_makes_it_worthless(case: Case) -> None:
     changed = flips(case.receipt, (0x01, 0x80, 0xFF))

@@ -223,6 +223,7 @@ def test_a_change_at_the_top_must_be_the_top() -> None:
     assert code(lambda: check_manifest(wrong, world.genesis)) == "snapshot.invalid"
 
 
+@pytest.mark.integration
 def test_a_manifest_with_any_byte_changed_proves_nothing_else() -> None:
     """Flipping a bit of a seal makes it invalid; of the height, the header or a set, the seals no longer fit."""
     world = restless()

@@ -124,6 +124,7 @@ paths = st.integers(0, 400).map(crowded_path)
 changes = st.dictionaries(paths, st.one_of(st.none(), st.integers(0, 3).map(value_of)), max_size=120)
 
 
+@pytest.mark.integration
 @settings(max_examples=150, deadline=None)
 @given(st.lists(changes, min_size=1, max_size=6))
 def test_every_version_equals_the_twin(blocks: list[dict[bytes, bytes | None]]) -> None:
@@ -199,6 +200,7 @@ def test_bytes_that_look_like_a_key_inside_other_hashes() -> None:
             assert update.root_hash == twin_root(now)
 
 
+@pytest.mark.integration
 @settings(max_examples=60, deadline=None)
 @given(
     st.dictionaries(paths, st.integers(0, 3).map(value_of), max_size=120), st.randoms(use_true_random=False)

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import hashlib
 
+import pytest
 from hypothesis import given, strategies as st
 
 from consilium.ledger import trie, trie_nodes
 from consilium.ledger.trie_parts import bucket_of, build, find, is_prefix, join, packed, starts_with
+
+pytestmark = pytest.mark.integration
 
 
 class Nodes:

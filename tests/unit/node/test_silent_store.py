@@ -20,6 +20,8 @@ from tests.unit.client.conftest import build
 from tests.unit.node.app.test_wiring import folder, started
 from tests.unit.node.harness import until
 
+pytestmark = pytest.mark.integration
+
 pytest.importorskip("aiobotocore", reason="the s3 extra is not installed")
 
 __all__ = ["folder"]

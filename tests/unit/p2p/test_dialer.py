@@ -28,6 +28,8 @@ from consilium.p2p.policy import Address, MeshPolicy
 from consilium.p2p.tls import Credentials
 from tests.unit import names
 
+pytestmark = pytest.mark.integration
+
 CHAIN = bytes(range(32))
 ONE, TWO = SigningKey(bytes([1]) * 32), SigningKey(bytes([2]) * 32)
 

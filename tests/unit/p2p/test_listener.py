@@ -16,6 +16,8 @@ from consilium.ledger.errors import PeerFault
 from consilium.p2p.frame import Lane
 from consilium.p2p.policy import MeshPolicy
 
+pytestmark = pytest.mark.integration
+
 PATIENCE_S = 20.0
 
 

@@ -17,6 +17,8 @@ from consilium.p2p.mesh import MESSAGES_PER_TURN_MAX, Address, Mesh, MeshPolicy
 from consilium.p2p.pace import BURST_MESSAGES
 from consilium.p2p.score import Score
 
+pytestmark = pytest.mark.integration
+
 PATIENCE_S = 20.0
 
 BAN = PeerFault("found out later", 100)

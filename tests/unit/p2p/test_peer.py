@@ -124,6 +124,7 @@ async def test_a_link_sends_what_is_in_the_outbox_in_order(fast: MeshPolicy, soc
     assert await asyncio.wait_for(running, TIMEOUT_S) == "enough"
 
 
+@pytest.mark.integration
 async def test_beats_are_life_and_silence_is_death(fast: MeshPolicy, socket: ScriptedSocket) -> None:
     peer = make_peer(fast)
     running = asyncio.create_task(make_link(peer, LOW, replace(fast, silence_timeout_s=1.0), socket).run())

@@ -22,6 +22,8 @@ from consilium.ledger.errors import PeerFault
 from consilium.p2p import tls
 from consilium.p2p.tls import Credentials
 
+pytestmark = pytest.mark.integration
+
 GOLDEN = Path(__file__).parents[2] / "golden" / "p2p" / "certificates.json"
 SERVER, CLIENT, OTHER, STRANGER = (SigningKey(bytes([number]) * 32) for number in range(1, 5))
 TIMEOUT_S = 10.0

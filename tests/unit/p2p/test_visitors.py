@@ -13,6 +13,8 @@ from consilium.p2p.frame import Lane
 from consilium.p2p.visitors import VISITORS_MAX, NotReceived, visit
 from tests.unit.p2p.conftest import CHAIN, signing_key
 
+pytestmark = pytest.mark.integration
+
 VISITOR, STRANGER = signing_key(40), signing_key(41)
 
 

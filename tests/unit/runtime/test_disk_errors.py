@@ -88,6 +88,7 @@ def test_so_has_what_it_says_to_a_validator_that_promises(
     store.close()
 
 
+@pytest.mark.integration
 def test_real_limits_are_told_and_leave_the_store_sound(tmp_path: Path) -> None:
     store = LevelKV(tmp_path / "store", create=True)
     store.write([(b"key", bytes(10_000))], sync=True)

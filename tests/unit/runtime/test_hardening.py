@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.integration
+
 CHECK = """
 import resource, sys
 from consilium.runtime.hardening import keep_secrets_in, secrets_are_kept_in

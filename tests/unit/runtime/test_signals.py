@@ -9,6 +9,8 @@ import time
 
 import pytest
 
+pytestmark = pytest.mark.integration
+
 TIMEOUT_S = 30.0
 WITHIN_S = 1.0
 

@@ -87,6 +87,7 @@ def test_a_quantile_of_values() -> None:
     assert [at([1.0, 2.0, 3.0, 4.0], share) for share in (0.0, 0.5, 0.75, 0.99, 1.0)] == [1, 3, 4, 4, 4]
 
 
+@pytest.mark.integration
 def test_what_a_process_uses_counts_for_who_started_it() -> None:
     program = [sys.executable, "-c", "print(flush=True); input()"]
     with subprocess.Popen(program, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
@@ -272,6 +273,7 @@ async def served(reply: Callable[[int], bytes | None]) -> AsyncIterator[tuple[ai
 REQUEST = Request('{"jsonrpc":"2.0","method":"transaction.commit","params":{"transactions":["AA=="]', 1, 1)
 
 
+@pytest.mark.integration
 async def test_a_closed_loop_rests_after_every_refusal(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(load, "REFUSAL_PAUSE_S", 0.05)
     tally = Tally()
@@ -283,6 +285,7 @@ async def test_a_closed_loop_rests_after_every_refusal(monkeypatch: pytest.Monke
     assert tally.codes == {"mempool.full": 3}
 
 
+@pytest.mark.integration
 async def test_a_closed_loop_goes_on_where_a_connection_breaks() -> None:
     tally = Tally()
     async with served(lambda number: None if number == 2 else answer("ok", number=number)) as (session, url):
@@ -291,6 +294,7 @@ async def test_a_closed_loop_goes_on_where_a_connection_breaks() -> None:
     assert (len(tally.answers), tally.lost) == (3, 1)
 
 
+@pytest.mark.integration
 async def test_a_call_that_could_not_leave_is_not_lost(monkeypatch: pytest.MonkeyPatch) -> None:
     stop, slept, tally = asyncio.Event(), asyncio.sleep, Tally()
 
@@ -308,6 +312,7 @@ async def test_a_call_that_could_not_leave_is_not_lost(monkeypatch: pytest.Monke
     assert (tally.answers, tally.lost) == ([], 0)
 
 
+@pytest.mark.integration
 async def test_an_open_loop_counts_from_when_a_call_was_due() -> None:
     tally = Tally()
     async with served(lambda number: answer("ok", number=number)) as (session, url):
@@ -318,6 +323,7 @@ async def test_an_open_loop_counts_from_when_a_call_was_due() -> None:
     assert all(one.done_s - one.due_s >= 3.0 for one in tally.answers)
 
 
+@pytest.mark.integration
 async def test_an_open_loop_says_what_was_never_answered() -> None:
     tally = Tally()
     async with served(lambda number: answer("ok", number=number) if number == 1 else None) as (session, url):

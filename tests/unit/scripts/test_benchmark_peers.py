@@ -56,6 +56,7 @@ def test_it_is_left_out_with_the_reason_where_peer_or_go_is_absent(driver, monke
     assert "CONSILIUM_PEERS" in peers.missing()
 
 
+@pytest.mark.integration
 async def test_cpu_is_of_all_nodes_under_load_and_latency_of_few_clients(driver, monkeypatch) -> None:
     async def one_round(progress, *, clients, **_):
         return round_of(3_000, 150) if clients == 32 else round_of(100, 3_000, p50_ms=20)
@@ -77,6 +78,7 @@ async def test_a_round_that_did_less_than_the_work_is_not_compared(monkeypatch, 
         await rounds.one_round(lambda text: None)
 
 
+@pytest.mark.integration
 async def test_a_peer_that_fails_is_quoted(driver) -> None:
     driver.write_text(f"#!{sys.executable}\nraise SystemExit('no free ports')\n")
     with pytest.raises(RuntimeError, match="no free ports"):

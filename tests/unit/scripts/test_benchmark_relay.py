@@ -16,6 +16,8 @@ from consilium.config.loader import read_peers
 from consilium.runtime.net.ports import LOOPBACK
 from scripts.benchmark.relay import Relay
 
+pytestmark = pytest.mark.integration
+
 TIMEOUT_S = 60.0
 NODES = 2
 

@@ -40,6 +40,7 @@ def test_a_state_that_grows_is_measured_at_each_size(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere threads have the priority of their process")
 def test_every_thread_of_an_observer_gives_way() -> None:
     program = (

@@ -138,6 +138,7 @@ def test_a_store_that_works_after_it_failed_is_told_of_and_another_is_not(
     assert LATE_TEXT in capfd.readouterr().err
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(not system_faults.available, reason="these faults are played by seccomp on Linux")
 @pytest.mark.parametrize("fault", ["fail_syncs", "fill_disk"])
 def test_the_kernel_plays_the_fault_and_the_store_takes_no_more(tmp_path: Path, fault: str) -> None:
@@ -169,6 +170,7 @@ os._exit(0)
     again.close()
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(not system_faults.available, reason="these faults are played by seccomp on Linux")
 @pytest.mark.parametrize(("kind", "fault"), [("no-sync", "fail_syncs"), ("no-space", "fill_disk")])
 def test_each_store_fails_with_the_code_that_the_suite_expects(tmp_path: Path, kind: str, fault: str) -> None:

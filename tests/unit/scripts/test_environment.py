@@ -54,6 +54,7 @@ def test_uv_is_installed_from_its_own_lines_of_a_lock() -> None:
         assert not hashes[-1].endswith("\\")
 
 
+@pytest.mark.integration
 def test_uv_takes_packages_from_where_pip_does(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in [*_environment.SETTINGS_OF_UV.values(), *(name for name in os.environ if name[:4] == "PIP_")]:
         monkeypatch.delenv(name, raising=False)

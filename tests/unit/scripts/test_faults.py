@@ -31,10 +31,14 @@ def test_each_has_a_name_of_its_own_and_an_error_that_costs_nobody_a_store() -> 
         assert not fault.code or not COSTLY.search(CATALOGUE[fault.code].remedy)
 
 
-@pytest.mark.parametrize("fault", [fault for fault in FAULTS if fault.starting], ids=lambda fault: fault.name)
+# The wrong genesis needs a second network, so only `scripts/faults` injects that fault.
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    "fault",
+    [fault for fault in FAULTS if fault.starting and fault.name != "genesis of another network"],
+    ids=lambda fault: fault.name,
+)
 def test_what_is_brought_about_is_put_right(fault: Fault, tmp_path: Path) -> None:
-    if fault.name == "genesis of another network":
-        pytest.skip("it founds one: scripts/faults does")
     for name, raw in FILES.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_bytes(raw)

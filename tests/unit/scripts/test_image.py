@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.integration
+
 SCRIPT = Path(__file__).resolve().parents[3] / "scripts" / "image"
 NEEDED = ("bash", "dirname", "id", "sed")
 

@@ -11,6 +11,8 @@ import pytest
 
 from scripts import _test
 
+pytestmark = pytest.mark.integration
+
 PROJECT = Path(__file__).resolve().parents[3]
 
 

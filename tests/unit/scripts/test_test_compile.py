@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from _pytest.assertion import rewrite
 
 from scripts import _test_compile
+
+pytestmark = pytest.mark.integration
 
 
 def test_pytest_takes_what_was_compiled(tmp_path: Path) -> None:

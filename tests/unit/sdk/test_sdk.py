@@ -12,6 +12,8 @@ from consilium.ledger.errors import Refused
 from tests.architecture.rules import PROJECT
 from tests.unit.node.fake_node import GENESIS, served
 
+pytestmark = pytest.mark.integration
+
 
 async def test_connect_gives_a_session_of_the_wallet() -> None:
     wallet = Wallet.create("ada")

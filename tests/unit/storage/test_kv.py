@@ -40,6 +40,7 @@ def expected_rows(
     return rows[:limit]
 
 
+@pytest.mark.integration
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], max_examples=120, deadline=None)
 @given(
     written=batches,

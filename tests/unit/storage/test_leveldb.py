@@ -67,6 +67,7 @@ def test_the_sizes_reach_the_library(tmp_path: Path, monkeypatch: pytest.MonkeyP
     assert (asked[0]["write_buffer_size"], asked[0]["lru_cache_size"]) == (123_456, 654_321)
 
 
+@pytest.mark.integration
 def test_a_second_opener_is_refused(tmp_path: Path) -> None:
     folder = tmp_path / "store"
     store = LevelKV(folder, create=True)

@@ -24,6 +24,8 @@ from consilium.storage.vault.disk import Vault
 from consilium.storage.vault.port import PIECE_BYTES, check_all
 from consilium.storage.vault.salvage import LOST_FOLDER, SALVAGED_FILE, open_vault
 
+pytestmark = pytest.mark.integration
+
 BUFFER_BYTES = 2 * PIECE_BYTES
 LARGE = os.urandom(5 * PIECE_BYTES + 17)
 

@@ -93,6 +93,7 @@ def history(
     return made
 
 
+@pytest.mark.integration
 def test_every_height_is_proved_while_branches_wait() -> None:
     made = history()
     assert made.state.waiting.branches
@@ -120,6 +121,7 @@ def test_what_waits_is_what_is_not_written_and_nothing_waits_long() -> None:
     assert {key[1:]: trie_nodes.BRANCH_HEAD + row for key, row in made.store.iterate(schema.BRANCH)} == whole
 
 
+@pytest.mark.integration
 def test_a_start_finds_what_waited() -> None:
     made = history(seed=2)
     opened = made.opened()

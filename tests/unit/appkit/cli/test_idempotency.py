@@ -100,6 +100,7 @@ async def test_what_is_refused_is_forgotten(tmp_path: Path) -> None:
         assert files(tmp_path) == []
 
 
+@pytest.mark.integration
 async def test_what_can_take_effect_no_more_is_done_anew(tmp_path: Path) -> None:
     async with network() as care:
         clerk = Clerk(care, tmp_path)
@@ -122,6 +123,7 @@ async def test_until_somebody_was_told_the_same_words_mean_the_same(tmp_path: Pa
         assert (await clerk.type()).is_again
 
 
+@pytest.mark.integration
 async def test_of_two_who_find_it_dead_one_does_it_anew(tmp_path: Path) -> None:
     async with network() as care:
         clerk = Clerk(care, tmp_path)

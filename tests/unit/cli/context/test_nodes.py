@@ -32,6 +32,7 @@ def test_a_folder_that_is_called_like_an_address_is_a_folder(
         target("node:1")
 
 
+@pytest.mark.integration
 async def test_another_nodes_word_is_not_taken_for_this_ones(tmp_path: Path) -> None:
     """It has the port of one that was stopped."""
     async with served(FakeNode()) as running:
@@ -51,6 +52,7 @@ async def test_another_nodes_word_is_not_taken_for_this_ones(tmp_path: Path) -> 
             await target(str(folder)).status()
 
 
+@pytest.mark.integration
 async def test_a_folder_is_enough_to_reach_a_node_whose_certificate_is_for_others(tmp_path: Path) -> None:
     certificate, key = self_signed(tmp_path)
     async with served(FakeNode(), tls_certificate=certificate, tls_key=key) as running:

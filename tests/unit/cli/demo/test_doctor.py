@@ -17,7 +17,10 @@ from consilium.runtime.net.listener import LOOPBACK, addresses_of, listen
 from consilium.runtime.net.ports import SHARES_RESERVED, is_here
 from consilium.testkit.cluster import processes
 
-pytestmark = pytest.mark.skipif(not SHARES_RESERVED, reason="an endpoint cannot listen where a port is held")
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.skipif(not SHARES_RESERVED, reason="an endpoint cannot listen where a port is held"),
+]
 
 
 @pytest.fixture

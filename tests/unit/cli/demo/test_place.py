@@ -17,6 +17,7 @@ def code_of(call: object, *arguments: object) -> str:
     return refused.value.code
 
 
+@pytest.mark.integration
 def test_a_folder_of_somebody_else_is_left_alone(tmp_path: Path) -> None:
     create_cluster(tmp_path / "cluster", 1, network="a real one")
     (tmp_path / "letters").mkdir()
@@ -28,6 +29,7 @@ def test_a_folder_of_somebody_else_is_left_alone(tmp_path: Path) -> None:
         assert any(folder.iterdir())
 
 
+@pytest.mark.integration
 def test_its_own_folder_goes(tmp_path: Path) -> None:
     create_cluster(tmp_path / "demo", 2, network=place.NETWORK)
     assert place.is_demo(tmp_path / "demo")

@@ -12,6 +12,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
+pytestmark = pytest.mark.integration
+
 HOST = "node.st-anna.example"
 NOW = datetime.datetime.now(datetime.UTC)
 

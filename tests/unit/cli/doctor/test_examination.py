@@ -31,6 +31,7 @@ def test_every_code_that_is_found_is_in_the_catalogue() -> None:
     assert codes <= {*CATALOGUE}
 
 
+@pytest.mark.integration
 def test_one_cause_is_told_once(sick: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """Two checks that need the same file find one thing, and who comes after one that found something is not asked."""
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from consilium.gateway.connector.source import Source
 from consilium.gateway.connector.state_store import Known
 from consilium.gateway.connector.status import Status
@@ -12,6 +14,8 @@ from consilium.gateway.connector.submission import Told
 from consilium.gateway.connector.wiring import folder_of
 from consilium.ledger.errors import Refused
 from consilium.runtime.locks import folder_lock
+
+pytestmark = pytest.mark.integration
 
 URL = "https://ehr.example/fhir"
 

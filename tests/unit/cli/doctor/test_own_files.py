@@ -14,6 +14,8 @@ from consilium.runtime.clock import CLOCK_VARIABLE
 from consilium.runtime.locks import folder_lock
 from consilium.testkit.cluster.folder import create_cluster
 
+pytestmark = pytest.mark.integration
+
 
 def edit(path: Path, old: str, new: str) -> None:
     text = path.read_text()

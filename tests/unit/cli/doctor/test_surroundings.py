@@ -21,6 +21,8 @@ from consilium.cli.doctor.machine import Machine, files_max, sync_ms
 from consilium.node.stores.space import Space, look
 from consilium.runtime.net.ports import LOOPBACK
 
+pytestmark = pytest.mark.integration
+
 ON_LINUX = pytest.mark.skipif(sys.platform != "linux", reason="elsewhere processes are not seen")
 WITHOUT_ED25519 = """\
 openssl_conf = all

@@ -17,6 +17,8 @@ from consilium.node.membership.genesis.ceremony import read_card
 from consilium.runtime.display_names import Known
 from consilium.testkit.cluster.folder import create_cluster
 
+pytestmark = pytest.mark.integration
+
 WHO = "5b" * 16
 
 

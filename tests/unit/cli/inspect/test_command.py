@@ -12,6 +12,8 @@ from typer.testing import CliRunner
 from consilium.cli import main
 from consilium.testkit.cluster.folder import create_cluster
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Path:

@@ -86,6 +86,7 @@ def test_the_table_names_the_fields_of_the_types() -> None:
         assert shapes().tags.get(name) == kind.__struct_config__.tag
 
 
+@pytest.mark.integration
 @for_each("path", GOLDEN, ids=lambda path: f"{path.parent.name}/{path.stem}")
 def test_both_readers_say_the_same(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Over all recorded bytes, held against every type: either both refuse them, or both read the same values."""

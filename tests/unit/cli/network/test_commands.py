@@ -69,6 +69,7 @@ def test_who_is_no_founder_gets_no_role(
     assert not out.exists()
 
 
+@pytest.mark.integration
 def test_a_cluster_has_issuers_of_its_own(tmp_path: Path) -> None:
     settings = tmp_path / "settings.toml"
     settings.write_text("glass_alarm_count = 1\n")

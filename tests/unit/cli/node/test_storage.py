@@ -5,12 +5,15 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import pytest
 import typer
 from typer.testing import CliRunner
 
 from consilium.cli.node import storage
 from consilium.node.stores.disk import CHAIN_FOLDER, is_staging
 from consilium.testkit.cluster import folder
+
+pytestmark = pytest.mark.integration
 
 
 def test_a_sound_chain_stays_unless_somebody_insists(tmp_path: Path) -> None:

@@ -19,6 +19,8 @@ from consilium.config.editor import change_config
 from consilium.testkit.cluster.folder import create_cluster
 from tests.unit.cli.support.leaks import contents, leaks
 
+pytestmark = pytest.mark.integration
+
 PATIENT = "5f0c" * 8
 RECORD = "91ab" * 8
 CANARIES = (

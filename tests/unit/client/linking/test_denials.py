@@ -20,6 +20,8 @@ from consilium.contracts.access.treatment import Relationship
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.purposes import upwards
 
+pytestmark = pytest.mark.integration
+
 ADA = b"A" * 16
 NORTH, SOUTH, LEE, KIM, TEAM = (
     name.encode().ljust(16, b".") for name in ("north", "south", "lee", "kim", "team")

@@ -23,6 +23,8 @@ from consilium.client.rpc.transport import rpc_url
 from consilium.ledger.errors import Refused
 from tests.unit.node.fake_node import GENESIS, TOKEN, FakeNode, event_at, served, transaction_id, until
 
+pytestmark = pytest.mark.integration
+
 ID = transaction_id(b"one")
 
 

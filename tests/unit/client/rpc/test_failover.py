@@ -15,6 +15,8 @@ from tests.unit import names
 from tests.unit.client.rpc.test_client import ID, dead_url
 from tests.unit.node.fake_node import FakeNode, event_at, served
 
+pytestmark = pytest.mark.integration
+
 
 @asynccontextmanager
 async def silent() -> AsyncIterator[tuple[str, list[bytes]]]:

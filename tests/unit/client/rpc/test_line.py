@@ -8,6 +8,8 @@ from consilium.client.rpc.line import LineClient
 from consilium.ledger.errors import Refused
 from tests.unit.node.fake_node import FakeNode, served
 
+pytestmark = pytest.mark.integration
+
 
 async def test_calls_go_over_one_socket_and_over_http_once_it_is_lost() -> None:
     async with served(FakeNode()) as running, LineClient(running.url) as client:

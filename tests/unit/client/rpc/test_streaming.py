@@ -19,6 +19,8 @@ from consilium.client.rpc.streaming import (
 )
 from consilium.ledger.errors import Refused
 
+pytestmark = pytest.mark.integration
+
 Handler = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
 
 

@@ -14,6 +14,8 @@ from consilium.ledger.errors import Refused
 from tests.unit.client.rpc.test_client import dead_url, foreign, replies
 from tests.unit.node.fake_node import FakeNode, event_at, served, until
 
+pytestmark = pytest.mark.integration
+
 
 async def take(stream: Any, count: int) -> list[str]:
     """The next cursors of a stream."""

@@ -215,6 +215,7 @@ def small_world() -> Twin:
     return Twin(employer={"dora": "south"}, teams={"team": {"dora"}}, general={GENERAL})
 
 
+@pytest.mark.integration
 def test_every_consent_alone_and_with_every_flag() -> None:
     """Each consent under each combination of everything else there is, asked with and without the record."""
     seen = set()
@@ -241,6 +242,7 @@ def test_every_consent_alone_and_with_every_flag() -> None:
     }
 
 
+@pytest.mark.integration
 def test_every_pair_of_consents() -> None:
     """Of a third of all consents each with each; what is hidden is asked again with records of two types."""
     chosen = [RULES[index] for index in range(0, len(RULES), 6)] + RULES[-8:]

@@ -142,6 +142,7 @@ def test_every_block_gives_again_what_it_gave(history: History, golden: dict[str
         assert json.dumps(found, indent=1) == json.dumps(expected, indent=1)
 
 
+@pytest.mark.integration
 def test_the_first_release_computes_the_same(
     history: History, golden: dict[str, Any], tmp_path: Path
 ) -> None:

@@ -65,6 +65,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.integration
 @settings(max_examples=150)
 @given(STEPS)
 def test_the_first_reason_that_holds_counts(steps: list[tuple[str, int]]) -> None:

@@ -85,6 +85,7 @@ def test_an_expression_says_all_its_concepts() -> None:
     assert network_table().classes_of_code("http://snomed.info/sct", "413350009:363589002=62479008") == {3}
 
 
+@pytest.mark.integration
 @given(st.text(max_size=40), st.text(max_size=20))
 def test_any_text_has_a_name_and_it_is_the_name_of_itself(system: str, code: str) -> None:
     name = plain_system(system)

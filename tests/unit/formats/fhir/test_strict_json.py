@@ -75,6 +75,7 @@ def spans_by_counting(raw: bytes) -> list[tuple[int, int] | None]:
     return spans
 
 
+@pytest.mark.integration
 @given(
     entries=_ENTRIES,
     others=st.dictionaries(_TEXT.filter(lambda name: name != "entry"), _VALUES, max_size=3),

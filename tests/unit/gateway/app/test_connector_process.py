@@ -31,6 +31,8 @@ from consilium.runtime.locks import folder_lock
 from tests.hospital_server import Hospital, running
 from tests.unit.node.care import Ward, ward
 
+pytestmark = pytest.mark.integration
+
 WITHIN_S = 60.0
 PULSE = {"coding": [{"system": "http://loinc.org", "code": "8867-4"}]}
 MRN = {"coding": [{"system": "http://terminology.hl7.org/CodeSystem/v2-0203", "code": "MR"}]}

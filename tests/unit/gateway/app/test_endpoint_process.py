@@ -11,6 +11,7 @@ from consilium.gateway.app.settings_check import require_sound, warn_of_plain_ht
 from consilium.ledger.errors import Refused
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "section",
     [
@@ -25,6 +26,7 @@ def test_what_is_sound_is_taken(section: GatewaySection) -> None:
     require_sound(section, is_tried=False)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("section", "key"),
     [

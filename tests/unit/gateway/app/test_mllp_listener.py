@@ -8,6 +8,7 @@ import contextlib
 import ssl
 from types import SimpleNamespace
 
+import pytest
 from structlog.testing import capture_logs
 
 from consilium.client.wallet import Wallet
@@ -16,6 +17,8 @@ from consilium.gateway.app.mllp_listener import open_to_messages
 from tests.certificates import self_signed
 from tests.unit.gateway.mllp.road import FakeRoad
 from tests.unit.ingest.readers.hl7v2.messages import message, result
+
+pytestmark = pytest.mark.integration
 
 INSTITUTION = SimpleNamespace(wallet=Wallet.of_root(bytes(32)), clock_ms=1_750_000_000_000)
 

@@ -32,6 +32,8 @@ from tests.unit.gateway.bulk.some_charts import (
     an_entry,
 )
 
+pytestmark = pytest.mark.integration
+
 EXPORT = "/fhir/Group/ward-3/$export"
 ASYNC = {"Prefer": "respond-async"}
 NOW_MS = 1_750_000_000_000

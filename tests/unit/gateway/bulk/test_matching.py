@@ -19,6 +19,8 @@ from tests.unit.client.acting import network
 from tests.unit.gateway.bulk.some_charts import ADA, BEN, FakeAskers, FakeCharts, Known, KnownPerson
 from tests.unit.node.services.patient_index.founders import founders
 
+pytestmark = pytest.mark.integration
+
 MATCH = "/fhir/Patient/$match"
 MRN = "urn:mrn"
 ADA_EK = {

@@ -7,6 +7,8 @@ import pytest
 from consilium.gateway.bulk.routes import of_one
 from tests.unit.gateway.bulk.some_charts import ADA, BEN, FakeAskers, FakeCharts, Only, a_chart
 
+pytestmark = pytest.mark.integration
+
 SUMMARY = f"/fhir/Patient/{ADA.hex()}/$summary"
 DOCREF = "/fhir/DocumentReference/$docref"
 LETTER = {

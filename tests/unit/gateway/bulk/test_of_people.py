@@ -38,6 +38,7 @@ async def entries(client, path: str) -> list[dict]:
     return [one["resource"] for one in found if one["search"]["mode"] == "match"]
 
 
+@pytest.mark.integration
 async def test_names_are_the_lists_own_and_those_of_open_charts(people):
     charts = FakeCharts(a_chart(patient=ADA), a_chart(patient=BEN))
     client = await people(charts)
@@ -52,6 +53,7 @@ async def test_names_are_the_lists_own_and_those_of_open_charts(people):
     assert found[0]["name"] == [{"family": "Ek"}]
 
 
+@pytest.mark.integration
 async def test_an_application_for_one_patient_reads_no_list(people):
     client = await people(FakeCharts(), askers=FakeAskers(patient=BEN))
     for path in ("/fhir/$lists", "/fhir/Group/ward-3/$members"):

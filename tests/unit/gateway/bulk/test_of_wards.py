@@ -16,6 +16,8 @@ from consilium.gateway.smart import scopes
 from consilium.ingest.validation.patient_identifiers import says_who
 from tests.unit.gateway.bulk.some_charts import ADA, BEN, CAI, FakeAskers, FakeCharts, Known, a_chart
 
+pytestmark = pytest.mark.integration
+
 WARD = "/fhir/Group/ward-3"
 EVERYTHING = f"{WARD}/$everything"
 

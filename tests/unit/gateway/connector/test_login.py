@@ -18,6 +18,8 @@ from consilium.ledger.errors import Refused
 from tests.hospital_server import Hospital
 from tests.unit.gateway.connector.conftest import KeepingRoad, patient
 
+pytestmark = pytest.mark.integration
+
 
 class Guard:
     """Lets nobody in without a token that it gave, and gives one to whom it knows."""

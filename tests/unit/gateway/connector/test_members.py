@@ -11,6 +11,8 @@ from consilium.gateway.connector.source import Source
 from consilium.ledger.errors import Refused
 from tests.unit.gateway.connector.conftest import allergy, patient
 
+pytestmark = pytest.mark.integration
+
 NUMBER = {"system": "urn:mrn", "value": "a-1"}
 CONTAINED = [{"resourceType": "Patient", "id": "inside", "identifier": [NUMBER]}]
 MEMBERS = {

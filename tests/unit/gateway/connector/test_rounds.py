@@ -13,6 +13,8 @@ from consilium.ledger.errors import Refused
 from tests.hospital_server import Hospital
 from tests.unit.gateway.connector.conftest import KeepingRoad, allergy, patient
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.mark.parametrize("can_export", [False, True])
 async def test_what_is_there_and_what_comes_is_taken_once(

@@ -21,6 +21,8 @@ from tests.certificates import self_signed
 from tests.hospital_server import Hospital
 from tests.unit.gateway.connector.conftest import KeepingRoad, allergy, patient
 
+pytestmark = pytest.mark.integration
+
 
 def once(answer: Callable[[web.Request], web.StreamResponse], path: str = "/fhir/Patient", times: int = 1):
     """A fault for the first requests for an address."""

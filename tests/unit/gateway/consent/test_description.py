@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, strategies as st
 
 from consilium.client.crypto.envelope import reference_tag
@@ -129,6 +130,7 @@ def drafts(draw: st.DrawFn) -> Draft:
     return Draft(PATIENT, PATIENT, tuple(provisions), tuple(conditions))
 
 
+@pytest.mark.integration
 @given(drafts())
 def test_whatever_is_written_reads_as_the_same_and_can_be_said(draft: Draft) -> None:
     assert len(sentences(draft, MAP)) == len(draft.provisions)

@@ -31,6 +31,8 @@ from consilium.ledger.receipt import verify_receipt
 from tests.unit.client.acting import later, network, staff
 from tests.unit.node.care import Ward
 
+pytestmark = pytest.mark.integration
+
 TERMS = "http://terminology.hl7.org/CodeSystem/"
 
 

@@ -19,6 +19,8 @@ from consilium.gateway.core.requester import Asker
 from consilium.gateway.rest.app import application
 from tests.unit.client.acting import later, network, staff
 
+pytestmark = pytest.mark.integration
+
 ASKED = (
     "Patient/{id}",
     "Patient/{id}/$everything",

@@ -31,6 +31,8 @@ from tests.unit.gateway.endpoints import (
 )
 from tests.unit.gateway.subscriptions.desk import subscriptions_of
 
+pytestmark = pytest.mark.integration
+
 ID = "0123456789abcdef0123456789abcdef"
 REQUESTS = {
     "read": ("GET", "{type}/{id}"),

@@ -16,6 +16,8 @@ from consilium.gateway.mllp.settings import may_send, networks
 from consilium.ledger.errors import Refused
 from tests.unit.ingest.readers.hl7v2.messages import result
 
+pytestmark = pytest.mark.integration
+
 
 @pytest_asyncio.fixture
 async def listener(desk):

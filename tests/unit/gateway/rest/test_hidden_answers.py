@@ -35,6 +35,8 @@ from tests.unit.gateway.endpoints import (
     served,
 )
 
+pytestmark = pytest.mark.integration
+
 REQUESTS = int(os.environ.get("CONSILIUM_DRAWN_REQUESTS", "300"))
 HIDDEN_SHARE = 0.3
 PAGES = ("_count=1", "_count=5", "_summary=count", "_summary=true", "_total=accurate", "_sort=-_lastUpdated")

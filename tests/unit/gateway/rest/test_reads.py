@@ -5,6 +5,8 @@ from __future__ import annotations
 import base64
 import json
 
+import pytest
+
 from consilium.gateway.charts.assembly import Written
 from consilium.gateway.rest import reads
 from consilium.ingest.validation.structure import check_resource
@@ -17,6 +19,8 @@ from tests.unit.gateway.endpoints import (
     record_id,
     served,
 )
+
+pytestmark = pytest.mark.integration
 
 WHO = PATIENT.hex()
 

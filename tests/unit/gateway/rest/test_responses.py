@@ -15,6 +15,8 @@ from consilium.gateway.rest.responses import encode, read_resource
 from consilium.ledger.errors import Refused
 from tests.unit.gateway.endpoints import PATIENT, FhirEndpoint
 
+pytestmark = pytest.mark.integration
+
 WHO = f"Patient/{PATIENT.hex()}"
 
 

@@ -15,6 +15,8 @@ from tests.unit.gateway.endpoints import chart_of
 from tests.unit.gateway.search import twin
 from tests.unit.gateway.search.values import values_for
 
+pytestmark = pytest.mark.integration
+
 VALUES_EACH = 12
 """So many values are tried for each parameter."""
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import cache
 
+import pytest
 from hypothesis import given, settings, strategies as st
 
 from consilium.gateway.search.pages import search
@@ -72,6 +73,7 @@ def criteria(draw, kind):
     return (name, text), meeting
 
 
+@pytest.mark.integration
 @settings(max_examples=300, deadline=None)
 @given(st.data())
 def test_a_query_finds_what_meets_all_its_criteria_page_by_page(data):

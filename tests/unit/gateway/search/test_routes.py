@@ -11,6 +11,8 @@ import pytest
 from consilium.gateway.core.requester import Asker
 from tests.unit.gateway.endpoints import PATIENT, FakeSession
 
+pytestmark = pytest.mark.integration
+
 PERSON = PATIENT.hex()
 OF_PATIENT = f"Observation?patient={PERSON}"
 

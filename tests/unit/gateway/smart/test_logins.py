@@ -18,6 +18,8 @@ from consilium.gateway.smart.shifts import SHIFT_MS
 from tests.unit.gateway.smart.hospital import BACK, RSA, back, hospital, signed
 from tests.unit.node.harness import wallet_of
 
+pytestmark = pytest.mark.integration
+
 
 async def test_a_login_becomes_a_person_whom_the_ledger_names(north) -> None:
     tokens = await north.login()

@@ -15,6 +15,8 @@ from consilium.gateway.rest.app import application
 from consilium.gateway.smart.clients import PORTAL
 from tests.unit.gateway.smart.hospital import Hospital
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 async def endpoint(north: Hospital) -> AsyncIterator[TestClient[Any, Any]]:

@@ -17,6 +17,8 @@ from tests.unit.client.acting import staff
 from tests.unit.gateway.smart.hospital import BACK, EC, MRN, RSA, proof, serving
 from tests.unit.node.harness import wallet_of
 
+pytestmark = pytest.mark.integration
+
 
 def jwks(*keys):
     return {"keys": [one.as_dict(private=False) for one in keys]}

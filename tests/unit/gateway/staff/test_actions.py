@@ -16,6 +16,8 @@ from consilium.gateway.staff import actions
 from consilium.ledger.errors import Refused
 from tests.unit.client.acting import network, staff
 
+pytestmark = pytest.mark.integration
+
 
 class Asked(msgspec.Struct, forbid_unknown_fields=True):
     count: int

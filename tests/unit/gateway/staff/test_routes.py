@@ -28,6 +28,8 @@ from consilium.ledger.errors import Refused
 from tests.unit.client.acting import later, network, staff
 from tests.unit.node.care import Ward
 
+pytestmark = pytest.mark.integration
+
 PATIENT = "ab" * 16
 
 

@@ -16,6 +16,8 @@ from tests.unit.client.acting import network
 from tests.unit.gateway.charts.test_cache import charts_of, permit, record
 from tests.unit.node.care import Ward
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 async def care() -> AsyncIterator[Ward]:

@@ -10,6 +10,8 @@ import pytest
 from consilium.gateway.subscriptions import requests
 from tests.unit.gateway.subscriptions.desk import Desk, desk, said
 
+pytestmark = pytest.mark.integration
+
 
 async def bound(one: Desk, made: dict) -> aiohttp.ClientWebSocketResponse:
     """A line on which the subscription's word was said."""

@@ -17,6 +17,8 @@ from consilium.gateway.subscriptions.store import Store
 from tests.unit.gateway.endpoints import CLINIC, PATIENT, chart_of, written_of
 from tests.unit.gateway.subscriptions.desk import FakeLedger, FakeRpc, desk, hook, said
 
+pytestmark = pytest.mark.integration
+
 OTHER = b"O" * 16
 UUID = "0b0e5c1e-3f0a-4c57-9a5e-0d5c3a1f7c01"
 

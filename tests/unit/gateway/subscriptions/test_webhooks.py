@@ -79,6 +79,7 @@ def test_an_address_that_is_no_hook_is_refused_at_once(endpoint: str) -> None:
         Hooks([], is_tried=False).require(endpoint)
 
 
+@pytest.mark.integration
 async def test_the_connection_goes_to_what_was_checked() -> None:
     async with hook() as (taker, address):
         port = address.partition("127.0.0.1:")[2]
@@ -90,6 +91,7 @@ async def test_the_connection_goes_to_what_was_checked() -> None:
         assert taker.got.empty()
 
 
+@pytest.mark.integration
 async def test_a_redirection_is_not_followed() -> None:
     async with hook() as (taker, address), hook() as (other, elsewhere):
         taker.answers, taker.location = [307], elsewhere
@@ -99,6 +101,7 @@ async def test_a_redirection_is_not_followed() -> None:
         await hooks.close()
 
 
+@pytest.mark.integration
 async def test_it_says_why_a_hook_failed() -> None:
     hooks = Hooks([], is_tried=True)
     async with hook() as (taker, address):

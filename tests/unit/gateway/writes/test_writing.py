@@ -21,6 +21,8 @@ from consilium.ledger.errors import Refused
 from tests.unit.gateway.endpoints import FakeCharts, FhirEndpoint, chart_of, served
 from tests.unit.node.care import ward
 
+pytestmark = pytest.mark.integration
+
 FHIR = {"Content-Type": "application/fhir+json"}
 PATCH = {"Content-Type": "application/json-patch+json"}
 

@@ -383,6 +383,7 @@ VISITS = st.lists(
 )
 
 
+@pytest.mark.integration
 @settings(max_examples=40)
 @given(VISITS)
 def test_whoever_comes_in_any_order_with_any_card(visits: list[tuple[int, bool, set[int], bool]]) -> None:

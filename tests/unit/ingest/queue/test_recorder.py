@@ -20,6 +20,8 @@ from consilium.ingest.validation.conditions import Condition
 from consilium.ledger.errors import Refused
 from tests.unit.ingest.queue.test_pipeline import ADA, SOURCE, Ended, opened as opened, pulse
 
+pytestmark = pytest.mark.integration
+
 _keys = itertools.count()
 
 

@@ -9,6 +9,7 @@ import random
 from decimal import Decimal
 from typing import Any
 
+import pytest
 from fhir.resources.R4B import get_fhir_model_class
 
 from consilium.formats.fhir.definitions import ElementDefinition, resource_types, types
@@ -121,6 +122,7 @@ class Inventor:
         return value
 
 
+@pytest.mark.integration
 @for_each("name", sorted(resource_types()))
 def test_valid_r4_passes_both(name: str) -> None:
     for number in range(PER_TYPE):

@@ -10,6 +10,8 @@ from consilium.node.app import healthcheck
 from tests.certificates import self_signed
 from tests.unit.node.fake_node import FakeNode, served
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "::1"])
 @pytest.mark.parametrize("with_tls", [False, True])

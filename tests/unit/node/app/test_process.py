@@ -16,6 +16,8 @@ from consilium.ledger.errors import InvariantBroken
 from consilium.node.app import process
 from consilium.p2p.mesh import Mesh
 
+pytestmark = pytest.mark.integration
+
 ANY_PORT = SimpleNamespace(host="127.0.0.1", port=0)
 CONFIG = cast(
     Config,

@@ -577,6 +577,7 @@ def seeds() -> dict[Kind, list[bytes]]:
 SEEDS = seeds()
 
 
+@pytest.mark.integration
 @settings(max_examples=300)
 @given(
     kind=st.sampled_from(sorted(SEEDS)),

@@ -46,6 +46,8 @@ from consilium.testkit.cluster.folder import NodeFolder
 from tests.unit.client.conftest import build
 from tests.unit.node.harness import until
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def folder(tmp_path: Path) -> NodeFolder:

@@ -427,6 +427,7 @@ async def test_a_peer_is_not_answered_all_the_time(monkeypatch: pytest.MonkeyPat
     await network.settle()
 
 
+@pytest.mark.integration
 @settings(max_examples=60, deadline=None)
 @given(st.binary(max_size=60), st.integers(0, 2_000), st.booleans())
 def test_no_bytes_crash_it(noise: bytes, at: int, request: bool) -> None:

@@ -15,6 +15,8 @@ from tests.s3_mock import Store, s3_mock
 from tests.unit.node.custody.test_eraser import of_record, rounds
 from tests.unit.node.custody.test_replication import Chain, Node, sealed
 
+pytestmark = pytest.mark.integration
+
 pytest.importorskip("aiobotocore", reason="the s3 extra is not installed")
 
 

@@ -43,6 +43,7 @@ def test_a_question_that_is_cut_off_ends_it() -> None:
     assert answers(asked(GOOD) + b"\xff") == b"\x01"
 
 
+@pytest.mark.integration
 def test_it_ends_without_a_word_where_nobody_hears_the_answer() -> None:
     """The node is gone, and its log is no place to say so."""
     own, other = socket.socketpair()

@@ -23,6 +23,8 @@ from consilium.node.mempool.signature_process import CLAIMS_MAX
 from consilium.node.mempool.signatures import Checker
 from consilium.runtime.hardening import SECRETS
 
+pytestmark = pytest.mark.integration
+
 CHAIN = bytes(range(32))
 KEY = SigningKey(b"k" * 32)
 TIMEOUT_S = 60.0

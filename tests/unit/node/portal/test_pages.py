@@ -14,6 +14,8 @@ from consilium.ledger.genesis import genesis_from_json
 from consilium.node.portal.pages import Pages, is_built, require_same, single_file
 from tests.unit.node.fake_node import GENESIS
 
+pytestmark = pytest.mark.integration
+
 FILES = {
     "index.html": "<!doctype html>",
     "main.js": "go()",

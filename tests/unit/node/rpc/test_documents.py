@@ -20,6 +20,8 @@ from consilium.node.rpc.server import RpcServer
 from tests.unit.client.acting import network
 from tests.unit.node.care import Ward
 
+pytestmark = pytest.mark.integration
+
 SCRIPT = b"<script>alert(document.domain)</script>"
 
 

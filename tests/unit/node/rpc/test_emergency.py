@@ -19,6 +19,8 @@ from tests.unit.contracts import summarising
 from tests.unit.contracts.world import World
 from tests.unit.node.fake_node import TOKEN, FakeNode, served
 
+pytestmark = pytest.mark.integration
+
 ID, KEY, SIGNATURE = bytes([1]) * 16, bytes([2]) * 32, bytes([3]) * 64
 SIGNED = emergency.Signed(ID, ID, KEY, SIGNATURE)
 

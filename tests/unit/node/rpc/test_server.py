@@ -21,6 +21,8 @@ from consilium.runtime.net import http_listener
 from tests.certificates import self_signed
 from tests.unit.node.fake_node import TOKEN, FakeNode, Running, event_at, served, transaction_id
 
+pytestmark = pytest.mark.integration
+
 STATUS = {"jsonrpc": "2.0", "method": "node.status", "id": 1}
 ID = transaction_id(b"x").hex()
 

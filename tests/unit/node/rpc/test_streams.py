@@ -33,6 +33,8 @@ from consilium.storage.leveldb import LevelKV
 from consilium.storage.vault.disk import Totals, Vault
 from tests.unit.node.fake_node import FakeNode
 
+pytestmark = pytest.mark.integration
+
 TOKEN = "t" * 32
 SECRET = make_compartment(threshold=1, custodians=1)
 AUTHOR = AuthorKeys(SigningKey(b"s" * 32), SECRET.point)
@@ -178,7 +180,6 @@ async def test_a_disk_that_fails_halts_the_node() -> None:
         assert len(broken) == 1
 
 
-@pytest.mark.slow
 async def test_a_study_of_64_mb_does_not_sit_in_memory(tmp_path: Path) -> None:
     """Sealed, sent, stored, fetched and opened in this one process: at no time much more than a few pieces."""
     size = 64

@@ -16,6 +16,8 @@ from consilium.ledger.errors import Refused
 from consilium.node.rpc import subscriptions
 from tests.unit.node.fake_node import FakeNode, Running, event_at, served, until
 
+pytestmark = pytest.mark.integration
+
 
 @asynccontextmanager
 async def opened(

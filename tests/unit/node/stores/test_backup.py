@@ -47,6 +47,8 @@ from consilium.storage.shares import ShareVault
 from consilium.storage.vault.disk import Vault
 from consilium.testkit.cluster import folder as cluster
 
+pytestmark = pytest.mark.integration
+
 GOLDEN = Path(__file__).resolve().parents[3] / "golden" / "node" / "backup.json"
 KEY = SigningKey(b"n" * 32)
 HEAD = Head(b"c" * 32, KEY.public, 7, b"t" * 32, 1, [1, 1, 1])

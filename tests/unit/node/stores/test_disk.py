@@ -35,6 +35,8 @@ from consilium.storage.vault.s3 import S3Vault
 from consilium.testkit.cluster import folder as cluster
 from tests.unit.storage.test_migration import as_format_1
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture(scope="module")
 def made(tmp_path_factory: pytest.TempPathFactory) -> Path:

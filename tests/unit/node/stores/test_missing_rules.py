@@ -20,6 +20,8 @@ from consilium.node.stores.disk import CHAIN_FOLDER, init_stores, open_stores, r
 from consilium.storage.leveldb import LevelKV
 from consilium.testkit.cluster import folder
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def config(tmp_path: Path) -> Config:

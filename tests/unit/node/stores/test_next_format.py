@@ -31,6 +31,8 @@ from consilium.storage.shares import ShareVault
 from consilium.testkit.cluster import folder
 from tests.unit.storage.test_migration import as_format_2
 
+pytestmark = pytest.mark.integration
+
 CONSTANTS = {"chain": "STORE_FORMAT", "vault": "VAULT_FORMAT", "shares": "SHARES_FORMAT"}
 NEW_ROW = b"~of the next format"
 

@@ -22,6 +22,8 @@ from consilium.testkit.cluster import folder
 from tests.unit.node.harness import FakePeers, until
 from tests.unit.node.sync.test_state_sync import World
 
+pytestmark = pytest.mark.integration
+
 
 @dataclass
 class Blocks:

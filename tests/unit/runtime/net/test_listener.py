@@ -10,6 +10,8 @@ from structlog.testing import capture_logs
 from consilium.runtime.net import listener
 from consilium.runtime.net.listener import Door
 
+pytestmark = pytest.mark.integration
+
 TRIES = 5
 
 

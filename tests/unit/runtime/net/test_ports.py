@@ -8,6 +8,8 @@ import pytest
 
 from consilium.runtime.net.ports import LOOPBACK, SHARES_RESERVED, Reservation, held_for_nodes, is_free
 
+pytestmark = pytest.mark.integration
+
 
 def test_ports_are_different_and_free() -> None:
     with Reservation(5) as reserved:

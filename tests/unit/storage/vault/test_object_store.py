@@ -21,6 +21,8 @@ from consilium.storage.vault.s3 import S3Vault, name_of
 from tests.certificates import self_signed
 from tests.s3_mock import Dialect, Store, s3_mock
 
+pytestmark = pytest.mark.integration
+
 pytest.importorskip("aiobotocore", reason="the s3 extra is not installed")
 
 SMALL, OTHER = b"a small envelope", b"another"

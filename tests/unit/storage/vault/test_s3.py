@@ -18,6 +18,8 @@ from consilium.storage.vault.port import PIECE_BYTES, EnvelopeStore
 from consilium.storage.vault.s3 import RETURNED_EVERY_MS, S3Vault, name_of
 from tests.object_server import make_bucket, object_server
 
+pytestmark = pytest.mark.integration
+
 pytest.importorskip("aiobotocore", reason="the s3 extra is not installed")
 pytest.importorskip("moto", reason="moto's server is not installed")
 

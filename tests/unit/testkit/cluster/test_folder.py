@@ -13,6 +13,8 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.net.ports import LOOPBACK
 from consilium.testkit.cluster import folder
 
+pytestmark = pytest.mark.integration
+
 COMPOSE = Path(__file__).resolve().parents[4] / "compose.yaml"
 
 

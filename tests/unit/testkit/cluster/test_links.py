@@ -11,6 +11,8 @@ from consilium.runtime.net.ports import LOOPBACK, Reservation
 from consilium.testkit.cluster import links
 from consilium.testkit.cluster.links import LINK_BUFFER_BYTES, Link, Network
 
+pytestmark = pytest.mark.integration
+
 TIMEOUT_S = 10.0
 SYSTEM_BUFFERS_MAX = 256 * 1024 * 1024
 """Linux lets the buffer of one socket grow to 32 MiB, and a link has four sockets."""

@@ -39,6 +39,7 @@ def _running(command: list[str]) -> Iterator[subprocess.Popen[bytes]]:
         process.kill()
 
 
+@pytest.mark.integration
 def test_a_process_is_known_again_from_its_file(tmp_path: Path, sleeper: subprocess.Popen[bytes]) -> None:
     mark = processes.mark_of(sleeper.pid)
     (tmp_path / processes.PID_FILE).write_bytes(msgspec.json.encode(mark))
@@ -47,6 +48,7 @@ def test_a_process_is_known_again_from_its_file(tmp_path: Path, sleeper: subproc
     assert processes.running(tmp_path) is None
 
 
+@pytest.mark.integration
 def test_a_number_that_was_given_to_another_process_is_never_sent_a_signal(
     sleeper: subprocess.Popen[bytes],
 ) -> None:
@@ -57,6 +59,7 @@ def test_a_number_that_was_given_to_another_process_is_never_sent_a_signal(
     assert sleeper.poll() is None
 
 
+@pytest.mark.integration
 def test_a_process_that_ended_is_not_alive_even_before_it_is_waited_for(
     sleeper: subprocess.Popen[bytes],
 ) -> None:
@@ -68,6 +71,7 @@ def test_a_process_that_ended_is_not_alive_even_before_it_is_waited_for(
     assert sleeper.wait() == -signal.SIGTERM
 
 
+@pytest.mark.integration
 def test_who_does_not_go_is_made_to(stubborn: subprocess.Popen[bytes]) -> None:
     mark = processes.mark_of(stubborn.pid)
     assert not mark.wait(0.0)

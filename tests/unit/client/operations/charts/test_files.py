@@ -35,6 +35,8 @@ from tests.unit.client.rpc.test_failover import silent
 from tests.unit.node.care import Ward
 from tests.unit.node.fake_node import FakeNode
 
+pytestmark = pytest.mark.integration
+
 TOKEN = "t" * 32
 SIZE = 900_017
 PIECE = 64 * 1024

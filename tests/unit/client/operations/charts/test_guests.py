@@ -142,6 +142,7 @@ async def test_a_take_over_ends_the_links_from_before(care: Ward) -> None:
     assert first.made_ms < first.not_after_ms <= before_ms
 
 
+@pytest.mark.integration
 async def test_the_day_ends_a_link(care: Ward) -> None:
     link = await invite(care)
     await care.pass_time(DAY_MS)

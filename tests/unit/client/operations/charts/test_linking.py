@@ -25,6 +25,8 @@ from consilium.ledger.errors import Refused
 from tests.unit.node.care import HEADER, Ward, note, ward
 from tests.unit.node.harness import wallet_of
 
+pytestmark = pytest.mark.integration
+
 DAY_MS = 24 * 60 * 60 * 1000
 
 

@@ -20,6 +20,8 @@ from tests.unit.client.acting import code_of, network, staff
 from tests.unit.client.rpc.test_failover import silent
 from tests.unit.node.services.patient_index.founders import QUESTIONS_PER_DAY, Founders, founders
 
+pytestmark = pytest.mark.integration
+
 NUMBER = official_number("gb-nhs", "943 476 5919")
 OTHER = official_number("us-ssn", "536-22-8143")
 NORTH, SOUTH, WEST = range(3)

@@ -23,6 +23,8 @@ from tests.unit.client.acting import code_of, network
 from tests.unit.node.care import Ward
 from tests.unit.node.fake_node import FakeNode
 
+pytestmark = pytest.mark.integration
+
 TOKEN = "t" * 32
 HEADER = HeaderFields("ImagingStudy", "1", "application/dicom")
 SIZE = 3 * 1024 * 1024 + 17

@@ -35,6 +35,7 @@ def of(kind: str, found: Document) -> dict:
     return one
 
 
+@pytest.mark.integration
 def test_a_summary_is_a_chart_and_the_document_is_in_it():
     raw = document().encode()
     found = read(raw)

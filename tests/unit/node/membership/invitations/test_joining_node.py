@@ -38,6 +38,7 @@ def steps(folder: Path, invitation: Invitation, last: int | None = None) -> list
     return done
 
 
+@pytest.mark.integration
 def test_every_end_is_gone_on_from(tmp_path: Path, invitation: Invitation) -> None:
     file = tmp_path / "an.invite"
     file.write_bytes(to_json(invitation))

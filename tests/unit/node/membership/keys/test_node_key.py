@@ -20,6 +20,8 @@ from consilium.testkit.cluster import folder as cluster
 from consilium.testkit.cluster.folder import NodeFolder
 from tests.unit.node.app.test_wiring import Running, started
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def folder(tmp_path: Path) -> NodeFolder:

@@ -23,6 +23,8 @@ from consilium.testkit.cluster import folder as cluster
 from consilium.testkit.cluster.folder import NodeFolder
 from tests.unit.node.app.test_wiring import started
 
+pytestmark = pytest.mark.integration
+
 
 class Killed(Exception):
     """The command's process is gone."""

@@ -24,6 +24,8 @@ from tests.unit.client import acting
 from tests.unit.client.acting import code_of, network, staff
 from tests.unit.node.services.patient_index.founders import QUESTIONS_PER_DAY, Founders, founders
 
+pytestmark = pytest.mark.integration
+
 NUMBER = official_number("gb-nhs", "943 476 5919")
 LOCATOR = bytes([7]) * 32
 SEALED = bytes(56)

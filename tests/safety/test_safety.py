@@ -1,0 +1,35 @@
+"""The consensus safety suites, with fixed counts and seeds. Each test checks that its suite did all of the work."""
+
+import pytest
+
+from tests.suites import report_of
+
+# A suite that hangs fails at this limit. No limit makes a suite stop early and pass.
+pytestmark = [pytest.mark.safety, pytest.mark.timeout(1200)]
+
+
+def test_twins_find_no_violation_in_three_views() -> None:
+    report = report_of("scripts/twins --views 3 --heal-max 1000 --seed 1")
+    assert (report["views"], report["complete"], report["violations"]) == (3, True, 0)
+    assert report["equivocations_seen"] > 0
+
+
+def test_25_crash_cycles_lose_nothing() -> None:
+    report = report_of("scripts/crash --cycles 25 --seed 1")
+    assert (report["cycles"], report["lost_commits"], report["violations"]) == (25, 0, [])
+    assert report["acknowledged_commits"] > 0
+
+
+def test_four_mutants_are_killed() -> None:
+    report = report_of("scripts/mutants --hand 2 --random 2 --seed 1")
+    assert (report["mutants"], report["killed"]) == (4, 4)
+
+
+def test_100_simulation_seeds_find_no_violation() -> None:
+    report = report_of("scripts/simulate --seeds 1..100 --nodes 4")
+    assert (report["schedules"], report["violations"]) == (100, 0)
+
+
+def test_larger_simulated_networks_have_no_violation() -> None:
+    report = report_of("scripts/simulate --seeds 101..105 --nodes 5 6 7 10")
+    assert (report["schedules"], report["violations"]) == (20, 0)

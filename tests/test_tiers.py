@@ -1,0 +1,199 @@
+"""Every test is in exactly one tier, and `scripts/test` and the plugins behind it do what docs/testing.md says."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from tests.suites import PROJECT
+from tests.tiers import TIERS
+
+pytestmark = pytest.mark.integration
+
+SETTINGS = f"""
+[pytest]
+addopts = -q -p tests.tiers -p tests.isolation -p no:cacheprovider
+pythonpath = {PROJECT}
+asyncio_mode = auto
+markers =
+    cluster
+    integration
+    safety
+    smoke
+    soak
+"""
+IMPORTS = "import asyncio, multiprocessing, os, socket, subprocess, sys, pytest\n"
+
+
+def run_pytest(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        [sys.executable, "-m", "pytest", *arguments], cwd=folder, capture_output=True, text=True
+    )
+
+
+def collected(folder: Path, *arguments: str) -> list[str]:
+    done = run_pytest(folder, "--collect-only", *arguments)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return [line for line in done.stdout.splitlines() if re.match(r"\S+\.py::", line)]
+
+
+def names(tests: list[str]) -> list[str]:
+    return [test.partition("::test_")[2] for test in tests]
+
+
+@pytest.fixture
+def sample(tmp_path: Path):
+    """Return a function that writes a test file into a project with our plugins, and returns the project's folder."""
+    (tmp_path / "pytest.ini").write_text(SETTINGS)
+
+    def write(source: str, name: str = "test_sample.py") -> Path:
+        (tmp_path / name).write_text(IMPORTS + source)
+        return tmp_path
+
+    return write
+
+
+@pytest.fixture(scope="module")
+def tiers() -> dict[str, list[str]]:
+    """The project's tests, as a run of each tier collects them."""
+    return {tier: collected(PROJECT, f"--tier={tier}") for tier in TIERS}
+
+
+@pytest.mark.timeout(600)
+def test_every_test_of_the_project_is_in_exactly_one_tier(tiers: dict[str, list[str]]) -> None:
+    tracked = subprocess.check_output(["git", "ls-files", "*/test_*.py"], cwd=PROJECT, text=True).split()
+    files = [name for name in tracked if re.search(r"def test_", (PROJECT / name).read_text("utf-8"))]
+    everything = collected(PROJECT, *files)
+    in_tiers = Counter(test for tests in tiers.values() for test in tests)
+    assert len(everything) > 5_000
+    assert [test for test in everything if in_tiers[test] != 1] == []
+    assert all(tiers.values())
+
+
+@pytest.mark.timeout(600)
+def test_the_default_tier_covers_every_package_and_application(tiers: dict[str, list[str]]) -> None:
+    folders = {folder.name for test in tiers["default"] for folder in Path(test.partition("::")[0]).parents}
+    packages = [*PROJECT.glob("src/consilium/*/__init__.py"), *PROJECT.glob("applications/*/__init__.py")]
+    assert len(packages) > 20
+    assert {package.parent.name for package in packages} - folders == set()
+
+
+def test_markers_and_fixtures_decide_the_tier(sample) -> None:
+    sample(
+        "pytestmark = pytest.mark.integration\ndef test_module(): ...\n@pytest.mark.soak\ndef test_own(): ..."
+    )
+    folder = sample(
+        """
+def test_plain(): ...
+@pytest.mark.cluster
+def test_cluster(): ...
+@pytest.mark.cluster
+@pytest.mark.smoke
+def test_smoke(): ...
+def test_fixture(consilium_cluster): ...
+@pytest.mark.safety
+def test_safety(): ...
+""",
+        "test_other.py",
+    )
+    assert {tier: names(collected(folder, f"--tier={tier}")) for tier in TIERS} == {
+        "default": ["plain", "smoke"],
+        "integration": ["cluster", "fixture", "module"],
+        "safety": ["safety"],
+        "soak": ["own"],
+    }
+    assert names(collected(folder)) == ["plain", "smoke"]
+    assert names(collected(folder, "test_sample.py")) == ["module", "own"]
+
+
+def test_two_tiers_on_one_test_are_an_error(sample) -> None:
+    done = run_pytest(sample("@pytest.mark.safety\n@pytest.mark.soak\ndef test_both(): ..."))
+    assert done.returncode == pytest.ExitCode.USAGE_ERROR
+    assert "test_both is marked for several tiers: safety, soak" in done.stderr
+
+
+def test_the_default_tier_has_no_sockets_and_no_subprocesses(sample) -> None:
+    sample("with socket.socket() as probe: probe.bind(('127.0.0.1', 0))", "probing_library.py")
+    folder = sample(
+        """
+def listen():
+    socket.create_server(("127.0.0.1", 0)).close()
+@pytest.fixture(scope="module")
+def server(): listen()
+
+def test_bad_socket(): listen()
+def test_bad_fixture(server): ...
+async def test_bad_asyncio(): await asyncio.create_subprocess_exec(sys.executable, "-V")
+def test_bad_subprocess(): subprocess.run([sys.executable, "-V"])
+def test_bad_multiprocessing(): multiprocessing.get_context("spawn").Process().start()
+def test_bad_system(): os.system("true")
+def test_bad_although_caught():
+    try: listen()
+    except BaseException: pass
+
+async def test_good_event_loop(): await asyncio.to_thread(print)
+def test_good_import(): import probing_library
+@pytest.mark.integration
+def test_good_integration(): listen(); subprocess.run([sys.executable, "-V"])
+@pytest.mark.smoke
+def test_good_smoke(): listen()
+"""
+    )
+    output = run_pytest(folder, "-rA", "test_sample.py").stdout
+    outcomes = re.findall(r"^(PASSED|FAILED|ERROR) \S+::test_(good|bad)", output, re.MULTILINE)
+    assert Counter(outcomes) == {("PASSED", "good"): 4, ("FAILED", "bad"): 6, ("ERROR", "bad"): 1}
+    assert (
+        "This test opened a network socket (socket.bind). Tests of the default tier must not do that."
+        in output
+    )
+    assert "This test started a subprocess" in output
+
+
+def test_a_random_order_is_replayed_from_its_seed(sample) -> None:
+    folder = sample("@pytest.mark.parametrize('n', range(30))\ndef test_number(n): ...")
+    done = run_pytest(folder, "--collect-only", "--random-order")
+    replay = re.search(r"--random-seed=\d+", done.stdout)[0]
+    order = [line for line in done.stdout.splitlines() if "::" in line]
+    assert order != collected(folder)
+    assert sorted(order) == sorted(collected(folder))
+    assert collected(folder, replay) == order
+    assert "30 passed" in run_pytest(folder, "--random-order", "-n", "2").stdout.splitlines()[-1]
+
+
+def test_strict_skips_fail_for_a_missing_tool(sample) -> None:
+    folder = sample(
+        """
+def test_tool(): pytest.skip("helm is not installed")
+@pytest.mark.skipif(True, reason="the compiled path is not installed")
+def test_marked(): ...
+def test_data(): pytest.skip("no test data: set CONSILIUM_TEST_DATA")
+def test_capability(): pytest.skip("this machine has no IPv6")
+"""
+    )
+    assert "4 skipped" in run_pytest(folder).stdout
+    assert "1 failed, 2 skipped, 1 error" in run_pytest(folder, "--strict-skips").stdout
+    sample("pytest.importorskip('not_installed_anywhere')", "test_module.py")
+    assert run_pytest(folder, "--strict-skips", "test_module.py").returncode == pytest.ExitCode.INTERRUPTED
+
+
+def test_all_runs_three_tiers_after_a_failure_and_adds_them_up(sample) -> None:
+    folder = sample(
+        """
+def test_default(): assert False
+@pytest.mark.integration
+def test_integration(): ...
+@pytest.mark.safety
+def test_safety(): ...
+@pytest.mark.soak
+def test_soak(): ...
+"""
+    )
+    command = [sys.executable, PROJECT / "scripts" / "_test.py", "--all", "-n0", folder]
+    done = subprocess.run(command, capture_output=True, text=True)
+    assert done.returncode == 1
+    assert re.fullmatch(r"=+ 1 failed, 2 passed in [\d.]+s =+", done.stdout.splitlines()[-1])
