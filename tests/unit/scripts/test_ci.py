@@ -1,74 +1,87 @@
-"""What `.ci/run` runs exists, and takes the arguments that it is given."""
+"""`.ci/run` runs every step, and fails if one of them fails or is missing. The steps here are stand-ins."""
 
 from __future__ import annotations
 
 import os
-import re
-import shlex
-import sys
+import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
-from typer.main import get_command
 
-from consilium.cli.main import app
-from scripts import _crash, _drill, _mutants, _simulate, _twins
+from tests.suites import PROJECT
 
-PROJECT = Path(__file__).resolve().parents[3]
+pytestmark = pytest.mark.integration
 
-
-def parse_demo() -> None:
-    command = get_command(app).get_command(None, "demo")
-    command.make_context("demo", sys.argv[1:])
-
-
-PARSERS = {
-    "scripts/simulate": _simulate.parse,
-    "scripts/twins": _twins.parse,
-    "scripts/mutants": _mutants.parse,
-    "scripts/crash": _crash.parse,
-    "scripts/drill": _drill.parse,
-    "scripts/demo": parse_demo,
-}
-BESIDE = "../shared/released/check"
-"""Beside the project, or not there."""
-PLAIN = {
-    "scripts/setup": [],
-    "scripts/compiled": [],
-    "scripts/check": [],
-    "scripts/test": ["--all"],
-    "scripts/pythons": [],
-    BESIDE: [],
-}
+STEPS = [
+    ".ci/install-tools",
+    "scripts/setup",
+    "scripts/compiled",
+    "scripts/check",
+    "scripts/demo --json",
+    "../shared/released/check",
+    "scripts/test --strict-skips",
+    "scripts/test --integration --strict-skips",
+    "scripts/test --safety --strict-skips",
+]
+PROGRAMS = sorted({step.split()[0] for step in STEPS})
+TOOLS = ["chromium-headless-shell", "ip", "systemd-analyze", "promtool", "nginx", "helm", "cargo"]
+BASH = shutil.which("bash")
 
 
-def steps() -> list[list[str]]:
-    """Programs with their arguments, whichever of the script's own functions starts them."""
-    text = (PROJECT / ".ci" / "run").read_text(encoding="utf-8")
-    functions = set(re.findall(r"^(\w+)\(\)", text, re.MULTILINE))
-    found = []
-    for line in text.splitlines():
-        called, _, rest = line.strip().partition(" ")
-        if called in functions:
-            words = shlex.split(rest)
-            program = next((place for place, word in enumerate(words) if "/" in word), None)
-            if program is not None:
-                found.append(words[program:])
-    return found
+def write_script(path: Path, body: str) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(f"#!/bin/sh\n{body}\n")
+    path.chmod(0o755)
 
 
-def test_everything_is_run() -> None:
-    assert sorted(step[0] for step in steps()) == sorted([*PLAIN, *PARSERS])
+@pytest.fixture
+def checkout(tmp_path: Path) -> Path:
+    """A copy of `.ci/run` among programs that only log their command line."""
+    root = tmp_path / "checkout"
+    (root / ".ci").mkdir(parents=True)
+    shutil.copy(PROJECT / ".ci" / "run", root / ".ci")
+    for program in PROGRAMS:
+        write_script(root / program, 'echo "$0" "$@" >>log')
+    return root
 
 
-@pytest.mark.parametrize("step", steps(), ids=lambda step: step[0])
-def test_a_step_takes_its_arguments(step: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    name, *arguments = step
-    if name == BESIDE and not (PROJECT / name).exists():
-        pytest.skip(f"{name} is not there")
-    assert os.access(PROJECT / name, os.X_OK)
-    if name in PARSERS:
-        monkeypatch.setattr("sys.argv", step)
-        PARSERS[name]()
-    else:
-        assert arguments == PLAIN[name]
+def run_ci(checkout: Path) -> tuple[subprocess.CompletedProcess[str], list[str]]:
+    environment = {**os.environ, "CONSILIUM_PYTHON": "python3", "XDG_CACHE_HOME": "cache"}
+    done = subprocess.run([BASH, ".ci/run"], cwd=checkout, env=environment, capture_output=True, text=True)
+    return done, (checkout / "log").read_text().replace(" cache/consilium", "").splitlines()
+
+
+def test_every_step_runs(checkout: Path) -> None:
+    done, log = run_ci(checkout)
+    assert (done.returncode, log) == (0, STEPS)
+    assert "everything passed" in done.stdout
+
+
+@pytest.mark.parametrize("program", PROGRAMS)
+def test_a_failed_step_fails_the_run_and_stops_no_other_step(checkout: Path, program: str) -> None:
+    write_script(checkout / program, 'echo "$0" "$@" >>log; exit 1')
+    done, log = run_ci(checkout)
+    assert (done.returncode, log) == (1, STEPS)
+    assert program in done.stderr
+    assert "everything passed" not in done.stdout
+
+
+def test_a_missing_release_check_fails_the_run(checkout: Path) -> None:
+    (checkout / "../shared/released/check").unlink()
+    assert run_ci(checkout)[0].returncode == 1
+
+
+def test_the_project_has_the_programs_of_the_steps() -> None:
+    assert [name for name in PROGRAMS if name[:2] != ".." and not os.access(PROJECT / name, os.X_OK)] == []
+
+
+@pytest.mark.parametrize("absent", [None, "chromium-headless-shell", "promtool", "helm"])
+def test_a_tool_that_cannot_be_installed_is_named(tmp_path: Path, absent: str | None) -> None:
+    """PATH holds only stand-ins, so every installation fails."""
+    for tool in {*TOOLS, "mkdir"} - {absent}:
+        write_script(tmp_path / "bin" / tool, "")
+    command = [BASH, PROJECT / ".ci" / "install-tools", tmp_path]
+    done = subprocess.run(command, env={"PATH": str(tmp_path / "bin")}, capture_output=True, text=True)
+    assert done.returncode == (1 if absent else 0)
+    assert (f"could not be installed: {absent}." in done.stderr) == bool(absent)
