@@ -12,7 +12,7 @@ import json
 import os
 import sys
 import traceback
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import IntEnum
@@ -279,6 +279,21 @@ def table(title: str, columns: Sequence[str], rows: Sequence[Sequence[object]]) 
         texts = (cell if isinstance(cell, str) else str(cell) for cell in row)
         made.add_row(*(escape(named(text)) for text in texts))
     return made
+
+
+def sheet(title: str, rows: Iterable[Sequence[object]]) -> Table:
+    """A table about one thing, with a name and a value in each row."""
+    return table(title, SHEET, list(rows))
+
+
+def plural(count: int, noun: str) -> str:
+    """A count with its regular noun: `1 claim`, `2 claims`."""
+    return f"{count} {noun}{'' if count == 1 else 's'}"
+
+
+def one_line(text: str) -> str:
+    """Put untrusted text on one line, and drop the characters that would control the terminal."""
+    return " ".join("".join(one if one.isprintable() else " " for one in text).split())
 
 
 def write_value(value: Any) -> None:

@@ -38,11 +38,13 @@ def argument(metavar: str, help: str, **settings: Any) -> Any:
 def variant(shared: Any, help: str | None = None, **settings: Any) -> Any:
     """Declare a shared option of `options` with another help text, type or settings.
 
+    The help shows the default of the new parameter, not the default that the shared option describes.
+
     Raises:
         TypeError: If a keyword argument is not a setting of `typer.Option`.
     """
     declaration = copy(shared.__metadata__[0])
-    for name, value in {"help": help or declaration.help, **settings}.items():
+    for name, value in {"help": help or declaration.help, "show_default": True, **settings}.items():
         if not hasattr(declaration, name):
             raise TypeError(f"an option has no setting {name!r}")
         setattr(declaration, name, value)

@@ -1,12 +1,53 @@
-"""Running a command's coroutine to its end."""
+"""Run a command that needs no session of its own, and run a command's coroutine to its end.
+
+    @app.command("version", epilog=example("consilium version"))
+    @reported
+    def show_version() -> Answer:
+        \"\"\"Show the version of this program.\"\"\"
+        return Answer({"version": VERSION}, f"consilium {VERSION}")
+
+`signing.signed` is the counterpart for a command that talks to one node as one signer.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
+from functools import wraps
+from inspect import Parameter, Signature, signature
 from typing import Any, TypeVar
 
+from consilium.appkit.cli import options
+from consilium.appkit.cli.output import Answer, Report, reporting
+
 _T = TypeVar("_T")
+
+
+def reported(function: Callable[..., Answer | None], *, is_look_up: bool = False) -> Callable[..., None]:
+    """Make a command of a function: add `--json`, print its answer, and turn its errors into exit statuses.
+
+    A function that takes `report: Report` can print notes and progress. If it prints its own result, it returns None.
+    """
+    parameters = signature(function, eval_str=True).parameters.values()
+    reports = [one.name for one in parameters if one.annotation is Report]
+
+    @wraps(function)
+    def command(as_json: bool, **given: Any) -> None:
+        with reporting(as_json, is_look_up=is_look_up) as report:
+            answer = function(**given, **dict.fromkeys(reports, report))
+            if answer is not None:
+                report.answer(answer)
+
+    own = [one.replace(kind=Parameter.KEYWORD_ONLY) for one in parameters if one.name not in reports]
+    as_json = Parameter("as_json", Parameter.KEYWORD_ONLY, default=False, annotation=options.Json)
+    command.__annotations__ = {}  # typer must read the evaluated annotations of the signature
+    command.__signature__ = Signature([*own, as_json])  # type: ignore[attr-defined]
+    return command
+
+
+def reported_lookup(function: Callable[..., Answer | None]) -> Callable[..., None]:
+    """Make a command as `reported` does, without asking the user to confirm the names that they typed."""
+    return reported(function, is_look_up=True)
 
 
 def complete(work: Coroutine[Any, Any, _T]) -> _T:

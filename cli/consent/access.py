@@ -17,10 +17,11 @@ from rich.table import Table
 
 from consilium.appkit.cli import naming, options
 from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import identifier, identity_id, when
+from consilium.appkit.cli.inputs import identifier, when
 from consilium.appkit.cli.nodes import require_known
-from consilium.appkit.cli.output import Answer, Report, error_value, example, reporting, table
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.output import Answer, Report, error_value, example, table
+from consilium.appkit.cli.parameters import argument, option, variant
+from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, onlooker, person, signed
 from consilium.cli.context.display_names import get_to_know
 from consilium.client.documents import accounting_files
@@ -79,9 +80,7 @@ app = group()
 @signed(by=onlooker)
 async def log(
     session: Session,
-    subject: Annotated[
-        bytes, option("--patient ID", "The patient; or a reader: what they asked for.", parser=identity_id)
-    ],
+    subject: Annotated[bytes, variant(options.Patient, "The patient; or a reader: what they asked for.")],
 ) -> Answer:
     """Show every verdict, allow and deny: when, who, for what purpose, on what basis; and what was released on it.
 
@@ -179,10 +178,7 @@ async def show_accounting(
     session: Session,
     report: Report,
     patient: Annotated[
-        bytes | None,
-        option(
-            "--patient ID", "Whose accounting.", parser=identity_id, show_default="the wallet's own patient"
-        ),
+        bytes | None, variant(options.Patient, "Whose accounting.", show_default="the wallet's own patient")
     ] = None,
     credential: Annotated[
         bytes | None,
@@ -281,51 +277,51 @@ def _show(found: Accounting, console: Console) -> None:
 
 
 @app.command("check", epilog=example("consilium access check disclosures --genesis demo/genesis.json"))
+@reported
 def check(
+    report: Report,
     folder: Annotated[Path, argument("DIR", "What `access accounting` wrote.")],
     genesis: Annotated[Path, option("--genesis FILE", "The network's genesis file.")],
-    as_json: options.Json = False,
 ) -> None:
     """Check an exported accounting offline: every line, that none is missing, and that the files say the same.
 
     Needs the genesis file alone. Status 1: it proves nothing. Names of classes are the exporter's word.
     """
-    with reporting(as_json) as report:
-        document = ceremony.read_genesis(genesis)
-        found = disclosures.verify(_read(folder / PROOF_FILE, PROOF_BYTES_MAX), document)
-        others = {name: _compared(folder / name, found, form) for form, name in FILES.items()}
-        compared = [name for name, apart in others.items() if apart is not None]
-        missing = [name for name in FILES.values() if name not in compared]
-        apart = {name: places for name, places in others.items() if places}
-        proved = 0
-        for transaction in dict.fromkeys(line.transaction for line in found.lines):
-            path = folder / accounting_export.receipt_file(transaction)
-            if path.is_file():
-                receipt = verify_receipt(_read(path, RECEIPT_BYTES_MAX), document)
-                if receipt.transaction_id != transaction:
-                    raise Refused("accounting.broken", f"{path}: the receipt is of another transaction")
-                proved += 1
-        value: dict[str, Any] = {
-            "patient": found.patient.hex(),
-            "lines": found.head.lines,
-            "shown": len(found.lines),
-            "as_of_ms": found.time_ms,
-            "files": compared,
-            "missing": missing,
-            "not_compared": apart,
-            "receipts": proved,
-        }
-        report.answer(
-            Answer(
-                value,
-                f"{found.head.lines} lines of patient {found.patient.hex()}, none missing, "
-                f"as of {when(found.time_ms)}; {', '.join(compared) or 'no file'} compared, {proved} receipts verified",
-            )
+    document = ceremony.read_genesis(genesis)
+    found = disclosures.verify(_read(folder / PROOF_FILE, PROOF_BYTES_MAX), document)
+    others = {name: _compared(folder / name, found, form) for form, name in FILES.items()}
+    compared = [name for name, apart in others.items() if apart is not None]
+    missing = [name for name in FILES.values() if name not in compared]
+    apart = {name: places for name, places in others.items() if places}
+    proved = 0
+    for transaction in dict.fromkeys(line.transaction for line in found.lines):
+        path = folder / accounting_export.receipt_file(transaction)
+        if path.is_file():
+            receipt = verify_receipt(_read(path, RECEIPT_BYTES_MAX), document)
+            if receipt.transaction_id != transaction:
+                raise Refused("accounting.broken", f"{path}: the receipt is of another transaction")
+            proved += 1
+    value: dict[str, Any] = {
+        "patient": found.patient.hex(),
+        "lines": found.head.lines,
+        "shown": len(found.lines),
+        "as_of_ms": found.time_ms,
+        "files": compared,
+        "missing": missing,
+        "not_compared": apart,
+        "receipts": proved,
+    }
+    report.answer(
+        Answer(
+            value,
+            f"{found.head.lines} lines of patient {found.patient.hex()}, none missing, "
+            f"as of {when(found.time_ms)}; {', '.join(compared) or 'no file'} compared, {proved} receipts verified",
         )
-        if missing:
-            report.note(f"not there, and so not compared: {', '.join(missing)}")
-        for name, places in apart.items():
-            report.note(f"{name} is of another version; not compared there: {', '.join(places)}")
+    )
+    if missing:
+        report.note(f"not there, and so not compared: {', '.join(missing)}")
+    for name, places in apart.items():
+        report.note(f"{name} is of another version; not compared there: {', '.join(places)}")
 
 
 def _write_all(out: Path, found: Accounting) -> None:

@@ -7,7 +7,7 @@ from typing import Annotated, Any
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.nodes import require_known
-from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.output import Answer, example, sheet
 from consilium.appkit.cli.parameters import option
 from consilium.appkit.cli.signing import committed, person, signed, unsigned
 from consilium.client.operations.consent import preferences
@@ -65,4 +65,4 @@ def _value(chosen: Preferences) -> dict[str, Any]:
 
 
 def _answer(value: dict[str, Any]) -> Answer:
-    return Answer(value, table("Preferences", ("what", "value"), list(value.items())))
+    return Answer(value, sheet("Preferences", value.items()))

@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 from rich.console import Console
 
-from consilium.appkit.cli import options
-from consilium.appkit.cli.output import ExitStatus, example, reporting, say
+from consilium.appkit.cli.output import ExitStatus, Report, example, say
+from consilium.appkit.cli.parameters import argument
+from consilium.appkit.cli.runner import reported_lookup
 from consilium.ledger.catalogue import CATALOGUE
 
 if TYPE_CHECKING:
@@ -20,31 +21,26 @@ if TYPE_CHECKING:
 EPILOG = example("consilium doctor demo/node-0")
 
 
+@reported_lookup
 def doctor(
+    report: Report,
+    # If the folder is another user's, a finding says so.
     folder: Annotated[
-        Path,
-        typer.Argument(
-            metavar="[NODE]",
-            help="The node's folder.",
-            show_default="the one where you are",
-            readable=False,  # where it is another user's, there is a finding for that
-        ),
+        Path, argument("[NODE]", "The node's folder.", show_default="the one where you are", readable=False)
     ] = Path(),
-    as_json: options.Json = False,
 ) -> None:
     """Find what keeps a node from working, before its first start and at any time later, and say what to type.
 
     It mends nothing by itself. Status 0: nothing found; 1: something was; 2: the folder is no node's.
     """
-    with reporting(as_json, is_look_up=True) as report:
-        from consilium.cli.doctor.examination import examine
-        from consilium.cli.doctor.examined import Examined
+    from consilium.cli.doctor.examination import examine
+    from consilium.cli.doctor.examined import Examined
 
-        found = examine(Examined(folder))
-        value = {"folder": str(folder), "findings": [one.value for one in found]}
-        report.result(value, partial(show, found))
-        if found:
-            raise typer.Exit(ExitStatus.REFUSED)
+    found = examine(Examined(folder))
+    value = {"folder": str(folder), "findings": [one.value for one in found]}
+    report.result(value, partial(show, found))
+    if found:
+        raise typer.Exit(ExitStatus.REFUSED)
 
 
 def show(found: Sequence[Finding], console: Console) -> None:

@@ -13,7 +13,7 @@ from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identifier, identity_id, open_wallet
 from consilium.appkit.cli.key_files import unless_refused, write_secrets
 from consilium.appkit.cli.output import Answer, Report, example
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.signing import Made, anybody, committed, institution, signed
 from consilium.cli.context.nodes import Target, target
 from consilium.cli.emergency.commands import Reason
@@ -99,8 +99,7 @@ async def place(
     institution: InstitutionOption,
     at: Annotated[Target, option("--at DIR|URL", "That institution's node.", parser=target)],
     patient: Annotated[
-        bytes | None,
-        option("--patient ID", "Whose, where another signs.", parser=identity_id, show_default="who signs"),
+        bytes | None, variant(options.Patient, "Whose, where another signs.", show_default="who signs")
     ] = None,
 ) -> Answer:
     """Seal a summary to an institution's emergency key, place it on the chain, hand it to that institution's node.
@@ -145,7 +144,7 @@ def _persons(
     wallet_file: options.Wallet,
     share: Annotated[Path, option("--share FILE", "The first's share.")],
     licence: Annotated[bytes, option("--licence ID", "The first's licence.", parser=_licence)],
-    second_wallet: Annotated[Path, option("--second-wallet FILE", "The second's.")],
+    second_wallet: Annotated[Path, variant(options.SecondWallet, "The second's.")],
     second_share: Annotated[Path, option("--second-share FILE", "The second's.")],
     second_licence: Annotated[bytes, option("--second-licence ID", "The second's.", parser=_licence)],
     speaks_for: options.As = None,

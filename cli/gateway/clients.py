@@ -7,11 +7,11 @@ from typing import Annotated, Any
 
 import msgspec
 
-from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id
-from consilium.appkit.cli.output import Answer, example, reporting, table
+from consilium.appkit.cli.output import Answer, example, table
 from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.runner import reported, reported_lookup
 from consilium.cli.context.nodes import node_config
 from consilium.gateway.core.settings import FOLDER
 from consilium.gateway.smart.clients import SERVICE_SCOPE, STANDARD_SCOPE, Client, Clients
@@ -38,6 +38,7 @@ def _clients(node: Path) -> Clients:
         "--answers 9f3e…",
     ),
 )
+@reported
 def add(
     identifier: IdArgument,
     node: NodeFolder,
@@ -88,45 +89,43 @@ def add(
     checks: Annotated[
         bool, option("--checks", "It may ask what anybody's token is good for, as a proxy does.")
     ] = False,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Register an application at a node's FHIR endpoint. A running endpoint knows it at once."""
-    with reporting(as_json) as report:
-        is_address = keys.startswith(("http://", "https://"))
-        client = Client(
-            id=identifier,
-            name=name,
-            redirects=tuple(redirect or ()),
-            launch=launch,
-            scope=scope or (STANDARD_SCOPE if answers is None else SERVICE_SCOPE),
-            purposes=tuple(purpose or ("TREAT",)),
-            jwks=_public_keys(Path(keys)) if keys and not is_address else None,
-            jwks_url=keys if is_address else "",
-            answers=answers.hex() if answers else "",
-            application=application.hex() if application else "",
-            starts=opens,
-            checks=checks,
-        )
-        _clients(node).add(client)
-        report.answer(Answer(_told(client), f"{client.name} may ask, as {client.id}"))
+    is_address = keys.startswith(("http://", "https://"))
+    client = Client(
+        id=identifier,
+        name=name,
+        redirects=tuple(redirect or ()),
+        launch=launch,
+        scope=scope or (STANDARD_SCOPE if answers is None else SERVICE_SCOPE),
+        purposes=tuple(purpose or ("TREAT",)),
+        jwks=_public_keys(Path(keys)) if keys and not is_address else None,
+        jwks_url=keys if is_address else "",
+        answers=answers.hex() if answers else "",
+        application=application.hex() if application else "",
+        starts=opens,
+        checks=checks,
+    )
+    _clients(node).add(client)
+    return Answer(_told(client), f"{client.name} may ask, as {client.id}")
 
 
 @app.command("list", epilog=example("consilium gateway clients list --node demo/node-1"))
-def list_(node: NodeFolder, as_json: options.Json = False) -> None:
+@reported_lookup
+def list_(node: NodeFolder) -> Answer:
     """List the applications that may ask a node's FHIR endpoint."""
-    with reporting(as_json, is_look_up=True) as report:
-        found = sorted(_clients(node).all().values(), key=lambda one: one.id)
-        rows = [(one.id, one.name, _kind(one), one.scope) for one in found]
-        shown = table(f"{len(found)} applications", ("id", "name", "kind", "may ask for"), rows)
-        report.answer(Answer([_told(one) for one in found], shown))
+    found = sorted(_clients(node).all().values(), key=lambda one: one.id)
+    rows = [(one.id, one.name, _kind(one), one.scope) for one in found]
+    shown = table(f"{len(found)} applications", ("id", "name", "kind", "may ask for"), rows)
+    return Answer([_told(one) for one in found], shown)
 
 
 @app.command("remove", epilog=example("consilium gateway clients remove growth --node demo/node-1"))
-def remove(identifier: IdArgument, node: NodeFolder, as_json: options.Json = False) -> None:
+@reported
+def remove(identifier: IdArgument, node: NodeFolder) -> Answer:
     """Take an application out. Its tokens are worth nothing from then on."""
-    with reporting(as_json) as report:
-        _clients(node).remove(identifier)
-        report.answer(Answer({"id": identifier}, f"{identifier} may ask no more"))
+    _clients(node).remove(identifier)
+    return Answer({"id": identifier}, f"{identifier} may ask no more")
 
 
 def _public_keys(path: Path) -> dict[str, Any]:

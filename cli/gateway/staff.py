@@ -7,12 +7,12 @@ from contextlib import closing
 from pathlib import Path
 from typing import Annotated
 
-from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id
 from consilium.appkit.cli.nodes import Node, folder_of
-from consilium.appkit.cli.output import Answer, example, reporting, table
+from consilium.appkit.cli.output import Answer, example, table
 from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.runner import reported, reported_lookup
 from consilium.appkit.cli.signing import institution, signed
 from consilium.cli.context.nodes import node_config
 from consilium.cli.gateway.clients import NodeFolder
@@ -65,28 +65,25 @@ async def add(
 
 
 @app.command("list", epilog=example("consilium gateway staff list --node demo/node-1"))
-def list_(node: NodeFolder, as_json: options.Json = False) -> None:
+@reported_lookup
+def list_(node: NodeFolder) -> Answer:
     """List who logs in at a node's FHIR endpoint, and which practitioners they are."""
-    with reporting(as_json, is_look_up=True) as report:
-        folder, people = _folder(node), []
-        if (folder / STORE_FILE).exists():
-            with closing(Store(folder, wall_ms)) as store:
-                people = store.people()
-        value = [
-            {"subject": one.subject, "practitioner": one.practitioner.hex(), "name": one.name}
-            for one in people
-        ]
-        rows = [(one.subject, one.practitioner.hex(), one.name) for one in people]
-        report.answer(
-            Answer(value, table(f"{len(people)} people", ("subject", "practitioner", "name"), rows))
-        )
+    folder, people = _folder(node), []
+    if (folder / STORE_FILE).exists():
+        with closing(Store(folder, wall_ms)) as store:
+            people = store.people()
+    value = [
+        {"subject": one.subject, "practitioner": one.practitioner.hex(), "name": one.name} for one in people
+    ]
+    rows = [(one.subject, one.practitioner.hex(), one.name) for one in people]
+    return Answer(value, table(f"{len(people)} people", ("subject", "practitioner", "name"), rows))
 
 
 @app.command("remove", epilog=example("consilium gateway staff remove grace --node demo/node-1"))
-def remove(subject: SubjectArgument, node: NodeFolder, as_json: options.Json = False) -> None:
+@reported
+def remove(subject: SubjectArgument, node: NodeFolder) -> Answer:
     """Let somebody log in no more, and end their tokens. `consilium staff suspend` stops them everywhere."""
-    with reporting(as_json) as report:
-        with closing(Store(_folder(node), wall_ms)) as store:
-            if not store.forget_person(subject):
-                raise Refused("smart.unknown_person", f"the endpoint knows nobody called {subject}")
-        report.answer(Answer({"subject": subject}, f"{subject} logs in no more"))
+    with closing(Store(_folder(node), wall_ms)) as store:
+        if not store.forget_person(subject):
+            raise Refused("smart.unknown_person", f"the endpoint knows nobody called {subject}")
+    return Answer({"subject": subject}, f"{subject} logs in no more")

@@ -8,8 +8,9 @@ from typing import Annotated, Any
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import open_wallet
-from consilium.appkit.cli.output import Answer, example, reporting
+from consilium.appkit.cli.output import Answer, example
 from consilium.appkit.cli.parameters import argument
+from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, anybody, committed, signed
 from consilium.client.format_version import with_unknown
 from consilium.client.operations.identity import attestation
@@ -43,29 +44,28 @@ def _value(draft: Draft) -> dict[str, Any]:
 
 
 @app.command("show", epilog=example("consilium attestation show mandate.draft"))
-def show(draft_file: DraftArgument, as_json: options.Json = False) -> None:
+@reported
+def show(draft_file: DraftArgument) -> Answer:
     """Show in words what a draft would do, who sends it and who signed beside. Needs no node."""
-    with reporting(as_json) as report:
-        value = _value(_read(draft_file))
-        report.answer(Answer(value, "\n".join(value["words"])))
+    value = _value(_read(draft_file))
+    return Answer(value, "\n".join(value["words"]))
 
 
 @app.command("sign", epilog=example("consilium attestation sign mandate.draft --wallet court.wallet"))
+@reported
 def sign(
     draft_file: DraftArgument,
     wallet_file: options.Wallet,
     speaks_for: options.As = None,
     passphrase_file: options.PassphraseFile = None,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Put the second signature into a draft, as a witness, second person or countersigner. Read it first: `show`."""
-    with reporting(as_json) as report:
-        raw = _raw(draft_file)
-        draft = attestation.draft_from_json(raw)
-        signed = attestation.sign_draft(draft, open_wallet(wallet_file, passphrase_file), speaks_for)
-        write_over(draft_file, with_unknown(raw, attestation.draft_to_json(signed)))
-        value = {"file": str(draft_file), **_value(signed)}
-        report.answer(Answer(value, "\n".join([*value["words"], f"{draft_file} is signed"])))
+    raw = _raw(draft_file)
+    draft = attestation.draft_from_json(raw)
+    signed = attestation.sign_draft(draft, open_wallet(wallet_file, passphrase_file), speaks_for)
+    write_over(draft_file, with_unknown(raw, attestation.draft_to_json(signed)))
+    value = {"file": str(draft_file), **_value(signed)}
+    return Answer(value, "\n".join([*value["words"], f"{draft_file} is signed"]))
 
 
 @app.command("submit", epilog=example("consilium attestation submit mandate.draft --node demo/node-3"))

@@ -12,7 +12,7 @@ import typer
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identifier, identity_id, open_wallet, when
-from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.output import Answer, example, sheet
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Made, committed, institution, person, signed, unsigned
 from consilium.client.operations.network import credentials as credentialing
@@ -176,4 +176,4 @@ async def show(session: Session, credential: CredentialArgument) -> Answer:
         "revoked_ms": found.revoked_ms,
         "holder": None if found.holder is None else found.holder.hex(),
     }
-    return Answer(value, table(credential.hex(), ("what", "value"), list(value.items())))
+    return Answer(value, sheet(credential.hex(), value.items()))

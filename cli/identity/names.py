@@ -11,8 +11,9 @@ from rich.text import Text
 from consilium.appkit.cli import naming, options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id, open_wallet, wall_ms
-from consilium.appkit.cli.output import Answer, example, reporting, table
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.parameters import argument, variant
+from consilium.appkit.cli.runner import reported, reported_lookup
 from consilium.cli.context.display_names import get_to_know_readers
 from consilium.cli.context.nodes import Target, target
 from consilium.client.address_book import AddressBook, book_path
@@ -37,37 +38,30 @@ def _whom(text: str) -> bytes:
 
 
 @app.command("list", epilog=example("consilium names list", "consilium names list --node demo/node-0"))
+@reported
 def list_(
     node: Annotated[
-        str | None,
-        option(
-            "--node DIR|URL",
-            "Also whom this node knows: its folder, or its RPC's address.",
-            envvar=naming.NODE_VARIABLE,
-        ),
+        str | None, variant(options.Node, "Also whom this node knows: its folder, or its RPC's address.")
     ] = None,
     wallet_file: options.Onlooker = None,
     passphrase_file: options.PassphraseFile = None,
-    as_json: options.Json = False,
     long: options.Long = False,
-) -> None:
+) -> Answer:
     """List who can be named in place of an id, and who vouches for the name. Anybody may call themselves anything.
 
     With a patient's wallet also who asked for the patient's records.
     """
-    with reporting(as_json) as report:
-        called = naming.current()
-        if wallet_file is not None:
-            if node is None:
-                raise Refused("cli.bad_value", "give --node with --wallet: it asks who read the records")
-            asyncio.run(_get_to_know(target(node), open_wallet(wallet_file, passphrase_file)))
-        found = called.names.named()
-        value = [
-            {"name": cleaned(one.name), "id": one.id.hex(), "vouched_by": one.voucher or None}
-            for one in found
-        ]
-        rows = [(cleaned(one.name), called.digits(one.id), one.voucher or "nobody") for one in found]
-        report.answer(Answer(value, table(f"{len(value)} names", ("name", "id", "vouched for by"), rows)))
+    called = naming.current()
+    if wallet_file is not None:
+        if node is None:
+            raise Refused("cli.bad_value", "give --node with --wallet: it asks who read the records")
+        asyncio.run(_get_to_know(target(node), open_wallet(wallet_file, passphrase_file)))
+    found = called.names.named()
+    value = [
+        {"name": cleaned(one.name), "id": one.id.hex(), "vouched_by": one.voucher or None} for one in found
+    ]
+    rows = [(cleaned(one.name), called.digits(one.id), one.voucher or "nobody") for one in found]
+    return Answer(value, table(f"{len(value)} names", ("name", "id", "vouched for by"), rows))
 
 
 @app.command(
@@ -77,28 +71,24 @@ def list_(
         "consilium names add 'St. Anna' card.json",
     ),
 )
+@reported
 def add(
     name: Annotated[str, argument("NAME", "What you call them.")],
     whom: Annotated[bytes, argument("ID|CARD", "Their id, or their founding card.", parser=_whom)],
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Call somebody by a name of your own, in place of an earlier one. It stays in your address book on this computer.
 
     Compare the id with them first: from then on the name means it, and no command asks whether it is the right one.
     """
-    with reporting(as_json) as report:
-        book = AddressBook(book_path())
-        book.call(whom, name)
-        value = {"name": cleaned(name), "id": whom.hex(), "book": str(book.path)}
-        report.answer(Answer(value, Text(f"{value['name']} is {whom.hex()}")))
+    book = AddressBook(book_path())
+    book.call(whom, name)
+    value = {"name": cleaned(name), "id": whom.hex(), "book": str(book.path)}
+    return Answer(value, Text(f"{value['name']} is {whom.hex()}"))
 
 
 @app.command("remove", epilog=example("consilium names remove 'Dr Lee'"))
-def remove(
-    whom: Annotated[bytes, argument("NAME|ID", "Whom.", parser=identity_id)],
-    as_json: options.Json = False,
-) -> None:
+@reported_lookup
+def remove(whom: Annotated[bytes, argument("NAME|ID", "Whom.", parser=identity_id)]) -> Answer:
     """Take a name out of your address book."""
-    with reporting(as_json, is_look_up=True) as report:
-        AddressBook(book_path()).forget(whom)
-        report.answer(Answer({"id": whom.hex()}, Text(f"{whom.hex()} has no name of yours")))
+    AddressBook(book_path()).forget(whom)
+    return Answer({"id": whom.hex()}, Text(f"{whom.hex()} has no name of yours"))

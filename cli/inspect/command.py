@@ -11,9 +11,9 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from consilium.appkit.cli import options
-from consilium.appkit.cli.output import example, reporting
+from consilium.appkit.cli.output import Report, example
 from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.runner import reported_lookup
 from consilium.ledger.errors import Refused
 
 EPILOG = example("consilium inspect demo/node-0/genesis.json", "consilium inspect demo/node-0 --height 1")
@@ -21,7 +21,9 @@ STANDARD_INPUT: Final = "-"
 _FOREIGN: Final = re.compile(r"[^\x20-\x7e\n]")
 
 
+@reported_lookup
 def inspect(
+    report: Report,
     what: Annotated[
         str,
         argument(
@@ -31,16 +33,14 @@ def inspect(
     height: Annotated[
         int | None, option("--height", "Of a node: which block.", min=0, show_default="the newest")
     ] = None,
-    as_json: options.Json = False,
 ) -> None:
     """Show a block, batch, transaction, receipt, card, genesis, backup, invite, wallet or other file as JSON.
 
     Bytes are hexadecimal, long ones base64; a time has its date beside it. Nothing is decrypted, and nothing is
     verified: `consilium receipt verify` and `consilium node check` do that.
     """
-    with reporting(as_json, is_look_up=True) as report:
-        value = _of_file(what) if _is_file(what) and height is None else _of_node(what, height)
-        report.result(value, lambda console: _show(value))
+    value = _of_file(what) if _is_file(what) and height is None else _of_node(what, height)
+    report.result(value, lambda console: _show(value))
 
 
 def _is_file(what: str) -> bool:

@@ -12,11 +12,11 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import digits, identifier, identity_id, when
-from consilium.appkit.cli.output import Answer, example, reporting, table
+from consilium.appkit.cli.output import Answer, example, table
 from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, institution, signed, unsigned
 from consilium.cli.context.nodes import node_config, wallet_of
 from consilium.cli.network import upgrades
@@ -71,6 +71,7 @@ class Application(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 @app.command("apply", epilog=example("consilium governance apply ./node --out st-anna.application"))
+@reported
 def apply(
     folder: Annotated[Path, argument("DIR", "The newcomer's folder, joined.")],
     out: Annotated[Path, option("--out FILE", "Where the application goes.")],
@@ -78,31 +79,29 @@ def apply(
         list[Role] | None,
         option("--role", "What it is to be; may be given again.", show_default="author, custodian, manager"),
     ] = None,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Sign an institution's application to a network that others founded. One of them proposes it.
 
     The network's other institutions need the node's founding card too, for `--add-validator`.
     """
-    with reporting(as_json) as report:
-        config = node_config(folder)
-        require_free(out)
-        chain_id = ceremony.read_genesis(config.genesis_path).chain_id
-        wallet = wallet_of(config)
-        named = _roles(roles) if roles else sorted(terms.ROLES)
-        admitted = governance.admission(chain_id, wallet, named)
-        write_json(
-            out,
-            {
-                "key": admitted.key.hex(),
-                "encryption_key": admitted.encryption_key.hex(),
-                "author_point": admitted.author_point.hex(),
-                "roles": named,
-                "proof": admitted.proof.hex(),
-            },
-        )
-        value = {"file": str(out), "institution": wallet.identity.hex(), "roles": named}
-        report.answer(Answer(value, f"{out}: institution {wallet.identity.hex()}"))
+    config = node_config(folder)
+    require_free(out)
+    chain_id = ceremony.read_genesis(config.genesis_path).chain_id
+    wallet = wallet_of(config)
+    named = _roles(roles) if roles else sorted(terms.ROLES)
+    admitted = governance.admission(chain_id, wallet, named)
+    write_json(
+        out,
+        {
+            "key": admitted.key.hex(),
+            "encryption_key": admitted.encryption_key.hex(),
+            "author_point": admitted.author_point.hex(),
+            "roles": named,
+            "proof": admitted.proof.hex(),
+        },
+    )
+    value = {"file": str(out), "institution": wallet.identity.hex(), "roles": named}
+    return Answer(value, f"{out}: institution {wallet.identity.hex()}")
 
 
 def _roles(named: Iterable[Role]) -> list[Any]:

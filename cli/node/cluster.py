@@ -18,8 +18,9 @@ from rich.table import Table
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import beginning, duration, when
-from consilium.appkit.cli.output import Answer, example, reporting, table
+from consilium.appkit.cli.output import Answer, Report, example, reporting, table
 from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.runner import reported
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import terms
 from consilium.runtime.clock import wall_ms
@@ -45,7 +46,9 @@ OnlyOption = Annotated[
         "consilium cluster create demo --nodes 4", "consilium cluster create past --begins 2022-03-01"
     ),
 )
+@reported
 def create(
+    report: Report,
     folder: FolderArgument,
     nodes: Annotated[int, option("--nodes", "How many institutions.", min=1, max=60)] = 4,
     network: Annotated[str, option("--name", "What people call the network.")] = "local",
@@ -71,59 +74,55 @@ def create(
             show_default="now",
         ),
     ] = None,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Found a network of several institutions in a new folder: keys, wallets, genesis, stores.
 
     The last institution is an authority too, and the last two issue credentials.
     """
-    with reporting(as_json) as report:
-        with report.progress("creating") as bar:
-            steps = iter(range(1, 2 * nodes + 1))
-            made = clusters.create_cluster(
-                folder,
-                nodes,
-                network=network,
-                hosts=hosts,
-                decided={} if settings_file is None else terms.changes_from(settings_file),
-                begins_ms=begins_ms,
-                progress=lambda step: bar(next(steps), 2 * nodes),
-            )
-        chain_id = clusters.cluster_genesis(folder).chain_id.hex()
-        value = {
-            "folder": str(folder),
-            "genesis": str(folder / clusters.GENESIS_FILE),
-            "chain_id": chain_id,
-            "nodes": [
-                {"folder": str(node.path), "name": node.name, "institution": node.card().institution.hex()}
-                for node in made
-            ],
-        }
-        rows = [(node["name"], node["institution"], node["folder"]) for node in value["nodes"]]  # type: ignore[index]
-        title = f"{network}, chain {chain_id}"
-        report.answer(Answer(value, table(title, ("node", "institution", "folder"), rows)))
+    with report.progress("creating") as bar:
+        steps = iter(range(1, 2 * nodes + 1))
+        made = clusters.create_cluster(
+            folder,
+            nodes,
+            network=network,
+            hosts=hosts,
+            decided={} if settings_file is None else terms.changes_from(settings_file),
+            begins_ms=begins_ms,
+            progress=lambda step: bar(next(steps), 2 * nodes),
+        )
+    chain_id = clusters.cluster_genesis(folder).chain_id.hex()
+    value = {
+        "folder": str(folder),
+        "genesis": str(folder / clusters.GENESIS_FILE),
+        "chain_id": chain_id,
+        "nodes": [
+            {"folder": str(node.path), "name": node.name, "institution": node.card().institution.hex()}
+            for node in made
+        ],
+    }
+    rows = [(node["name"], node["institution"], node["folder"]) for node in value["nodes"]]  # type: ignore[index]
+    title = f"{network}, chain {chain_id}"
+    return Answer(value, table(title, ("node", "institution", "folder"), rows))
 
 
 @app.command("start", epilog=example("consilium cluster start demo"))
+@reported
 def start(
+    report: Report,
     folder: FolderArgument,
     only: OnlyOption = None,
     timeout_s: Annotated[
         float, option("--timeout", "Seconds until every node must be healthy.", min=1, max=3_600)
     ] = clusters.START_TIMEOUT_S,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Start the nodes that do not run, and wait until each is healthy. They go on when this command ends."""
-    with reporting(as_json) as report:
-        started = asyncio.run(
-            clusters.start_cluster(
-                folder, only=_checked(folder, only), timeout_s=timeout_s, progress=report.note
-            )
-        )
-        names = [node.name for node in started]
-        reports = asyncio.run(clusters.cluster_status(folder))
-        value = {"started": names, "nodes": [_value(one) for one in reports]}
-        report.answer(Answer(value, _table(folder, reports)))
+    started = asyncio.run(
+        clusters.start_cluster(folder, only=_checked(folder, only), timeout_s=timeout_s, progress=report.note)
+    )
+    names = [node.name for node in started]
+    reports = asyncio.run(clusters.cluster_status(folder))
+    value = {"started": names, "nodes": [_value(one) for one in reports]}
+    return Answer(value, _table(folder, reports))
 
 
 @app.command(
@@ -148,51 +147,50 @@ def status(
 
 
 @app.command("stop", epilog=example("consilium cluster stop demo"))
+@reported
 def stop(
+    report: Report,
     folder: FolderArgument,
     only: OnlyOption = None,
     timeout_s: Annotated[
         float, option("--timeout", "Seconds until a node is forced to end.", min=0, max=3_600)
     ] = clusters.STOP_TIMEOUT_S,
-    as_json: options.Json = False,
 ) -> None:
     """Stop the nodes that run: asked first, forced after the time. Only processes that this cluster started end."""
-    with reporting(as_json) as report:
-        stopped = asyncio.run(clusters.stop_cluster(folder, only=_checked(folder, only), timeout_s=timeout_s))
-        value = [{"name": node.name, "forced": not by_itself} for node, by_itself in stopped]
+    stopped = asyncio.run(clusters.stop_cluster(folder, only=_checked(folder, only), timeout_s=timeout_s))
+    value = [{"name": node.name, "forced": not by_itself} for node, by_itself in stopped]
 
-        def show(console: Console) -> None:
-            for node, by_itself in stopped:
-                console.print(f"{node.name} {'stopped' if by_itself else 'was forced to end'}")
-            if not stopped:
-                console.print("no node was running")
+    def show(console: Console) -> None:
+        for node, by_itself in stopped:
+            console.print(f"{node.name} {'stopped' if by_itself else 'was forced to end'}")
+        if not stopped:
+            console.print("no node was running")
 
-        report.result(value, show)
+    report.result(value, show)
 
 
 @app.command(
     "clock", epilog=example("consilium cluster clock demo", "consilium cluster clock demo --forward 30d")
 )
+@reported
 def clock(
     folder: FolderArgument,
     forward_ms: Annotated[
         int, option("--forward DURATION", "How much time passes.", parser=duration, show_default="none")
     ] = 0,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Show what time it is for a cluster, or let time pass: 30d, 12h, 90m. It never goes back.
 
     Only for clusters on this computer alone. Commands follow it where CONSILIUM_TEST_CLOCK names DIR/clock.json.
     """
-    with reporting(as_json) as report:
-        ahead = clusters.cluster_clock(folder)
-        now_ms = ahead.forward(forward_ms) if forward_ms else ahead()
-        if forward_ms:
-            asyncio.run(clusters.reach_time(folder, now_ms))
-        value = {"now_ms": now_ms, "ahead_ms": ahead.ahead_ms}
-        side = "ahead" if ahead.ahead_ms >= 0 else "behind"
-        apart = timedelta(milliseconds=abs(ahead.ahead_ms))
-        report.answer(Answer(value, f"{when(now_ms)}, {apart} {side}"))
+    ahead = clusters.cluster_clock(folder)
+    now_ms = ahead.forward(forward_ms) if forward_ms else ahead()
+    if forward_ms:
+        asyncio.run(clusters.reach_time(folder, now_ms))
+    value = {"now_ms": now_ms, "ahead_ms": ahead.ahead_ms}
+    side = "ahead" if ahead.ahead_ms >= 0 else "behind"
+    apart = timedelta(milliseconds=abs(ahead.ahead_ms))
+    return Answer(value, f"{when(now_ms)}, {apart} {side}")
 
 
 def _checked(folder: Path, only: Sequence[int] | None) -> Sequence[int] | None:

@@ -18,8 +18,9 @@ from rich.console import Console
 from consilium.appkit.cli import naming, options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import passphrase, when
-from consilium.appkit.cli.output import Answer, example, reporting, say, table
+from consilium.appkit.cli.output import Answer, Report, example, reporting, say, sheet
 from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import node_config, target
 from consilium.cli.node import keys, storage
 from consilium.cli.node.join import NODE_FOLDER, join_by_invitation, rpc_port
@@ -53,7 +54,9 @@ FolderArgument = Annotated[Path, argument("DIR", "The node's folder.")]
         "consilium node init ./node --name 'St. Anna' --address node.st-anna.example:7100 --generate-passphrase"
     ),
 )
+@reported
 def init(
+    report: Report,
     folder: FolderArgument,
     name: Annotated[str, option("--name", "The institution's name, for people.")],
     address: Annotated[str, option("--address HOST:PORT", "Where other nodes reach this one.")],
@@ -78,38 +81,36 @@ def init(
     generate: Annotated[
         bool, option("--generate-passphrase", f"Make a passphrase, and keep it in DIR/{GENERATED_FILE}.")
     ] = False,
-    as_json: options.Json = False,
 ) -> None:
     """Make an institution's node: its keys, its wallet, its configuration.
 
     Prints the founding card: public, for the other institutions. `consilium network found` makes a genesis of the
     cards, and `consilium node join` completes the folder with it.
     """
-    with reporting(as_json) as report:
-        place = Place(
-            address,
-            _address(listen) if listen else (ALL_INTERFACES, _address(address)[1]),
-            _address(rpc) if rpc else (THIS_MACHINE, rpc_port(folder)),
-            role="observer" if observer else "validator",
-        )
-        if generate:
-            secret, kept, cost = secrets.token_hex(GENERATED_BYTES), GENERATED_FILE, LOCAL_COST
-        else:
-            secret = passphrase(passphrase_file, "the institution's wallet", confirm=True)
-            kept = str(passphrase_file.resolve()) if passphrase_file is not None else ""
-            cost = wallets.STANDARD
-        card = ceremony.make_folder(folder, name, place, secret, passphrase_file=kept, cost=cost)
-        if generate:
-            files.create_secret(folder / GENERATED_FILE, secret)
-        text = ceremony.card_to_json(card).decode()
+    place = Place(
+        address,
+        _address(listen) if listen else (ALL_INTERFACES, _address(address)[1]),
+        _address(rpc) if rpc else (THIS_MACHINE, rpc_port(folder)),
+        role="observer" if observer else "validator",
+    )
+    if generate:
+        secret, kept, cost = secrets.token_hex(GENERATED_BYTES), GENERATED_FILE, LOCAL_COST
+    else:
+        secret = passphrase(passphrase_file, "the institution's wallet", confirm=True)
+        kept = str(passphrase_file.resolve()) if passphrase_file is not None else ""
+        cost = wallets.STANDARD
+    card = ceremony.make_folder(folder, name, place, secret, passphrase_file=kept, cost=cost)
+    if generate:
+        files.create_secret(folder / GENERATED_FILE, secret)
+    text = ceremony.card_to_json(card).decode()
 
-        def show(console: Console) -> None:
-            console.print(text, markup=False, end="")
-            report.note(f"kept as {folder / CARD_FILE}; give it to whoever founds the network")
-            if not kept:
-                report.note(f"the node reads the wallet's passphrase from {INSTITUTION_VARIABLE}")
+    def show(console: Console) -> None:
+        console.print(text, markup=False, end="")
+        report.note(f"kept as {folder / CARD_FILE}; give it to whoever founds the network")
+        if not kept:
+            report.note(f"the node reads the wallet's passphrase from {INSTITUTION_VARIABLE}")
 
-        report.result({"folder": str(folder), "card": json.loads(text)}, show)
+    report.result({"folder": str(folder), "card": json.loads(text)}, show)
 
 
 @app.command(
@@ -241,47 +242,47 @@ def _collect_seldom() -> None:
 
 
 @app.command("set", epilog=example("consilium node set ./node rpc.port=7201"))
+@reported
 def set_keys(
+    report: Report,
     folder: FolderArgument,
     changes: Annotated[
         list[str], argument("KEY=VALUE...", "Such as rpc.port=7201; without a value: the default.")
     ],
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Change keys of a node's configuration, and nothing else in the file. It holds from the node's next start;
     a running node takes peers, log, and the RPC's names, limits and certificate at SIGHUP.
 
     docs/configuration.md lists the keys. Lists have commas: rpc.hosts=a.example,b.example.
     """
-    with reporting(as_json) as report:
-        given = dict(change.partition("=")[::2] for change in changes if "=" in change)
-        if len(given) != len(changes):
-            raise Refused("cli.bad_value", "expected KEY=VALUE, each key once")
-        change_config(folder / CONFIG_FILE, given)
-        for key in given:
-            if (variable := variable_of(*key.split("."))) in os.environ:
-                report.note(f"{variable} in the environment overrides it")
-        report.answer(Answer({"folder": str(folder), "changed": given}, f"{folder / CONFIG_FILE}: changed"))
+    given = dict(change.partition("=")[::2] for change in changes if "=" in change)
+    if len(given) != len(changes):
+        raise Refused("cli.bad_value", "expected KEY=VALUE, each key once")
+    change_config(folder / CONFIG_FILE, given)
+    for key in given:
+        if (variable := variable_of(*key.split("."))) in os.environ:
+            report.note(f"{variable} in the environment overrides it")
+    return Answer({"folder": str(folder), "changed": given}, f"{folder / CONFIG_FILE}: changed")
 
 
 @app.command("status", epilog=example("consilium node status demo/node-0"))
+@reported
 def status(
+    report: Report,
     node: Annotated[
         str, argument("[DIR|URL]", "The node's folder, or its RPC's address.", show_default="where you are")
     ] = ".",
-    as_json: options.Json = False,
 ) -> None:
     """Show what a node says of itself, and first how it is. Status 1: it is not healthy; 3: it does not answer."""
-    with reporting(as_json) as report:
-        value = asyncio.run(_status(node))
+    value = asyncio.run(_status(node))
 
-        def show(console: Console) -> None:
-            say(console, summary(value))
-            console.print(table("Node", ("what", "value"), status_rows(value)))
+    def show(console: Console) -> None:
+        say(console, summary(value))
+        console.print(sheet("Node", status_rows(value)))
 
-        report.result(value, show)
-        if not value.get("healthy", False):
-            raise typer.Exit(1)
+    report.result(value, show)
+    if not value.get("healthy", False):
+        raise typer.Exit(1)
 
 
 async def _status(node: str) -> dict[str, Any]:

@@ -8,10 +8,10 @@ from typing import Annotated
 
 import typer
 
-from consilium.appkit.cli import options
 from consilium.appkit.cli.inputs import wall_ms
-from consilium.appkit.cli.output import Answer, example, reporting
+from consilium.appkit.cli.output import Answer, example
 from consilium.appkit.cli.parameters import argument
+from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import node_config, target, wallet_of
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
@@ -29,29 +29,26 @@ def add_to(app: typer.Typer) -> None:
     app.command("new-key", epilog=example("consilium node new-key demo/node-0"))(new_key)
 
 
-def new_key(
-    folder: Annotated[Path, argument("DIR", "The node's folder.")],
-    as_json: options.Json = False,
-) -> None:
+@reported
+def new_key(folder: Annotated[Path, argument("DIR", "The node's folder.")]) -> Answer:
     """Give a running validator another key, by which it votes and other nodes know it: after a theft, or once a year.
 
     The node goes over to it by itself within seconds, and the others go on meanwhile. If the command is stopped
     half-way, run it again.
     """
-    with reporting(as_json) as report:
-        config = node_config(folder)
-        chosen, wallet = target(str(folder)), wallet_of(config)
-        old, new = load_node_key(config.key_path), coming_key(config)
+    config = node_config(folder)
+    chosen, wallet = target(str(folder)), wallet_of(config)
+    old, new = load_node_key(config.key_path), coming_key(config)
 
-        async def run() -> None:
-            async with chosen.connect() as (rpc, genesis):
-                await replace_node_key(Session(rpc, genesis, wallet, clock_ms=wall_ms), old, new)
+    async def run() -> None:
+        async with chosen.connect() as (rpc, genesis):
+            await replace_node_key(Session(rpc, genesis, wallet, clock_ms=wall_ms), old, new)
 
-        asyncio.run(run())
-        _renew_card(folder / CARD_FILE, new, wallet)
-        value = {"folder": str(folder), "retired": old.public.hex(), "key": new.public.hex()}
-        words = f"{folder} votes with {new.public.hex()}: back up {config.key_path}"
-        report.answer(Answer(value, words))
+    asyncio.run(run())
+    _renew_card(folder / CARD_FILE, new, wallet)
+    value = {"folder": str(folder), "retired": old.public.hex(), "key": new.public.hex()}
+    words = f"{folder} votes with {new.public.hex()}: back up {config.key_path}"
+    return Answer(value, words)
 
 
 def _renew_card(path: Path, key: SigningKey, wallet: Wallet) -> None:

@@ -12,9 +12,9 @@ from typing import Annotated, Any, BinaryIO, Final
 
 import typer
 
-from consilium.appkit.cli import options
-from consilium.appkit.cli.output import Answer, Report, example, reporting
+from consilium.appkit.cli.output import Answer, Report, example
 from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import node_config, target
 from consilium.client.rpc.streaming import download
 from consilium.config.loader import Config
@@ -36,48 +36,44 @@ def add_to(app: typer.Typer) -> None:
     app.command("check", epilog=example("consilium node check ./node"))(check)
 
 
+@reported
 def backup(
-    folder: FolderArgument,
-    to: Annotated[Path, option("--to FILE", "The file to write.")],
-    as_json: options.Json = False,
-) -> None:
+    report: Report, folder: FolderArgument, to: Annotated[Path, option("--to FILE", "The file to write.")]
+) -> Answer:
     """Copy a node's data, running or not, into one signed file. Its keys and wallet are not in it: copy these too.
 
     The file holds ciphertext and public records, no keys; and no promise: see docs/backup.md.
     """
-    with reporting(as_json) as report:
-        config = node_config(folder)
-        with _whole_file(to) as file, report.progress("MiB copied") as progress:
-            size = _copy(config, folder, file, lambda done: progress(done // MIB, 0))
-        report.answer(Answer({"file": str(to), "bytes": size}, f"{to}: {size} bytes"))
+    config = node_config(folder)
+    with _whole_file(to) as file, report.progress("MiB copied") as progress:
+        size = _copy(config, folder, file, lambda done: progress(done // MIB, 0))
+    return Answer({"file": str(to), "bytes": size}, f"{to}: {size} bytes")
 
 
+@reported
 def restore(
-    folder: FolderArgument,
-    archive: Annotated[Path, argument("FILE", "The backup.")],
-    as_json: options.Json = False,
-) -> None:
+    report: Report, folder: FolderArgument, archive: Annotated[Path, argument("FILE", "The backup.")]
+) -> Answer:
     """Put a backup in place of a node's missing data; everything in it is checked first.
 
     The node's folder has its configuration, its key and the genesis; its data folder is empty or missing. The
     restored node catches up when it starts; a validator does not vote before the others have told it how far they are.
     """
-    with reporting(as_json) as report:
-        from consilium.node.stores.backup import restore as restore_backup
+    from consilium.node.stores.backup import restore as restore_backup
 
-        config = node_config(folder)
-        with _opened(archive) as source, report.progress("checked") as progress:
-            summary = restore_backup(config, source, lambda _, done: progress(done, 0))
-        head = summary.head
-        report.answer(
-            Answer(
-                {"folder": str(folder), "height": head.height, "time_ms": head.time_ms, "rows": summary.rows},
-                f"{folder}: restored to height {head.height}",
-            )
-        )
+    config = node_config(folder)
+    with _opened(archive) as source, report.progress("checked") as progress:
+        summary = restore_backup(config, source, lambda _, done: progress(done, 0))
+    head = summary.head
+    return Answer(
+        {"folder": str(folder), "height": head.height, "time_ms": head.time_ms, "rows": summary.rows},
+        f"{folder}: restored to height {head.height}",
+    )
 
 
+@reported
 def resync(
+    report: Report,
     folder: FolderArgument,
     snapshot: Annotated[
         bool, option("--snapshot", "Begin with a snapshot of the state, however short the chain.")
@@ -85,66 +81,58 @@ def resync(
     even_if_sound: Annotated[
         bool, option("--even-if-sound", "Set the chain aside though nothing is damaged.")
     ] = False,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Begin a stopped node's chain anew in place of a damaged store; it catches up from its peers when it starts.
 
     All of the chain is read first, and one that is sound stays. The damaged store is renamed, not deleted. Envelopes,
     shares and a sound promise stay.
     """
-    with reporting(as_json) as report:
-        from consilium.node.stores.disk import (
-            renew_stores,
-            request_staging,
-        )
+    from consilium.node.stores.disk import (
+        renew_stores,
+        request_staging,
+    )
 
-        config = node_config(folder)
-        aside: list[str] = []
-        sound = ""
-        try:
-            with report.progress("checked") as progress:
-                renewed = renew_stores(config, even_if_sound=even_if_sound, progress=progress)
-            aside = [str(path) for path in renewed]
-        except Refused as refusal:
-            if refusal.code != "store.sound":
-                raise
-            sound = (
-                f"{refusal.detail}. {refusal.entry.remedy}"  # what was wanted is there: a node that can start
-            )
-        if snapshot:
-            request_staging(config)  # a sound chain serves until the snapshot has come
-        report.answer(
-            Answer(
-                {"folder": str(folder), "set_aside": aside, "sound": bool(sound)},
-                sound or f"{folder}: ready to synchronise; set aside: {', '.join(aside) or 'nothing'}",
-            )
-        )
+    config = node_config(folder)
+    aside: list[str] = []
+    sound = ""
+    try:
+        with report.progress("checked") as progress:
+            renewed = renew_stores(config, even_if_sound=even_if_sound, progress=progress)
+        aside = [str(path) for path in renewed]
+    except Refused as refusal:
+        if refusal.code != "store.sound":
+            raise
+        sound = f"{refusal.detail}. {refusal.entry.remedy}"  # what was wanted is there: a node that can start
+    if snapshot:
+        request_staging(config)  # a sound chain serves until the snapshot has come
+    return Answer(
+        {"folder": str(folder), "set_aside": aside, "sound": bool(sound)},
+        sound or f"{folder}: ready to synchronise; set aside: {', '.join(aside) or 'nothing'}",
+    )
 
 
-def migrate(folder: FolderArgument, as_json: options.Json = False) -> None:
+@reported
+def migrate(report: Report, folder: FolderArgument) -> Answer:
     """Bring a stopped node's stores to the formats that this program reads; a call that was interrupted goes on.
 
     Make a backup with the older program first: no way leads back.
     """
-    with reporting(as_json) as report:
-        from consilium.node.stores.disk import migrate_stores
+    from consilium.node.stores.disk import migrate_stores
 
-        with report.progress("heights rewritten") as progress:
-            stores = migrate_stores(node_config(folder), progress)
-        changed = [f"{name} from format {formats[0]}" for name, formats in stores.items() if formats]
-        text = ", ".join(changed) or "has the present formats already"
-        value = {"folder": str(folder), "formats": stores["chain"], "stores": stores}
-        report.answer(Answer(value, f"{folder}: {text}"))
+    with report.progress("heights rewritten") as progress:
+        stores = migrate_stores(node_config(folder), progress)
+    changed = [f"{name} from format {formats[0]}" for name, formats in stores.items() if formats]
+    text = ", ".join(changed) or "has the present formats already"
+    value = {"folder": str(folder), "formats": stores["chain"], "stores": stores}
+    return Answer(value, f"{folder}: {text}")
 
 
-def check(folder: FolderArgument, as_json: options.Json = False) -> None:
+@reported
+def check(report: Report, folder: FolderArgument) -> Answer:
     """Read all data of a stopped node: every checksum, the chain of headers, the state's root, every envelope."""
-    with reporting(as_json) as report:
-        config = node_config(folder)
-        value = _checked(config, report)
-        report.answer(
-            Answer(value, f"{folder}: sound at height {value['height']}, block {value['tip_hash']}")
-        )
+    config = node_config(folder)
+    value = _checked(config, report)
+    return Answer(value, f"{folder}: sound at height {value['height']}, block {value['tip_hash']}")
 
 
 def _copy(config: Config, folder: Path, file: BinaryIO, progress: Callable[[int], None]) -> int:

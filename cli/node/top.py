@@ -12,9 +12,9 @@ from rich.console import Console, Group, RenderableType
 from rich.live import Live
 from rich.text import Text
 
-from consilium.appkit.cli import options
-from consilium.appkit.cli.output import Answer, example, reporting, table
+from consilium.appkit.cli.output import Answer, Report, example, sheet, table
 from consilium.appkit.cli.parameters import argument
+from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import target
 from consilium.cli.node.commands import summary
 from consilium.ledger.errors import Refused
@@ -28,22 +28,22 @@ RATE_S: Final = 60
 GIB: Final = 1024**3
 
 
+@reported
 def top(
+    report: Report,
     node: Annotated[
         str, argument("[DIR|URL]", "The node's folder, or its RPC's address.", show_default="where you are")
     ] = ".",
-    as_json: options.Json = False,
 ) -> None:
     """Show a node at work until Ctrl-C: how it is, who is connected, how fast blocks come, and what fails.
 
     In a pipe or with --json it shows that once.
     """
-    with reporting(as_json) as report:
-        if not as_json and report.console.is_terminal:
-            asyncio.run(_follow(node, report.console))
-        else:
-            said = asyncio.run(_ask(node))
-            report.answer(Answer(said, view(said, Pace())))
+    if not report.as_json and report.console.is_terminal:
+        asyncio.run(_follow(node, report.console))
+    else:
+        said = asyncio.run(_ask(node))
+        report.answer(Answer(said, view(said, Pace())))
 
 
 class Pace:
@@ -90,7 +90,7 @@ def view(said: Mapping[str, Any], pace: Pace) -> RenderableType:
     return Group(
         Text(summary(said), no_wrap=False, overflow="fold"),  # why a chain waits stands at its end
         table("Validators", ("who", "way", "now", "program"), rows),
-        table("At work", ("what", "value"), facts),
+        sheet("At work", facts),
     )
 
 

@@ -10,10 +10,11 @@ import typer
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import identifier, identity_id, time_from_now, when
+from consilium.appkit.cli.inputs import identifier, when
 from consilium.appkit.cli.nodes import require_known
-from consilium.appkit.cli.output import Answer, ExitStatus, example, reporting, table
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.output import Answer, ExitStatus, Report, example, table
+from consilium.appkit.cli.parameters import argument, option, variant
+from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, anybody, institution, signed, unsigned
 from consilium.cli.context.nodes import target
 from consilium.cli.patients.erasure_output import (
@@ -44,7 +45,7 @@ app = group()
 ErasureArgument = Annotated[
     bytes, argument("ERASURE", "The erasure's id.", parser=identifier("an erasure's id"))
 ]
-PatientOption = Annotated[bytes, option("--patient ID", "Whose.", parser=identity_id)]
+PatientOption = Annotated[bytes, variant(options.Patient, "Whose.")]
 
 
 def _place(
@@ -88,9 +89,7 @@ async def request(
         ),
     ] = None,
     place: Annotated[tuple[bytes | None, int | None], Made(_place)] = (None, None),
-    patient: Annotated[
-        bytes | None, option("--patient ID", "Whose.", parser=identity_id, show_default="who signs")
-    ] = None,
+    patient: Annotated[bytes | None, variant(options.Patient, "Whose.", show_default="who signs")] = None,
 ) -> Answer:
     """Order the erasure of records, of a compartment, or of everything of a patient's.
 
@@ -132,7 +131,7 @@ async def hold(
     session: Session,
     patient: PatientOption,
     basis: Annotated[HoldBasis, option("--basis", "The ground.")],
-    until: Annotated[int, option("--until TIME", "When it ends by itself.", parser=time_from_now)],
+    until: Annotated[int, variant(options.Until, "When it ends by itself.")],
     compartment: Annotated[
         bytes | None,
         option(
@@ -206,24 +205,25 @@ async def certificate(
 
 
 @app.command("verify", epilog=example("consilium erasure verify ada.erasure --genesis demo/genesis.json"))
+@reported
 def verify(
     file: Annotated[Path, argument("FILE", "The certificate.")],
     genesis: Annotated[Path, option("--genesis FILE", "The network's genesis file.")],
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Check a certificate with the genesis file alone, and say what it proves. Status 1: it proves nothing."""
-    with reporting(as_json) as report:
-        document = ceremony.read_genesis(genesis)
-        raw = read_edited(file, CERTIFICATE_BYTES_MAX)
-        value = {"valid": True, **certified_value(verify_certificate(raw, document))}
-        report.answer(Answer(value, certified_words(value)))
+    document = ceremony.read_genesis(genesis)
+    raw = read_edited(file, CERTIFICATE_BYTES_MAX)
+    value = {"valid": True, **certified_value(verify_certificate(raw, document))}
+    return Answer(value, certified_words(value))
 
 
 @app.command(
     "unlink",
     epilog=example("consilium erasure unlink --node demo/node-0 --patient 5b0c… --patients patients/"),
 )
+@reported
 def unlink(
+    report: Report,
     node: options.Node,
     patient: PatientOption,
     patients: Annotated[
@@ -233,40 +233,38 @@ def unlink(
             "A folder of patients' wallets that `records import` was given, beside [intake] patients_folder.",
         ),
     ] = None,
-    as_json: options.Json = False,
 ) -> None:
     """Destroy what this institution keeps of which person a pseudonym is: the journal's notes and the wallet.
 
     Only where the whole patient was erased, and nothing of it is held by this institution: before, the chart could not
     be found again. Nothing of theirs comes in by itself any more. It can be done twice. Status 1: it is still needed.
     """
-    with reporting(as_json) as report:
-        chosen = target(node)
-        wallet = chosen.institution()
-        if chosen.config is None:
-            raise typer.BadParameter("--node must be the node's folder: what is destroyed stands there")
+    chosen = target(node)
+    wallet = chosen.institution()
+    if chosen.config is None:
+        raise typer.BadParameter("--node must be the node's folder: what is destroyed stands there")
 
-        async def ask() -> None:
-            async with chosen.connect() as (rpc, genesis):
-                await erasing.require_unneeded(Session(rpc, genesis, wallet), patient)
+    async def ask() -> None:
+        async with chosen.connect() as (rpc, genesis):
+            await erasing.require_unneeded(Session(rpc, genesis, wallet), patient)
 
-        asyncio.run(ask())
-        # It knows FHIR's models, which take a second to import.
-        from consilium.gateway.app.identity_erasure import unlink as destroy
+    asyncio.run(ask())
+    # It knows FHIR's models, which take a second to import.
+    from consilium.gateway.app.identity_erasure import unlink as destroy
 
-        done = destroy(chosen.config, wallet, patient, patients)
-        value = {
-            "patient": patient.hex(),
-            "person": done.person,
-            "imports": done.imports,
-            "wallet": None if done.wallet is None else str(done.wallet),
-        }
-        kept = "no wallet of theirs was there" if done.wallet is None else f"{done.wallet} is removed"
-        words = f"{patient.hex()} is nobody's here: {done.imports} imports, {kept}"
-        if not (done.person or done.imports):
-            words = f"nothing here says whose {patient.hex()} was"
-        report.answer(Answer(value, words))
-        report.note(COPIES)
+    done = destroy(chosen.config, wallet, patient, patients)
+    value = {
+        "patient": patient.hex(),
+        "person": done.person,
+        "imports": done.imports,
+        "wallet": None if done.wallet is None else str(done.wallet),
+    }
+    kept = "no wallet of theirs was there" if done.wallet is None else f"{done.wallet} is removed"
+    words = f"{patient.hex()} is nobody's here: {done.imports} imports, {kept}"
+    if not (done.person or done.imports):
+        words = f"nothing here says whose {patient.hex()} was"
+    report.answer(Answer(value, words))
+    report.note(COPIES)
 
 
 # --- within ---------------------------------------------------------------------------------------------------------

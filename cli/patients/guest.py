@@ -15,8 +15,9 @@ from consilium.appkit.cli import completion, options, qr
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identifier, time_from_now, wall_ms, when
 from consilium.appkit.cli.nodes import Node
-from consilium.appkit.cli.output import Answer, Report, example, reporting, table
+from consilium.appkit.cli.output import Answer, Report, example, table
 from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import committed, person, signed
 from consilium.cli.consent.commands import class_codes
 from consilium.cli.context.nodes import Target, target
@@ -133,7 +134,9 @@ async def dismiss(session: Session, guest: GuestArgument) -> Answer:
     "open",
     epilog=example("consilium guest open https://hospital.example/#/open/… --node demo/node-1 --out chart/"),
 )
+@reported
 def open_link(
+    report: Report,
     node: options.Node,
     out: Annotated[Path, option("--out DIR", "Where the records go.")],
     link: Annotated[
@@ -151,21 +154,19 @@ def open_link(
             show_default="the next line of standard input",
         ),
     ] = None,
-    as_json: options.Json = False,
 ) -> None:
     """Read what a patient shared with you by a link. It takes no wallet.
 
     Nodes take five wrong passcodes for a link. The patient sees in the access log what you read.
     """
-    with reporting(as_json) as report:
-        from consilium.cli.records.read import keep_shared
+    from consilium.cli.records.read import keep_shared
 
-        link = link or _typed("Link")
-        share_link.secret_in(link)
-        chosen = target(node)
-        passcode = _typed("Passcode, or nothing") if passcode_file is None else _read(passcode_file)
-        opened = asyncio.run(_opened(chosen, link, passcode))
-        keep_shared(report, chosen, custodian, opened, out)
+    link = link or _typed("Link")
+    share_link.secret_in(link)
+    chosen = target(node)
+    passcode = _typed("Passcode, or nothing") if passcode_file is None else _read(passcode_file)
+    opened = asyncio.run(_opened(chosen, link, passcode))
+    keep_shared(report, chosen, custodian, opened, out)
 
 
 async def _opened(chosen: Target, link: str, passcode: str) -> Opened:

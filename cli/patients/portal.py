@@ -7,9 +7,9 @@ import hashlib
 from pathlib import Path
 from typing import Annotated
 
-from consilium.appkit.cli import options
-from consilium.appkit.cli.output import Answer, example, reporting
+from consilium.appkit.cli.output import Answer, example
 from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.runner import reported
 from consilium.client.user_files import write_new
 from consilium.ledger.errors import Refused
 
@@ -20,6 +20,7 @@ EPILOG = example(
 )
 
 
+@reported
 def portal(
     node: Annotated[Path | None, argument("[NODE]", "The node's folder.")] = None,
     save: Annotated[
@@ -33,28 +34,26 @@ def portal(
         Path | None,
         option("--check FILE", "Say whether a saved page is the one of this version, byte for byte."),
     ] = None,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Say where patients open their records in a browser, and decide who reads them.
 
     The node serves the page itself. Other devices reach it by HTTPS, under a name.
     """
-    with reporting(as_json) as report:
-        from consilium.cli.context.nodes import node_config
-        from consilium.config.portal_address import address
-        from consilium.node.portal.pages import require_same, single_file
+    from consilium.cli.context.nodes import node_config
+    from consilium.config.portal_address import address
+    from consilium.node.portal.pages import require_same, single_file
 
-        if node is None and save is None and check is None:
-            raise Refused("cli.bad_value", "name a node's folder, or a file with --save or --check")
-        told = {}
-        if check is not None:
-            told = {"checked": str(check), "sha256": require_same(check)}
-        if save is not None:
-            page = single_file()
-            write_new(save, page)
-            told = {"file": str(save), "sha256": hashlib.sha256(page).hexdigest()}
-        if node is not None:
-            told["address"] = asyncio.run(address(node_config(node)))
-        lines = [f"{check} is the page of this version."] if check is not None else []
-        lines += [f"{told['sha256']}  {save}"] if save is not None else []
-        report.answer(Answer(told, "\n".join([*lines, *([told["address"]] if node is not None else [])])))
+    if node is None and save is None and check is None:
+        raise Refused("cli.bad_value", "name a node's folder, or a file with --save or --check")
+    told = {}
+    if check is not None:
+        told = {"checked": str(check), "sha256": require_same(check)}
+    if save is not None:
+        page = single_file()
+        write_new(save, page)
+        told = {"file": str(save), "sha256": hashlib.sha256(page).hexdigest()}
+    if node is not None:
+        told["address"] = asyncio.run(address(node_config(node)))
+    lines = [f"{check} is the page of this version."] if check is not None else []
+    lines += [f"{told['sha256']}  {save}"] if save is not None else []
+    return Answer(told, "\n".join([*lines, *([told["address"]] if node is not None else [])]))

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from typing import Annotated, Any
 
+from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import identity_id, when
+from consilium.appkit.cli.inputs import when
 from consilium.appkit.cli.nodes import require_known
 from consilium.appkit.cli.output import Answer, example, table
-from consilium.appkit.cli.parameters import option
+from consilium.appkit.cli.parameters import option, variant
 from consilium.appkit.cli.signing import unsigned
 from consilium.cli.context.write_reasons import reason_value
 from consilium.client.operations.network.history import RecordLine, records_of
@@ -22,7 +23,7 @@ app = group()
 @unsigned
 async def list_(
     session: Session,
-    patient: Annotated[bytes, option("--patient ID", "The patient's id or did:key.", parser=identity_id)],
+    patient: Annotated[bytes, variant(options.Patient, "The patient's id or did:key.")],
     hidden: Annotated[bool, option("--hidden", "Also what the patient hid.")] = False,
 ) -> Answer:
     """List a patient's records: ids and commitments. What they are about, only their readers know.

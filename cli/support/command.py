@@ -11,12 +11,11 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, BinaryIO, Final
 
-import typer
 from rich.console import Console
 
-from consilium.appkit.cli import options
-from consilium.appkit.cli.output import example, reporting, say, table
-from consilium.appkit.cli.parameters import option
+from consilium.appkit.cli.output import Report, example, say, table
+from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.runner import reported_lookup
 from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:
@@ -27,15 +26,12 @@ STANDARD_INPUT: Final = Path("-")
 MODE: Final = 0o600
 
 
+@reported_lookup
 def support(
+    report: Report,
+    # If the folder is another user's, the command gathers what it can read.
     folder: Annotated[
-        Path,
-        typer.Argument(
-            metavar="[NODE]",
-            help="The node's folder.",
-            show_default="the one where you are",
-            readable=False,  # what can be had of another user's folder is gathered
-        ),
+        Path, argument("[NODE]", "The node's folder.", show_default="the one where you are", readable=False)
     ] = Path(),
     out: Annotated[
         Path | None, option("--out FILE", "The file to write.", show_default="consilium-support-TIME.tar.gz")
@@ -48,14 +44,13 @@ def support(
             show_default="node.log in its folder",
         ),
     ] = None,
-    as_json: options.Json = False,
 ) -> None:
     """Gather what helps others with a node's fault: versions, settings, status, findings, metrics, the end of the log.
 
     No secret and no person is in it: keys and ids are numbered, and texts are left out but for the program's own. It
     works while the node runs and when it does not start, and sends nothing.
     """
-    with reporting(as_json, is_look_up=True) as report, ExitStack() as stack:
+    with ExitStack() as stack:
         from consilium.cli.support import bundle
         from consilium.cli.support.parts import Node
         from consilium.config.layout import require_node

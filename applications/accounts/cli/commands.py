@@ -11,7 +11,7 @@ from consilium.appkit.cli.idempotency import Keep
 from consilium.appkit.cli.inputs import hexadecimal, identifier, identity_id, when
 from consilium.appkit.cli.nodes import Node, require_known
 from consilium.appkit.cli.output import Answer, Report, example
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.signing import Made, anybody, committed, signed, unsigned
 from consilium.applications.accounts import client, contract
 from consilium.applications.accounts.cli import output, parsers
@@ -460,11 +460,8 @@ async def statement(
     ] = 0,
     until: Annotated[
         int,
-        option(
-            "--until TIME",
-            "To this day, which belongs to it (UTC).",
-            parser=parsers.until,
-            show_default="now",
+        variant(
+            options.Until, "To this day, which belongs to it (UTC).", parser=parsers.until, show_default="now"
         ),
     ] = UINT_MAX,
     out: Annotated[

@@ -12,11 +12,11 @@ import msgspec
 from consilium.appkit.cli import naming
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id
-from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.output import Answer, example, one_line
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import unsigned
 from consilium.applications.claims import client
-from consilium.applications.claims.cli import context, parsers, tables
+from consilium.applications.claims.cli import context, parsers
 from consilium.applications.claims.formats.fhir_explanation import write_explanation
 from consilium.applications.claims.model import explanations
 from consilium.applications.claims.model.cards import Card
@@ -96,7 +96,7 @@ def _told(one: Mine, payer: bytes, time_ms: int) -> list[str]:
         return [f"{provider} billed something. Its text is not to be had any more: ask {provider}."]
     reply = None if one.reply is None else one.reply.reply
     said = explanations.told(one.bill.bill, one.state, reply, time_ms, provider=provider, payer=insurer)
-    return [tables.plain(paragraph) for paragraph in said]
+    return [one_line(paragraph) for paragraph in said]
 
 
 def _called(who: bytes) -> str:

@@ -11,7 +11,7 @@ from rich.text import Text
 
 from consilium.appkit.cli import naming, output
 from consilium.appkit.cli.help_pages import folded
-from consilium.appkit.cli.output import Answer
+from consilium.appkit.cli.output import Answer, one_line, plural
 from consilium.applications.claims.contract import Claim, units_left
 from consilium.applications.claims.formats.fhir_patients import patient_of
 from consilium.applications.claims.model import explanations
@@ -100,7 +100,7 @@ def listed(found: Sequence[Seen], who: bytes, time_ms: int, unread: Mapping[byte
         for one in ordered
     ]
     late = sum(one.is_overdue(time_ms) for one in found)
-    title = counted(len(rows), "claim") + (f", {late} overdue" if late else "")
+    title = plural(len(rows), "claim") + (f", {late} overdue" if late else "")
     shown: list[RenderableType] = [_table(title, rows) if rows else Told("No claims.")]
     if unread:
         why = [(one.hex(), f"{refusal.code}: {refusal.words}") for one, refusal in unread.items()]
@@ -170,7 +170,7 @@ def _notes(found: Json, seen: Seen) -> Iterator[str]:
     if found["authorisation"]:
         yield f"The authorisation has the number {found['authorisation']}."
     if found["appeal"]:
-        yield f"The provider disagrees: {plain(found['appeal'])}"
+        yield f"The provider disagrees: {one_line(found['appeal'])}"
     if found["by_plan"]:
         yield f"By the plan it is {found['by_plan']}: `consilium claims answer {called(seen.claim)} --by-plan`."
     if found["fault"]:
@@ -295,7 +295,7 @@ def payment(paid: KnownPayment, claims: Mapping[bytes, KnownClaim]) -> Answer:
 def paid(payment: KnownPayment) -> str:
     """A payment in one line."""
     remittance, provider = payment.text.remittance, payment.provider.hex()
-    what = f"for {counted(len(remittance.parts), 'claim')}: payment {payment.id.hex()}"
+    what = f"for {plural(len(remittance.parts), 'claim')}: payment {payment.id.hex()}"
     if remittance.total < 0:
         return f"{provider} owes you {in_words(-remittance.total, remittance.currency)} {what}. Ask for it"
     return f"{_sum(payment)} to {provider} {what}"
@@ -316,7 +316,7 @@ def payments(found: Sequence[KnownPayment]) -> Answer:
     ]
     columns = ("day", "from", "to", "amount", "claims", "payment")
     values = [payment_value(one, {}) for one in found]
-    return Answer(values, table(counted(len(rows), "payment"), columns, rows) if rows else "No payments.")
+    return Answer(values, table(plural(len(rows), "payment"), columns, rows) if rows else "No payments.")
 
 
 def _sum(paid: KnownPayment) -> str:
@@ -331,15 +331,15 @@ def _padded(paid: KnownPayment) -> list[bytes | None]:
 
 def table(title: str, columns: Sequence[str], rows: Sequence[Sequence[object]]) -> RenderableType:
     """Others wrote much of what is in the cells."""
-    called = naming.current().readable(plain(title))
-    return output.table(called, columns, [[plain(str(cell)) for cell in row] for row in rows])
+    called = naming.current().readable(one_line(title))
+    return output.table(called, columns, [[one_line(str(cell)) for cell in row] for row in rows])
 
 
 class Told:
     """A sentence beside a table: plain text, with names for the ids in it, and no word broken at a line's end."""
 
     def __init__(self, text: str) -> None:
-        self._text = naming.current().readable(plain(text))
+        self._text = naming.current().readable(one_line(text))
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         """Lay it out in this width."""
@@ -364,13 +364,3 @@ def _patient_pays(claim: KnownClaim) -> int | None:
 
 def _written(units: int | None, currency: str) -> str | None:
     return None if units is None else money.written(units, money.digits_of(currency))
-
-
-def counted(count: int, thing: str) -> str:
-    """`1 claim`, `2 claims`."""
-    return f"{count} {thing}{'' if count == 1 else 's'}"
-
-
-def plain(text: str) -> str:
-    """Text that somebody else may have written, on one line, without what changes how a terminal shows it."""
-    return " ".join("".join(one if one.isprintable() else " " for one in text).split())

@@ -8,10 +8,10 @@ from typing import Annotated
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import duration, identity_id
+from consilium.appkit.cli.inputs import duration
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, example
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.signing import anybody, signed
 from consilium.applications.devices import client, contract
 from consilium.applications.devices.cli import context, output
@@ -102,9 +102,7 @@ async def watch(
     session: Session,
     chosen: Node,
     name: PlanArgument,
-    patient: Annotated[
-        list[bytes] | None, option("--patient ID", "Who; may be given again.", parser=identity_id)
-    ] = None,
+    patient: Annotated[list[bytes] | None, variant(options.Patient, "Who; may be given again.")] = None,
     everybody: Annotated[bool, option("--all", "All patients who have a device now.")] = False,
     ends: Annotated[bool, option("--stop", "Not any more.")] = False,
     *,

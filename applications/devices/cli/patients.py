@@ -7,10 +7,10 @@ from typing import Annotated, Any, Final
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import duration, identity_id
+from consilium.appkit.cli.inputs import duration
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, example
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.signing import anybody, signed
 from consilium.applications.devices.cli import output, plot_commands
 from consilium.applications.devices.cli.context import BookOption, DeviceArgument, opened
@@ -32,7 +32,7 @@ ROWS_MAX: Final = 500
 
 app = group()
 
-PatientOption = Annotated[bytes | None, option("--patient ID", "The patient's id.", parser=identity_id)]
+PatientOption = Annotated[bytes | None, variant(options.Patient)]
 SinceOption = Annotated[
     Past | None, option("--since TIME", f"Since when: {past_times}", parser=past, show_default="now")
 ]

@@ -14,8 +14,9 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from consilium.appkit.cli import options
 from consilium.appkit.cli.inputs import wall_ms
 from consilium.appkit.cli.nodes import Node
-from consilium.appkit.cli.output import Answer, reporting
+from consilium.appkit.cli.output import Answer
 from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import anybody, signed
 from consilium.applications.devices.cli import plot_selection, plots
 from consilium.applications.devices.cli.context import BookOption, opened, zone_here
@@ -85,6 +86,7 @@ async def plot(
     return _written(drawn, what, out, partial(plots.draw, form=form, dark=dark))
 
 
+@reported
 def plot_file(
     file: Annotated[Path, argument("FILE", "Readings: FHIR R4, Open mHealth, or a table.")],
     out: OutOption,
@@ -96,19 +98,17 @@ def plot_file(
         str, option("--zone ZONE", "Where the patient is: Europe/Berlin.", show_default="this computer's")
     ] = "",
     dark: DarkOption = False,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Draw the readings of a file, without a node: gaps stay gaps. Without a time, all of them."""
-    with reporting(as_json) as report:
-        form, wanted, place = _form(out), _target(target), _zone(zone or zone_here())
-        kept = _as_kept(read(read_given(file, FILE_BYTES_MAX), place).readings)
-        if not kept:
-            raise Refused("cli.bad_value", f"{file}: no reading in it has a time")
-        since_ms = None if since is None else since.moment_ms(wall_ms(), place)
-        first_ms, until_ms = _span(kept, since_ms, days_, place)
-        kept = [one for one in kept if first_ms <= one.moment_ms < until_ms]
-        drawn = dict(plot_selection.plots(kept, (), first_ms, until_ms, place, wanted))
-        report.answer(_written(drawn, what, out, partial(plots.draw, form=form, dark=dark)))
+    form, wanted, place = _form(out), _target(target), _zone(zone or zone_here())
+    kept = _as_kept(read(read_given(file, FILE_BYTES_MAX), place).readings)
+    if not kept:
+        raise Refused("cli.bad_value", f"{file}: no reading in it has a time")
+    since_ms = None if since is None else since.moment_ms(wall_ms(), place)
+    first_ms, until_ms = _span(kept, since_ms, days_, place)
+    kept = [one for one in kept if first_ms <= one.moment_ms < until_ms]
+    drawn = dict(plot_selection.plots(kept, (), first_ms, until_ms, place, wanted))
+    return _written(drawn, what, out, partial(plots.draw, form=form, dark=dark))
 
 
 # --- inside ---------------------------------------------------------------------------------------------------------

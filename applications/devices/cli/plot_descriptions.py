@@ -8,6 +8,7 @@ from datetime import UTC, date, datetime, timedelta, tzinfo
 from decimal import Decimal
 from typing import Final
 
+from consilium.appkit.cli.output import plural
 from consilium.applications.devices.model.series import (
     GAP_INTERVALS,
     Overview,
@@ -132,7 +133,7 @@ def _sentences(plot: Plot) -> Iterator[str]:
 def _of_series(one: Series, said: Overview, plot: Plot, *, is_alone: bool) -> Iterator[str]:
     unit = f" {plot.unit}" if plot.unit not in ("", "%") else plot.unit
     name = "" if is_alone or one.kind is None else f"{one.kind.title}: "
-    text = f"{name}{_many(said.readings)} on {said.days} day{'s' * (said.days != 1)}"
+    text = f"{name}{_many(said.readings)} on {plural(said.days, 'day')}"
     if said.mean is not None and said.lowest is not None and said.highest is not None:
         low = f"{_plain(said.lowest)}{' or less' * said.or_less}"
         high = f"{_plain(said.highest)}{' or more' * said.or_more}"

@@ -8,10 +8,10 @@ from typing import Annotated
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import identity_id, open_wallet, time_from_now, when
+from consilium.appkit.cli.inputs import identity_id, open_wallet, when
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, Report, example
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.signing import Made, committed, signed
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.cli import printout
@@ -117,10 +117,9 @@ async def _issue(
 
 UntilOption = Annotated[
     int | None,
-    option(
-        "--until TIME",
+    variant(
+        options.Until,
         "The last day on which it is given: 30d, or a date.",
-        parser=time_from_now,
         show_default="as the country's rules say",
     ),
 ]

@@ -6,11 +6,11 @@ from datetime import datetime
 from pathlib import Path
 from typing import Annotated
 
-from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import digits, wall_ms, when
-from consilium.appkit.cli.output import Answer, ExitStatus, example, reporting
+from consilium.appkit.cli.output import Answer, ExitStatus, example
 from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import committed, institution, signed, unsigned
 from consilium.applications.register import client, contract
 from consilium.applications.register.cli import output, parsers
@@ -210,6 +210,7 @@ async def receipt(session: Session, trial: TrialArgument, version: VersionArgume
         "consilium register draft --from trial.json --status recruiting --start 2027-03-08 --out trial-2.json",
     ),
 )
+@reported
 def draft(
     out: Out,
     source: Annotated[Path | None, option("--from FILE", "Take what is not said here from this one.")] = None,
@@ -233,28 +234,26 @@ def draft(
     people: Annotated[int | None, option("--people", "How many take part.", min=0)] = None,
     condition: Annotated[list[str] | None, option("--condition", "An illness that it is about.")] = None,
     number: Annotated[str | None, option("--number", "Its number at the sponsor or a registry.")] = None,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Write a registration into a file, from a few answers or another file. Look at it: what is entered stays."""
-    with reporting(as_json) as report:
-        base = readers.read([read_given(source, readers.FILE_BYTES_MAX)])[0] if source else None
-        today = dates.day_of(wall_ms())
-        answers = {
-            "identificationModule.briefTitle": title,
-            "identificationModule.orgStudyIdInfo": number and {"id": number},
-            "sponsorCollaboratorsModule.leadSponsor": sponsor and {"name": sponsor},
-            "statusModule.overallStatus": status,
-            "statusModule.startDateStruct": parsers.expected(start, today),
-            "statusModule.primaryCompletionDateStruct": parsers.expected(completion, today),
-            "designModule.enrollmentInfo": None if people is None else {"count": people, "type": "ESTIMATED"},
-            "conditionsModule.conditions": condition,
-            "outcomesModule.primaryOutcomes": parsers.outcomes(outcome or ()),
-            "outcomesModule.secondaryOutcomes": parsers.outcomes(secondary or ()),
-        }
-        made = parsers.draft(base, answers, today)
-        registration.require_complete(made)
-        write_new(out, registration.written(made))
-        report.answer(Answer({"file": str(out)}, f"{out}: look at it, then `consilium register enter {out}`"))
+    base = readers.read([read_given(source, readers.FILE_BYTES_MAX)])[0] if source else None
+    today = dates.day_of(wall_ms())
+    answers = {
+        "identificationModule.briefTitle": title,
+        "identificationModule.orgStudyIdInfo": number and {"id": number},
+        "sponsorCollaboratorsModule.leadSponsor": sponsor and {"name": sponsor},
+        "statusModule.overallStatus": status,
+        "statusModule.startDateStruct": parsers.expected(start, today),
+        "statusModule.primaryCompletionDateStruct": parsers.expected(completion, today),
+        "designModule.enrollmentInfo": None if people is None else {"count": people, "type": "ESTIMATED"},
+        "conditionsModule.conditions": condition,
+        "outcomesModule.primaryOutcomes": parsers.outcomes(outcome or ()),
+        "outcomesModule.secondaryOutcomes": parsers.outcomes(secondary or ()),
+    }
+    made = parsers.draft(base, answers, today)
+    registration.require_complete(made)
+    write_new(out, registration.written(made))
+    return Answer({"file": str(out)}, f"{out}: look at it, then `consilium register enter {out}`")
 
 
 @app.command(

@@ -10,7 +10,7 @@ import msgspec
 
 from consilium.appkit.cli.inputs import when
 from consilium.appkit.cli.listing import plain
-from consilium.appkit.cli.output import Answer, ExitStatus, table
+from consilium.appkit.cli.output import Answer, ExitStatus, one_line, table
 from consilium.applications.register.client import Taken
 from consilium.applications.register.model import dates, facts
 from consilium.applications.register.model.facts import Change, Facts, OutcomeChange, Step, Timing
@@ -31,7 +31,7 @@ DAY_CHARS: Final = len("2026-03-02")
 
 def line(text: str, chars_max: int | None = None) -> str:
     """Somebody's text in one line, without what changes how a terminal shows it."""
-    bare = " ".join("".join(one if one.isprintable() else " " for one in text).split())
+    bare = one_line(text)
     return bare if chars_max is None or len(bare) <= chars_max else f"{bare[: chars_max - 1]}…"
 
 

@@ -10,7 +10,7 @@ from typing import Any, Final
 from rich.console import Group, RenderableType
 
 from consilium.appkit.cli import qr
-from consilium.appkit.cli.output import SHEET, Answer, ExitStatus, table
+from consilium.appkit.cli.output import Answer, ExitStatus, sheet, table
 from consilium.applications.supply import contract
 from consilium.applications.supply.contract.packs import Party
 from consilium.applications.supply.model import gs1_keys
@@ -109,7 +109,7 @@ def shown(found: Verdict, reader: bytes = b"") -> RenderableType:
         rows.append(("now", f"{_STATES[party.state]}{who}{f', last on {day}' if day else ''}"))
     if found.against is not None and " " in found.against.detail:  # an id alone is above
         rows.append(("detail", found.against.detail))
-    return table(sentence(found), SHEET, rows)
+    return sheet(sentence(found), rows)
 
 
 def sold(goods: typed_events.Named, notes: Sequence[Note]) -> Answer:

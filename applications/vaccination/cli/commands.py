@@ -11,8 +11,9 @@ from rich.console import Group
 from consilium.appkit.cli import options, qr
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import exact, identity_id, when
-from consilium.appkit.cli.output import Answer, Report, example, reporting
+from consilium.appkit.cli.output import Answer, Report, example
 from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, anybody, committed, institution, signed, unsigned
 from consilium.applications.vaccination import client
 from consilium.applications.vaccination.cli import handout, output, parsers
@@ -187,6 +188,7 @@ async def withdraw(session: Session, wrong: CertificateArgument) -> Answer:
         "consilium vaccination show ada.vaccination --fields name,against,day --out ada.png",
     ),
 )
+@reported
 def show(
     shown: CertificateArgument,
     names: Annotated[str, option("--fields NAMES", f"Of {', '.join(fields.NAMES)}; or all.")] = ",".join(
@@ -201,26 +203,24 @@ def show(
             show_default="here, as QR codes",
         ),
     ] = None,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Show a part of a certificate: it proves these fields, and says nothing of the others. For a door your name, and
     that no dose is missing."""
-    with reporting(as_json) as report:
-        part = certificate.show(parsers.scanned(shown), parsers.shown_fields(names))
-        value: dict[str, Any] = {"fields": part.texts, "files": []}
-        if out is None:
-            texts = qr_codes.write(part)
-            codes = [each for text in texts for each in (qr.shown(text), text)]
-            report.answer(Answer({**value, "pictures": texts}, Group(*codes)))
-            return
-        value["files"] = [str(one) for one in handout.write_part(out, part)]
-        report.answer(Answer(value, f"written: {', '.join(value['files'])}"))
+    part = certificate.show(parsers.scanned(shown), parsers.shown_fields(names))
+    value: dict[str, Any] = {"fields": part.texts, "files": []}
+    if out is None:
+        texts = qr_codes.write(part)
+        codes = [each for text in texts for each in (qr.shown(text), text)]
+        return Answer({**value, "pictures": texts}, Group(*codes))
+    value["files"] = [str(one) for one in handout.write_part(out, part)]
+    return Answer(value, f"written: {', '.join(value['files'])}")
 
 
 @app.command(
     "check",
     epilog=example("consilium vaccination check ada-entry.vaccination --genesis genesis.json"),
 )
+@reported
 def check(
     shown: CertificateArgument,
     genesis_file: Annotated[
@@ -235,15 +235,11 @@ def check(
             show_default="genesis alone is trusted",
         ),
     ] = None,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Check a certificate offline, and say what it proves, as of when, and what it does not. Status 1: it proves
     nothing."""
-    with reporting(as_json) as report:
-        genesis = parsers.read_genesis(genesis_file)
-        report.answer(
-            output.answer(verification.check(parsers.scanned(shown), genesis, trusted), genesis.network)
-        )
+    genesis = parsers.read_genesis(genesis_file)
+    return output.answer(verification.check(parsers.scanned(shown), genesis, trusted), genesis.network)
 
 
 @app.command(
@@ -276,12 +272,10 @@ async def refresh(
     "export",
     epilog=example("consilium vaccination export ada.vaccination --out ada.json"),
 )
+@reported
 def export(
-    shown: CertificateArgument,
-    out: Annotated[Path, option("--out FILE", "Where it goes.", parser=free_path)],
-    as_json: options.Json = False,
-) -> None:
+    shown: CertificateArgument, out: Annotated[Path, option("--out FILE", "Where it goes.", parser=free_path)]
+) -> Answer:
     """Write what a certificate says as an Immunization of FHIR R4, for a hospital's system."""
-    with reporting(as_json) as report:
-        write_new(out, fhir.write(certificate.vaccination_of(parsers.scanned(shown))), SECRET_MODE)
-        report.answer(Answer({"file": str(out)}, f"written: {out}"))
+    write_new(out, fhir.write(certificate.vaccination_of(parsers.scanned(shown))), SECRET_MODE)
+    return Answer({"file": str(out)}, f"written: {out}")

@@ -7,7 +7,7 @@ from typing import Any, Final
 from rich.console import Group
 
 from consilium.appkit.cli.inputs import when
-from consilium.appkit.cli.output import Answer, table
+from consilium.appkit.cli.output import Answer, one_line, sheet
 from consilium.applications.vaccination.model import fields
 from consilium.applications.vaccination.model.verification import Checked
 
@@ -28,15 +28,10 @@ UNSAID: Final = "not known"
 SOMEBODY: Final = "Somebody, whose name is not shown,"
 
 
-def plain(text: str) -> str:
-    """Text that somebody else wrote, on one line, without what is not seen or turns the text around it."""
-    return " ".join("".join(one if one.isprintable() else " " for one in text).split())
-
-
 def sentences(checked: Checked, network: str) -> list[str]:
     """What is proved, by whom and as of when, and what nobody can know from it."""
-    texts = {name: plain(text) for name, text in checked.texts.items()}
-    called = plain(checked.called) or checked.institution.hex()
+    texts = {name: one_line(text) for name, text in checked.texts.items()}
+    called = one_line(checked.called) or checked.institution.hex()
     return [
         _claim(texts),
         f"{called} certified that on {when(checked.certified_ms)}. An issuer of the network {network} lets it "
@@ -82,8 +77,8 @@ def value(checked: Checked, network: str) -> dict[str, Any]:
 
 def answer(checked: Checked, network: str) -> Answer:
     """The sentences, and a table of all that is shown."""
-    rows = [(CALLED[name], plain(text) or UNSAID) for name, text in checked.texts.items()]
+    rows = [(CALLED[name], one_line(text) or UNSAID) for name, text in checked.texts.items()]
     rows.append(("certified by", checked.institution.hex()))
     told = "\n".join(sentences(checked, network))
-    sheet = table("What it shows", ("what", "value"), rows)
-    return Answer({"valid": True, **value(checked, network)}, Group(told, "", sheet))
+    shown = sheet("What it shows", rows)
+    return Answer({"valid": True, **value(checked, network)}, Group(told, "", shown))
