@@ -31,10 +31,10 @@ from consilium.contracts import registry
 from consilium.contracts.network.documents import MediaType
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import Operation
+from consilium.runtime.retry import CONFLICT
 
 TOGETHER_MAX: Final = 12
 """Registrations in one transaction."""
-TRIES_MAX: Final = 8
 OVERTAKEN: Final = frozenset({"documents.not_newer", "register.not_next"})
 """What the ledger says where somebody else of the institution was faster."""
 JSON: Final[MediaType] = "application/json"
@@ -92,18 +92,16 @@ async def amend(session: Session, trial: bytes, paper: Paper, content: bytes, me
     again is known already. Raises Refused `register.*`, `documents.*`."""
     if paper == "registration":
         return await _amend_registration(session, trial, content)
-    for tries in range(TRIES_MAX):
+
+    async def attempt() -> Taken:
         (known,) = await look(session.rpc, [trial])
         if same := commitments.versions_of(known, content):
             return Taken(trial, same[0])
         version = known.trial.versions + 1
         operations = await _said(Desk(session), trial, version, paper, content, media_type=media_type)
-        try:
-            return Taken(trial, version, await submit(session, operations))
-        except RefusedByLedger as refusal:
-            if tries == TRIES_MAX - 1 or refusal.code not in OVERTAKEN:
-                raise
-    raise contract.NOT_NEXT(f"after {TRIES_MAX} tries")
+        return Taken(trial, version, await submit(session, operations))
+
+    return await CONFLICT.call(attempt, *OVERTAKEN)
 
 
 async def commit(session: Session, paper: Paper, content: bytes, trial: bytes | None = None) -> Closed:
@@ -199,8 +197,8 @@ async def _enter_together(
     session: Session, group: Sequence[Registration], trial: bytes | None
 ) -> list[Taken]:
     """In one transaction; where that is refused, each by itself."""
-    refused: RefusedByLedger | None = None
-    for _ in range(TRIES_MAX):
+
+    async def attempt() -> list[Taken]:
         places = await matching.places(session.rpc, session.identity, group, trial)
         desk = Desk(session)
         found: list[Place | Refused] = []
@@ -214,17 +212,15 @@ async def _enter_together(
             place = places.take(one, trial)
             found.append(place)
             operations += await _entered(desk, place, one) if place.is_new else []
-        try:
-            done = await submit(session, operations) if operations else None
-        except RefusedByLedger as refusal:
-            refused = refusal
-        else:
-            return [_taken(one, done) for one in found]
-        if len(group) > 1:
-            return [each for one in group for each in await _enter_together(session, [one], trial)]
-        if refused.code not in OVERTAKEN:
-            break
-    return [Taken(refusal=refused)]
+        done = await submit(session, operations) if operations else None
+        return [_taken(one, done) for one in found]
+
+    try:
+        return await (CONFLICT.call(attempt, *OVERTAKEN) if len(group) == 1 else attempt())
+    except RefusedByLedger as refusal:
+        if len(group) == 1:
+            return [Taken(refusal=refusal)]
+    return [each for one in group for each in await _enter_together(session, [one], trial)]
 
 
 def _taken(found: Place | Refused, done: Committed | None) -> Taken:

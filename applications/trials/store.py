@@ -25,11 +25,10 @@ from consilium.applications.trials.model.private_data import Entry, require_text
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import SECRET_MODE
+from consilium.runtime.retry import LOCAL_WAIT
 
 BOOK_BYTES_MAX: Final = 256 * 1024 * 1024
 NAME_CHARS_MAX: Final = 200
-LOCK_TRIES: Final = 50
-LOCK_PAUSE_S: Final = 0.1
 
 
 class Person(msgspec.Struct, frozen=True, kw_only=True):
@@ -83,10 +82,8 @@ class Book:
 
     async def __aenter__(self) -> Book:
         """Raises Refused `trials.bad_book`."""
-        for _ in range(LOCK_TRIES):
-            if await asyncio.to_thread(self._open):
-                return self
-            await asyncio.sleep(LOCK_PAUSE_S)
+        if await LOCAL_WAIT.poll(lambda: asyncio.to_thread(self._open)):
+            return self
         raise BAD_BOOK(f"another program writes {self.path}")
 
     async def __aexit__(

@@ -6,7 +6,6 @@ enough have what is theirs, the others are waited for a moment longer, and then 
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from typing import Any, Final
 
@@ -14,12 +13,12 @@ from consilium.client.custody.quorum_request import Gathering
 from consilium.client.rpc import RpcClient
 from consilium.client.session import COMMIT_TIMEOUT_S
 from consilium.ledger.errors import Refused
+from consilium.runtime.retry import Retry
 
 LATE_S: Final = 5.0
 """For who is left, once enough are served."""
 SILENT: Final = frozenset({"rpc.behind", "rpc.timeout", "rpc.unreachable"})
-BEHIND_ATTEMPTS: Final = 20
-BEHIND_PAUSE_S: Final = 0.5
+DEPOSIT_RETRY: Final = Retry(attempts=20, first_s=0.5)
 
 
 async def hand_over(
@@ -63,15 +62,7 @@ async def deposit(custodian: RpcClient, parcels: Sequence[bytes], after: bytes |
 
 async def _deposited(custodian: RpcClient, parcel: bytes) -> None:
     """A node that has just started takes a moment to know what was erased."""
-    for left in reversed(range(BEHIND_ATTEMPTS)):
-        try:
-            await custodian.deposit_share(parcel)
-        except Refused as refusal:
-            if refusal.code != "vault.behind" or not left:
-                raise
-            await asyncio.sleep(BEHIND_PAUSE_S)
-        else:
-            return
+    await DEPOSIT_RETRY.call(lambda: custodian.deposit_share(parcel), "vault.behind")
 
 
 class Vaults:

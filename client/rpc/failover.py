@@ -8,11 +8,11 @@ may thus run at several nodes at a time; `client` says why that does no harm.
 from __future__ import annotations
 
 import asyncio
-import random
 from collections.abc import Awaitable, Callable
 from typing import Final, Generic, TypeVar
 
 from consilium.ledger.errors import Refused
+from consilium.runtime.retry import UPPER_HALF, Retry
 
 ATTEMPTS_MAX: Final = 8
 RETRY_MIN_S: Final = 0.05
@@ -51,7 +51,8 @@ class Failover(Generic[_T]):
         self._silence_s = silence_s
         self._running: dict[asyncio.Task[_T], int] = {}
         self._attempts = 0
-        self._delay_s = RETRY_MIN_S
+        self._backoff = Retry(first_s=RETRY_MIN_S, max_s=RETRY_MAX_S, jitter=UPPER_HALF)
+        self._failed_rounds = 0
         self._due_s = 0.0
         """When another node may be asked, or a refusal counts though others are still asked."""
         self._failure = Refused("rpc.unreachable", "nobody was asked")
@@ -125,5 +126,5 @@ class Failover(Generic[_T]):
         if self._attempts % self._count:
             self._due_s = now_s
             return
-        self._due_s = now_s + self._delay_s * random.uniform(0.5, 1.0)
-        self._delay_s = min(2 * self._delay_s, RETRY_MAX_S)
+        self._failed_rounds += 1
+        self._due_s = now_s + self._backoff.delay_s(self._failed_rounds)

@@ -31,10 +31,12 @@ from consilium.gateway.connector.versions import PATIENT, Version, is_own, reada
 from consilium.ingest.validation.bundle import RESOURCE_BYTES_MAX
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
+from consilium.runtime.retry import Retry
 
 NDJSON: Final = "application/fhir+ndjson"
 ASK_MIN_S: Final = 1.0
 ASK_MAX_S: Final = 120.0
+POLL: Final = Retry(first_s=ASK_MIN_S, max_s=ASK_MAX_S)
 EXPORT_S_MAX: Final = 24 * 60 * 60.0
 FILES_MAX: Final = 100_000
 FILE_BYTES_MAX: Final = 16 * 1024**3
@@ -93,15 +95,15 @@ class Exporting:
 
     async def _manifest(self, status: str) -> dict[str, Any]:
         """The list of files, once they are there."""
-        pause_s, until_s = ASK_MIN_S, monotonic_s() + EXPORT_S_MAX
+        polls, until_s = 0, monotonic_s() + EXPORT_S_MAX
         while monotonic_s() < until_s:
             answer = await self._asking.read(status, headers={"Accept": "application/json"}, also=GONE)
             if answer.status in GONE:
                 raise Refused("following.bad_answer", "the server forgot the export that it was preparing")
             if answer.status != 202:
                 return json_of(answer, "")
-            await asyncio.sleep(_pause_s(answer, pause_s))
-            pause_s = min(2 * pause_s, ASK_MAX_S)
+            polls += 1
+            await asyncio.sleep(_pause_s(answer, POLL.delay_s(polls)))
         raise Refused(
             "following.bad_answer", f"an export was not done within {EXPORT_S_MAX / 3600:.0f} hours"
         )

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import random
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Set
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
@@ -23,6 +22,7 @@ from consilium.gateway.connector.login import Login
 from consilium.gateway.connector.source import Source
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_s
+from consilium.runtime.retry import Retry
 
 FHIR_JSON: Final = "application/fhir+json"
 ANSWER_BYTES_MAX: Final = 128 * 1024 * 1024
@@ -33,8 +33,7 @@ FILE_S_MAX: Final = 6 * 60 * 60.0
 REDIRECTS_MAX: Final = 5
 FAILS_MAX: Final = 4
 """So often the same question is asked where the server fails at it."""
-PAUSE_MIN_S: Final = 1.0
-PAUSE_MAX_S: Final = 300.0
+BACKOFF: Final = Retry(first_s=1.0, max_s=300.0, jitter=(0.75, 1.25))
 RETRY_AFTER_S_MAX: Final = 3_600.0
 NOTHING: Final[Set[int]] = frozenset()
 GONE: Final[Set[int]] = frozenset({404, 410})
@@ -112,7 +111,7 @@ class Asking:
         within_s: float = FILE_S_MAX,
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """As `read`, for who reads piece by piece. What breaks off then is the reader's to ask for again."""
-        pause_s, tries = PAUSE_MIN_S, 0
+        tries = 0
         while True:
             try:
                 answer = await self._once(
@@ -126,10 +125,9 @@ class Asking:
                 if isinstance(refusal, Fails) and tries == FAILS_MAX:
                     raise Refused("following.bad_answer", refusal.detail) from None
                 asked_s = refusal.after_s if isinstance(refusal, Busy) else 0.0
-                waited_s = max(asked_s, pause_s * random.uniform(0.75, 1.25))
+                waited_s = max(asked_s, BACKOFF.delay_s(tries))
                 self.waits(refusal, waited_s)
                 await asyncio.sleep(waited_s)
-                pause_s = min(2 * pause_s, PAUSE_MAX_S)
         if tries:
             self.waits(None, 0.0)
         async with answer:

@@ -16,7 +16,7 @@ import structlog
 from consilium.gateway.connector.bulk_export import Exporting
 from consilium.gateway.connector.capabilities import Served, served
 from consilium.gateway.connector.deletions import Deletions
-from consilium.gateway.connector.http_client import PAUSE_MAX_S, PAUSE_MIN_S, Asking
+from consilium.gateway.connector.http_client import BACKOFF, Asking
 from consilium.gateway.connector.patients import Patients
 from consilium.gateway.connector.polling import Polling
 from consilium.gateway.connector.reconciliation import LATER_S, SOON_S, Comparing
@@ -59,19 +59,20 @@ class Rounds:
 
     async def run(self) -> None:
         """Follow for ever."""
-        pause_s = PAUSE_MIN_S
+        backoff, failures = BACKOFF._replace(jitter=None), 0
         while True:
             began_s = monotonic_s()
             try:
                 await self.once()
             except Refused as refusal:
+                failures += 1
+                pause_s = backoff.delay_s(failures)
                 _log.warning("following.waits", code=refusal.code, detail=refusal.detail, pause_s=pause_s)
                 await asyncio.to_thread(self._parts.status.waits, refusal, pause_s)
                 await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, PAUSE_MAX_S)
                 self._served = None
             else:
-                pause_s = PAUSE_MIN_S
+                failures = 0
                 # An export takes the server long: it gets as much time for itself.
                 took_s = monotonic_s() - began_s
                 await asyncio.sleep(max(self._parts.asking.source.every_s, took_s))

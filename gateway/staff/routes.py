@@ -17,6 +17,7 @@ GET    /staff/people                     whom one can hand over to
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -27,7 +28,6 @@ from aiohttp import web
 from msgspec import Meta
 
 from consilium.client.session import Session
-from consilium.gateway.core.rate_limit import Pace
 from consilium.gateway.core.requester import Asker
 from consilium.gateway.rest.authentication import Askers, who_asks
 from consilium.gateway.rest.values import answered, read_value
@@ -38,6 +38,7 @@ from consilium.gateway.staff.handovers import Handover, Handovers
 from consilium.gateway.staff.patients import Attended, Patients
 from consilium.gateway.staff.unfinished import Unfinished
 from consilium.ledger.errors import Refused
+from consilium.runtime.rate_limit import RateLimiter
 
 ROOT: Final = "/staff"
 CODES_PER_MINUTE_MAX: Final = 6_000
@@ -63,7 +64,7 @@ class Staffroom:
         self._askers = askers
         self._people = people
         self._clock_ms: Callable[[], int] = lambda: institution.clock_ms
-        self._pace = Pace(CODES_PER_MINUTE_MAX, self._clock_ms)
+        self._limiter = RateLimiter(CODES_PER_MINUTE_MAX, clock_ms=self._clock_ms)
         self._declarations = Declarations(institution.chain_id, institution.identity, self._clock_ms)
 
         def shelf(name: str, limits: Limits) -> Shelf:
@@ -111,7 +112,7 @@ class Staffroom:
         return answered({}, 201)
 
     def _require_pace(self, request: web.Request) -> None:
-        if wait_s := self._pace.wait_s(request.remote or ""):
+        if wait_s := math.ceil(self._limiter.take(request.remote)):
             raise Refused("gateway.too_often", f"again in {wait_s} s")
 
     # --- what one was writing ---

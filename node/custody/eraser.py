@@ -30,6 +30,7 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX, Event
 from consilium.node.mempool.submitter import Submits
+from consilium.runtime.retry import Retry
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.chain import ChainStore
 from consilium.storage.events import EVENT_INDEX_LAST, Place
@@ -40,9 +41,8 @@ from consilium.storage.vault.port import EnvelopeStore
 EVENTS_PAGE: Final = 1_000
 INDEX_PAGE: Final = 1_000
 ERASED_AT_ONCE: Final = 1_000
-PAUSE_S: Final = 2.0
-PAUSE_MAX_S: Final = 30.0
-"""The pause grows to this while something refuses to be deleted: each round asks for all of it again."""
+BACKOFF: Final = Retry(first_s=2.0, max_s=30.0)
+"""The pause between rounds. It grows while a deletion fails, because each round repeats every deletion."""
 SHARES_ROUNDS: Final = 1_800
 """All shares are looked at in the first of so many rounds: about hourly, and at the start."""
 IDLE_ROUNDS: Final = 300
@@ -99,7 +99,7 @@ class Eraser:
         self._erased, self._scrubbed = 1, 0
         """How often something was erased, and what of it has left the files; at the start a crash may lie between."""
         self._rounds = 0
-        self._pause_s = PAUSE_S
+        self._failures = 0
         self._problem = ""
 
     # ---- destroying
@@ -245,7 +245,7 @@ class Eraser:
         """For ever. Dies only of faults of this node."""
         while True:
             await self.round()
-            await asyncio.sleep(self._pause_s)
+            await asyncio.sleep(BACKOFF.delay_s(self._failures + 1))
 
     async def round(self) -> None:
         """Settle, and attest to what is settled."""
@@ -257,9 +257,9 @@ class Eraser:
             if str(refusal) != self._problem:
                 _log.warning(refusal.code, reason=refusal.detail, unattested=self.unattested)
             self._problem = str(refusal)
-            self._pause_s = min(2 * self._pause_s, PAUSE_MAX_S)
+            self._failures += 1
             return
-        self._problem, self._pause_s = "", PAUSE_S
+        self._problem, self._failures = "", 0
         if self._submitter is None:
             return
         for erasure in ready:

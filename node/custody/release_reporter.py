@@ -23,12 +23,12 @@ from consilium.contracts.access.disclosures import (
 from consilium.contracts.registry import operation
 from consilium.ledger.execution import OK
 from consilium.node.mempool.submitter import Submits
+from consilium.runtime.retry import Retry
 from consilium.storage.releases import ReleaseJournal, Untold
 
 GATHER_S: Final = 1.0
 """So long a release waits for others to be told with."""
-PAUSE_S: Final = 2.0
-PAUSE_MAX_S: Final = 60.0
+BACKOFF: Final = Retry(first_s=2.0, max_s=60.0)
 FORGET_EVERY_S: Final = 300.0
 KEPT_MS: Final = 60 * 60 * 1000
 """Rows stay so long after their window ends, for people who look."""
@@ -76,17 +76,15 @@ class ReleaseReporter:
             group.create_task(self._forget(), name="forgetting releases")
 
     async def _tell_all(self) -> None:
-        pause_s = PAUSE_S
+        failures = 0
         while True:
             await self._wake.wait()
             self._wake.clear()
             await self._sleep(GATHER_S)
             while self._journal.waiting:
-                if await self.tell():
-                    pause_s = PAUSE_S
-                    continue
-                await self._sleep(pause_s)
-                pause_s = min(2 * pause_s, PAUSE_MAX_S)
+                failures = 0 if await self.tell() else failures + 1
+                if failures:
+                    await self._sleep(BACKOFF.delay_s(failures))
 
     async def tell(self) -> bool:
         """Tell the oldest releases that wait, in one transaction. False where the ledger would not hear it now."""

@@ -17,8 +17,8 @@ from consilium.ledger.execution import LEAF_BYTES_MAX, POSTPONED, ReceiptLeaf
 from consilium.node.consensus.executor import Commit
 from consilium.node.rpc.dispatch import (
     BUSY_RETRY_MS,
-    Busy,
 )
+from consilium.runtime.retry import RetryLater
 
 WAITING_MAX: Final = 40_000
 """Transactions that clients wait for at a time."""
@@ -62,7 +62,7 @@ class CommitWaiters:
         entry = self._entries.get(transaction)
         if entry is None:
             if len(self._entries) >= WAITING_MAX:
-                raise Busy("rpc.busy", "too many clients wait for transactions", BUSY_RETRY_MS)
+                raise RetryLater("rpc.busy", "too many clients wait for transactions", BUSY_RETRY_MS)
             entry = self._entries[transaction] = _Entry(until)
             self._expires_ms = min(self._expires_ms, until or NEVER_MS)
         entry.takers.append(take)

@@ -40,6 +40,7 @@ from consilium.node.rpc.jsonrpc import (
 )
 from consilium.runtime import disk_errors
 from consilium.runtime.clock import monotonic_s
+from consilium.runtime.retry import RetryLater
 
 METHOD_TIMEOUT_S: Final = 30.0
 BATCH_PARALLEL: Final = 8
@@ -56,14 +57,6 @@ _log = structlog.get_logger("rpc")
 
 class Empty(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """No parameters."""
-
-
-class Busy(Refused):
-    """Refused for now."""
-
-    def __init__(self, code: str, detail: str, retry_after_ms: int) -> None:
-        super().__init__(code, detail)
-        self.retry_after_ms = retry_after_ms
 
 
 class Subscriber(Protocol):
@@ -219,7 +212,7 @@ class Dispatcher:
             )
         kept = 0 if method.waits else self.in_flight_max // KEPT_SHARE
         if self._in_flight >= self.in_flight_max + kept:
-            raise Busy("rpc.busy", f"{self._in_flight} calls are running on this node", BUSY_RETRY_MS)
+            raise RetryLater("rpc.busy", f"{self._in_flight} calls are running on this node", BUSY_RETRY_MS)
 
     def _internal(self, name: str, error: Exception, call: Call) -> ErrorResponse:
         reference = secrets.token_hex(4)

@@ -30,7 +30,6 @@ from consilium.node.metrics.registry import CONTENT_TYPE, Metrics
 from consilium.node.rpc.api import NodeApi
 from consilium.node.rpc.clients import Client, Clients
 from consilium.node.rpc.dispatch import (
-    Busy,
     Caller,
     Dispatcher,
     Method,
@@ -47,6 +46,7 @@ from consilium.runtime.net.abort import cut
 from consilium.runtime.net.certificate import Certificate
 from consilium.runtime.net.http_listener import Entrance
 from consilium.runtime.net.listener import is_address
+from consilium.runtime.retry import RetryLater
 
 PATH: Final = "/rpc"
 KEEPALIVE_TIMEOUT_S: Final = 60.0
@@ -312,7 +312,7 @@ class RpcServer:
             return upgrade
         transport = request.transport
         if self._entrance is None or transport is None:
-            return _refusal(Busy("rpc.shutting_down", "", BUSY_RETRY_MS), 503)
+            return _refusal(RetryLater("rpc.shutting_down", "", BUSY_RETRY_MS), 503)
         await socket.prepare(request)
         session = Session(
             socket,

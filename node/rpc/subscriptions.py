@@ -34,12 +34,12 @@ from consilium.ledger.errors import Refused
 from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc.api import NodeApi
 from consilium.node.rpc.dispatch import (
-    Busy,
     Caller,
     Dispatcher,
 )
 from consilium.node.rpc.jsonrpc import encode_notification
 from consilium.runtime.clock import monotonic_s
+from consilium.runtime.retry import RetryLater
 
 HEARTBEAT_S: Final = 20.0
 """Pings go out so often; a peer that answers none is gone."""
@@ -164,7 +164,7 @@ class Session:
             refuse: Refused | None = None
             if len(self._requests) >= self._in_flight_max:
                 detail = f"{self._in_flight_max} requests are unanswered on this connection"
-                refuse = Busy("rpc.busy", detail, BUSY_RETRY_MS)
+                refuse = RetryLater("rpc.busy", detail, BUSY_RETRY_MS)
             task = asyncio.create_task(self._answer(message.data, refuse))
             if refuse is not None:
                 # Not counted, so not left behind either: the next frame is read when this refusal is written.

@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from consilium.consensus.context import HeightContext
+from consilium.runtime.retry import Retry
 
-FAILURE_PAUSE_S: Final = 1.0
-FAILURE_PAUSE_MAX_S: Final = 32.0
+BACKOFF: Final = Retry(first_s=1.0, max_s=32.0)
 """A peer that did not bring us forward is not asked for so long: twice as long each time, up to the maximum."""
 FAILURES_MAX: Final = 8
 PEERS_MAX: Final = 512
@@ -84,8 +84,7 @@ class PeerTips:
         known = self.peers.get(peer)
         if known is None:
             return
-        pause_s = min(FAILURE_PAUSE_S * 2**known.failures, FAILURE_PAUSE_MAX_S)
-        known.again_s = asyncio.get_running_loop().time() + pause_s
+        known.again_s = asyncio.get_running_loop().time() + BACKOFF.delay_s(known.failures + 1)
         known.failures = min(known.failures + 1, FAILURES_MAX)
         known.tip = first - 1  # it claimed what it could not show
 

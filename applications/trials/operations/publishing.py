@@ -11,25 +11,18 @@ from consilium.client.operations.network import documents as acts
 from consilium.client.session import Session
 from consilium.contracts.network import documents
 from consilium.contracts.network.documents import MediaType
-from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
+from consilium.runtime.retry import CONFLICT
 
 Kind = Literal["call", "form", "registration", "report"]
 PROTOCOL: Final = "trials.protocol"
-TRIES_MAX: Final = 8
-"""Somebody else of the institution may publish at the same moment."""
 
 
 async def publish(session: Session, kind: Kind, content: bytes, media_type: MediaType) -> bytes:
     """The digest of a published file (32 bytes). What was published last is not published again. Raises Refused
     `documents.*`."""
-    for _ in range(TRIES_MAX - 1):
-        try:
-            return await _publish(session, f"trials.{kind}", content, media_type)
-        except Refused as refusal:
-            if refusal.code != "documents.not_newer":
-                raise
-    return await _publish(session, f"trials.{kind}", content, media_type)
+    attempt = partial(_publish, session, f"trials.{kind}", content, media_type)
+    return await CONFLICT.call(attempt, "documents.not_newer")
 
 
 async def _publish(session: Session, name: str, content: bytes, media_type: MediaType) -> bytes:

@@ -28,11 +28,12 @@ from consilium.contracts.people import identity
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX, OPERATION_NAME_CHARS_MAX
+from consilium.runtime.retry import Retry
 
 CARRY: Final = "acts.carry"
 ACTS_MAX: Final = 8
-ASKED_MAX: Final = 6
-"""So often a node is asked that has not heard yet what became of the acts. Each time it waits for some seconds."""
+TIMEOUT_RETRY: Final = Retry(attempts=6)
+"""The node waits a few seconds per attempt. A repeated request waits for the same transaction, so it is safe."""
 
 
 class ActValue(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -76,13 +77,7 @@ async def carry(
         client.note_write(committed)
         return committed
 
-    for _ in range(ASKED_MAX - 1):
-        try:
-            return await ask()
-        except Refused as refusal:
-            if refusal.code != "rpc.timeout":
-                raise
-    return await ask()
+    return await TIMEOUT_RETRY.call(ask, "rpc.timeout")
 
 
 async def _own_institution(client: RpcClient) -> bytes | None:

@@ -9,6 +9,7 @@ Source: FHIR R4 patient-operation-match.html, extension-match-grade.html.
 from __future__ import annotations
 
 import asyncio
+import math
 from typing import Any, Final
 
 import structlog
@@ -20,7 +21,6 @@ from consilium.gateway.bulk.match.typed import with_systems
 from consilium.gateway.bulk.routes.parts import Parts
 from consilium.gateway.charts.assembly import nameless
 from consilium.gateway.core.capability import Served
-from consilium.gateway.core.rate_limit import Pace
 from consilium.gateway.rest.addresses import ROOT, base_of, self_of
 from consilium.gateway.rest.bundles import bundle_entry, searchset
 from consilium.gateway.rest.outcomes import outcome_of
@@ -28,6 +28,7 @@ from consilium.gateway.rest.parameters import given
 from consilium.gateway.rest.responses import answer
 from consilium.ingest.validation.structure import check_resource
 from consilium.ledger.errors import Refused
+from consilium.runtime.rate_limit import RateLimiter
 
 SERVED: Final = Served(
     operations={"Patient": {"match": "http://hl7.org/fhir/OperationDefinition/Patient-match"}}
@@ -42,7 +43,7 @@ _log = structlog.get_logger("gateway")
 
 def routes(parts: Parts, members: Members, tries_max: int = TRIES_MAX) -> list[web.RouteDef]:
     """See the module."""
-    pace = Pace(tries_max, parts.clock_ms, TRIES_MS)
+    limiter = RateLimiter(tries_max, TRIES_MS, clock_ms=parts.clock_ms)
 
     async def match(request: web.Request) -> web.StreamResponse:
         asker = await parts.asker(request, "s", "Patient")
@@ -54,7 +55,7 @@ def routes(parts: Parts, members: Members, tries_max: int = TRIES_MAX) -> list[w
         faults = check_resource(patient).faults
         if faults:
             raise Refused("gateway.bad_request", ": ".join(faults[0]))
-        if wait_s := pace.wait_s(asker.session.identity):
+        if wait_s := math.ceil(limiter.take(asker.session.identity)):
             raise Refused("gateway.too_often", f"{tries_max} times within an hour; again in {wait_s} s")
         patient = with_systems(patient, parts.systems)
         own = await asyncio.to_thread(find_own, patient, parts.known, parts.systems)

@@ -6,6 +6,7 @@ Source: RFC 6749, section 5.2; RFC 7009; RFC 7662.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Mapping
 from typing import Final
 
@@ -17,7 +18,6 @@ from joserfc import jws
 from joserfc.errors import JoseError
 from joserfc.jwk import KeySet
 
-from consilium.gateway.core.rate_limit import Pace
 from consilium.gateway.rest.values import answered
 from consilium.gateway.smart.clients import Clients
 from consilium.gateway.smart.keysets import Fetcher, key_set
@@ -30,6 +30,7 @@ from consilium.gateway.smart.sentences import plain
 from consilium.gateway.smart.server import Server
 from consilium.gateway.smart.shifts import Shifts
 from consilium.ledger.errors import Refused
+from consilium.runtime.rate_limit import RateLimiter
 
 TOKENS_PER_MINUTE_MAX: Final = 300
 """Of one application from one address."""
@@ -50,7 +51,7 @@ class Applications:
         self._patients = patients
         self._fetcher = fetcher
         self._turn = asyncio.Lock()
-        self._tokens = Pace(TOKENS_PER_MINUTE_MAX, server.clock_ms)
+        self._tokens = RateLimiter(TOKENS_PER_MINUTE_MAX, clock_ms=server.clock_ms)
 
     def routes(self) -> list[web.RouteDef]:
         """All of these."""
@@ -77,7 +78,7 @@ class Applications:
         data = parameters(await request.post())
         require_plain(data)
         client, kid = _who(data)
-        wait_s = self._tokens.wait_s(f"{request.remote} {client}")
+        wait_s = math.ceil(self._tokens.take((request.remote, client)))
         if wait_s:
             told = f"At most {TOKENS_PER_MINUTE_MAX} requests a minute are answered."
             return Answer(

@@ -6,6 +6,7 @@ Source: SMART App Launch 2.2.0, app-launch.html; OpenID Connect Back-Channel Log
 from __future__ import annotations
 
 import asyncio
+import math
 import secrets
 from typing import Final
 from urllib.parse import urlsplit
@@ -13,7 +14,6 @@ from urllib.parse import urlsplit
 from aiohttp import hdrs, web
 from authlib.oauth2 import OAuth2Error
 
-from consilium.gateway.core.rate_limit import Pace
 from consilium.gateway.rest.values import answered
 from consilium.gateway.smart import demo, pages
 from consilium.gateway.smart.logins import BROWSER_BYTES, LOGIN_S, Logins, WhichPatient
@@ -22,6 +22,7 @@ from consilium.gateway.smart.routes.exchanging import Handler, parameters, sent
 from consilium.gateway.smart.sentences import plain, sentence_of
 from consilium.gateway.smart.server import Server
 from consilium.ledger.errors import Refused
+from consilium.runtime.rate_limit import RateLimiter
 
 LOGINS_PER_MINUTE_MAX: Final = 600
 """From one address: behind a proxy that may be a whole hospital."""
@@ -47,10 +48,10 @@ class _Browsers:
     def __init__(self, server: Server, logins: Logins) -> None:
         self._server = server
         self._logins = logins
-        self._began = Pace(LOGINS_PER_MINUTE_MAX, server.clock_ms)
+        self._began = RateLimiter(LOGINS_PER_MINUTE_MAX, clock_ms=server.clock_ms)
 
     async def authorize(self, request: web.Request) -> web.Response:
-        wait_s = self._began.wait_s(request.remote or "")
+        wait_s = math.ceil(self._began.take(request.remote))
         if wait_s:
             return pages.failed("Too many logins begin here.", f"Try again in {wait_s} seconds.", 429)
         data = parameters(await request.post() if request.method == hdrs.METH_POST else request.query)

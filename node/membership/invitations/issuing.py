@@ -26,11 +26,9 @@ from consilium.node.membership.invitations.invitation import (
 )
 from consilium.node.membership.invitations.invitee_store import Visitor, VisitorsBook
 from consilium.runtime import files
+from consilium.runtime.retry import LOCAL_WAIT
 
 STATUS_S: Final = 5.0
-TAKEN_UP_TRIES: Final = 50
-TAKEN_UP_PAUSE_S: Final = 0.1
-"""A node looks for new invitations every second."""
 
 
 def issue(
@@ -101,11 +99,7 @@ async def proposals_of(config: Config) -> dict[str, str]:
 
 async def taken_up(config: Config, name: str) -> bool:
     """Whether the running node knows an invitation that was just made: until then it lets nobody in with it."""
-    for _ in range(TAKEN_UP_TRIES):
-        if name in await proposals_of(config):
-            return True
-        await asyncio.sleep(TAKEN_UP_PAUSE_S)
-    return False
+    return name in await LOCAL_WAIT.poll(lambda: proposals_of(config), lambda known: name in known)
 
 
 async def _status(config: Config) -> dict[str, Any]:

@@ -37,8 +37,9 @@ from consilium.ledger.transaction import (
 )
 from consilium.node.consensus.executor import Executor
 from consilium.node.mempool.submitter import Entrance
-from consilium.node.services.relay.allowance import Allowance, Later
 from consilium.node.services.relay.api import HomeAct
+from consilium.runtime.rate_limit import RateLimiter
+from consilium.runtime.retry import RetryLater
 from consilium.runtime.threads import Bulkhead
 
 SPAN_MS: Final = 4 * 60 * 1000
@@ -82,9 +83,9 @@ class CarryingDesk:
         self._rules = rules
         self._ledger = ledger
         self._clock_ms = clock_ms
-        self._by_key = Allowance(section.key_acts_per_minute)
-        self._in_all = Allowance(section.acts_per_minute)
-        self._searches = Allowance(section.acts_per_minute)
+        self._by_key = RateLimiter(section.key_acts_per_minute)
+        self._in_all = RateLimiter(section.acts_per_minute)
+        self._searches = RateLimiter(section.acts_per_minute)
         """For earlier transactions: one costs ten times as much as a try, and anybody can make up keys and acts."""
         self._threads = Bulkhead(CARRYING, "rpc.busy")
         self._undecided: OrderedDict[bytes, Verified[Transaction]] = OrderedDict()
@@ -98,7 +99,7 @@ class CarryingDesk:
             raise Refused("genesis.wrong_network", f"they were signed for {chain_id.hex()}")
         await self._threads.run(self._require_good, acts)
         for key in sorted({one.key for one in acts}):
-            self._by_key.take(key, sum(one.key == key for one in acts))
+            _take(self._by_key, key, sum(one.key == key for one in acts))
         name = bytes(_REQUEST.digest(codec.encode([tuple(one) for one in acts])))[:NONCE_BYTES]
         operations = [Operation(one.operation, one.body) for one in acts]
         signed = self._undecided.get(name)
@@ -107,7 +108,7 @@ class CarryingDesk:
             refusal = await self._threads.run(self._rehearsed, signed)
             if refusal is not None:
                 return await self._standing(self._wallet, name, operations, refusal)
-            self._in_all.take(b"", len(acts))
+            _take(self._in_all, b"", len(acts))
         decided = await self._decided(name, signed)
         if decided.leaf.code == OK:
             return decided
@@ -120,7 +121,7 @@ class CarryingDesk:
         if answer.code not in (None, "transaction.duplicate"):
             self._undecided.pop(name, None)
             if answer.retry_after_ms is not None:
-                raise Later(answer.code or "", answer.detail, answer.retry_after_ms)
+                raise RetryLater(answer.code or "", answer.detail, answer.retry_after_ms)
             raise Refused(answer.code or "", answer.detail)
         self._undecided[name] = signed
         if len(self._undecided) > UNDECIDED_MAX:
@@ -139,10 +140,8 @@ class CarryingDesk:
     ) -> Committed:
         """The transaction in which these very acts stand already. Raises the refusal where there is none, or where a
         minute's searches are used up."""
-        try:
-            self._searches.take(b"", 1)
-        except Later:
-            raise refusal from None
+        if self._searches.take():
+            raise refusal
         for one in await self._threads.run(self._earlier, wallet, name, operations):
             found = await self._ledger.transaction(one)
             if found.leaf.code == OK:
@@ -215,6 +214,13 @@ class CarryingDesk:
     def _now_ms(self) -> int:
         """What the next block's time will be, or a little later."""
         return max(self._clock_ms(), self._executor.store.tip.time_ms)
+
+
+def _take(limiter: RateLimiter, key: bytes, count: int) -> None:
+    """Count operations against a rate limit. Raises Refused `carrying.too_often` if they exceed it."""
+    if wait_s := limiter.take(key, count):
+        detail = f"at most {limiter.limit} acts within a minute; again in {max(1, round(wait_s))} s"
+        raise RetryLater("carrying.too_often", detail, 1 + int(wait_s * 1000))
 
 
 def _refusal(transaction: Transaction, leaf: ReceiptLeaf, detail: str) -> Refused:

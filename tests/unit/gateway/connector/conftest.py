@@ -97,7 +97,7 @@ def road() -> KeepingRoad:
 @pytest.fixture
 def follow(hospital: Hospital, road: KeepingRoad, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     """Opens following anew each time, as a process that begins: `async with follow() as rounds`."""
-    monkeypatch.setattr(http_client, "PAUSE_MIN_S", 0.01)
+    monkeypatch.setattr(http_client, "BACKOFF", http_client.BACKOFF._replace(first_s=0.01))
 
     @asynccontextmanager
     async def open_(

@@ -20,9 +20,9 @@ from consilium.contracts.access.disclosures import (
 from consilium.ledger import codec
 from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX, Operation
 from consilium.node.custody.release_reporter import (
+    BACKOFF,
     FORGET_EVERY_S,
     GATHER_S,
-    PAUSE_S,
     ReleaseReporter,
 )
 from consilium.node.mempool.submitter import Submitter
@@ -125,7 +125,7 @@ async def test_it_runs_by_itself_waits_for_more_and_backs_off() -> None:
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task
-    assert naps == [GATHER_S, PAUSE_S, 2 * PAUSE_S]
+    assert naps == [GATHER_S, BACKOFF.first_s, 2 * BACKOFF.first_s]
     assert journal.waiting == 0
     assert len(ear.heard) == 3
 

@@ -6,6 +6,7 @@ import pytest
 
 from consilium.node.sync import peer_tips
 from consilium.node.sync.peer_tips import PeerTips
+from consilium.runtime.retry import Retry
 from tests.unit.node.harness import Harness
 
 
@@ -36,15 +37,14 @@ async def test_nobody_is_asked_for_what_he_does_not_claim_or_is_asked_for_alread
 async def test_who_fails_is_left_alone_and_loses_its_claim(
     four: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(peer_tips, "FAILURE_PAUSE_S", 600.0)
-    monkeypatch.setattr(peer_tips, "FAILURE_PAUSE_MAX_S", 600.0)
+    monkeypatch.setattr(peer_tips, "BACKOFF", Retry(first_s=600.0, max_s=600.0))
     made = of(four, 2**60)
     liar = four.keys[0].public
     made.failed(liar, 3)
     assert made.best == 2
     made.hear(liar, 2**60)
     assert made.next_peer(3) is None
-    monkeypatch.setattr(peer_tips, "FAILURE_PAUSE_MAX_S", 0.0)
+    monkeypatch.setattr(peer_tips, "BACKOFF", peer_tips.BACKOFF._replace(max_s=0.0))
     made.failed(liar, 3)
     made.hear(liar, 2**60)
     assert made.next_peer(3) == liar

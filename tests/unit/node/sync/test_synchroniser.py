@@ -31,6 +31,7 @@ from consilium.node.sync import (
     synchroniser,
 )
 from consilium.node.sync.synchroniser import Synchroniser
+from consilium.runtime.retry import Retry
 from tests.unit.node.harness import BLOCK_MS, FakePeers, Harness, until
 
 Answer = Callable[[BlocksRequest], list[bytes]]
@@ -112,8 +113,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(synchroniser, "GRACE_S", 0.001)
     monkeypatch.setattr(synchroniser, "RESPONSE_TIMEOUT_S", 0.05)
     monkeypatch.setattr(synchroniser, "UNCORROBORATED_HEDGE_S", 1.0)
-    monkeypatch.setattr(peer_tips, "FAILURE_PAUSE_S", 0.01)
-    monkeypatch.setattr(peer_tips, "FAILURE_PAUSE_MAX_S", 0.05)
+    monkeypatch.setattr(peer_tips, "BACKOFF", Retry(first_s=0.01, max_s=0.05))
 
 
 def silent(request: BlocksRequest) -> list[bytes]:
@@ -476,8 +476,7 @@ async def test_who_claims_most_and_shows_nothing_is_asked_less_and_less(
     four: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A liar that repeats its claim every moment must not cost a timeout each time."""
-    monkeypatch.setattr(peer_tips, "FAILURE_PAUSE_S", 600.0)
-    monkeypatch.setattr(peer_tips, "FAILURE_PAUSE_MAX_S", 600.0)
+    monkeypatch.setattr(peer_tips, "BACKOFF", Retry(first_s=600.0, max_s=600.0))
     network = Network(four, blocks=200)
     liar = network.peer(1, silent, tip=2**63 - 1)
     network.peer(2)
@@ -761,8 +760,7 @@ async def test_so_many_are_asked_at_a_time(four: Harness, monkeypatch: pytest.Mo
     monkeypatch.setattr(synchroniser, "RESPONSE_TIMEOUT_S", 0.1)
     monkeypatch.setattr(synchroniser, "HEDGE_S", 0.001)
     monkeypatch.setattr(synchroniser, "REQUESTS_MAX", 2)
-    monkeypatch.setattr(peer_tips, "FAILURE_PAUSE_S", 600.0)
-    monkeypatch.setattr(peer_tips, "FAILURE_PAUSE_MAX_S", 600.0)
+    monkeypatch.setattr(peer_tips, "BACKOFF", Retry(first_s=600.0, max_s=600.0))
     network = Network(four, blocks=3)
     at_once: list[int] = []
 

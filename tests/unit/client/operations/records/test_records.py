@@ -338,11 +338,11 @@ class Behind:
 
 
 async def test_a_node_that_has_just_started_is_given_a_moment(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(fanout, "BEHIND_PAUSE_S", 0.0)
-    late = Behind(fanout.BEHIND_ATTEMPTS - 1)
+    monkeypatch.setattr(fanout, "DEPOSIT_RETRY", fanout.DEPOSIT_RETRY._replace(first_s=0.0))
+    late = Behind(fanout.DEPOSIT_RETRY.attempts - 1)
     await fanout.deposit(cast(RpcClient, late), [b"parcel"])
     assert late.taken == [b"parcel"]
-    for refusing in (Behind(fanout.BEHIND_ATTEMPTS), Behind(1, "custodian.disabled")):
+    for refusing in (Behind(fanout.DEPOSIT_RETRY.attempts), Behind(1, "custodian.disabled")):
         with pytest.raises(Refused) as refused:
             await fanout.deposit(cast(RpcClient, refusing), [b"parcel"])
         assert code_of(refused) == refusing.code

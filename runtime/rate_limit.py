@@ -1,0 +1,53 @@
+"""A token bucket rate limiter with one bucket per key, in bounded memory."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable, Hashable
+from typing import Final
+
+from consilium.runtime.clock import monotonic_s
+
+MINUTE_MS: Final = 60_000
+KEYS_MAX: Final = 16_384
+"""Beyond this, the limiter forgets the key that was idle longest, which then starts with a full bucket."""
+
+
+class RateLimiter:
+    """Allows `limit` tokens per `period_ms` for each key, refilled evenly.
+
+    An idle key saves up to `burst` tokens, by default `limit`. The limiter stores only the hash of a key, so a long
+    key costs no more memory than a short one. It is not thread-safe.
+    """
+
+    def __init__(
+        self,
+        limit: int,
+        period_ms: int = MINUTE_MS,
+        *,
+        burst: int | None = None,
+        clock_ms: Callable[[], float] = lambda: monotonic_s() * 1000,
+    ) -> None:
+        self.limit: Final = limit
+        self._period_ms = period_ms
+        self._burst = limit if burst is None else burst
+        self._clock_ms = clock_ms
+        self._buckets: OrderedDict[int, tuple[float, float]] = OrderedDict()
+        """The tokens that each key had left, and when. The most recently used key is last."""
+
+    def take(self, key: Hashable = None, tokens: int = 1) -> float:
+        """Take tokens and return 0. If too few are left, take none and return the seconds needed to earn the rest."""
+        return self._spend(key, tokens, on_credit=False)
+
+    def reserve(self, key: Hashable = None) -> float:
+        """Take one token even if none is left, and return how many seconds the caller must wait before using it."""
+        return self._spend(key, 1, on_credit=True)
+
+    def _spend(self, key: Hashable, tokens: int, *, on_credit: bool) -> float:
+        now_ms, bucket = self._clock_ms(), hash(key)
+        left, since_ms = self._buckets.pop(bucket, (self._burst, now_ms))
+        left = min(self._burst, left + (now_ms - since_ms) * self.limit / self._period_ms)
+        self._buckets[bucket] = (left - tokens if on_credit or left >= tokens else left, now_ms)
+        if len(self._buckets) > KEYS_MAX:
+            self._buckets.popitem(last=False)
+        return max(0.0, tokens - left) * self._period_ms / self.limit / 1000

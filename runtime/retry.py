@@ -1,0 +1,91 @@
+"""Retry policies: how often to repeat an operation, and how long to wait between attempts.
+
+Retry only an operation that is idempotent, or only after an error which proves that the operation had no effect.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Awaitable, Callable
+from itertools import count
+from typing import Final, NamedTuple, TypeVar
+
+from consilium.ledger.errors import Refused
+from consilium.runtime.clock import monotonic_s
+
+DOUBLINGS_MAX: Final = 64
+"""The exponent stops growing here, so that an endless series of failures cannot overflow a float."""
+UPPER_HALF: Final = (0.5, 1.0)
+"""The usual jitter. It keeps clients that failed together from retrying together."""
+
+_T = TypeVar("_T")
+
+
+class RetryLater(Refused):
+    """A refusal that tells the client when to retry."""
+
+    def __init__(self, code: str, detail: str, retry_after_ms: int) -> None:
+        super().__init__(code, detail)
+        self.retry_after_ms = retry_after_ms
+
+
+class Retry(NamedTuple):
+    """A retry policy. A loop that has state of its own uses only `delay_s`."""
+
+    attempts: int | None = None
+    """The limit on attempts, including the first one."""
+    first_s: float = 0.0
+    """The delay after the first failure."""
+    max_s: float | None = None
+    """If this is set, the delay doubles after each failure up to this limit. Otherwise it is constant."""
+    jitter: tuple[float, float] | None = None
+    """Each delay is multiplied by a random factor from this range."""
+    within_s: float | None = None
+    """An attempt that fails after this much time is the last one. A running attempt is never cancelled."""
+
+    def delay_s(self, failures: int) -> float:
+        """Return the delay after this many consecutive failures, counted from 1."""
+        delay_s = self.first_s
+        if self.max_s is not None:
+            delay_s = min(delay_s * 2.0 ** min(failures - 1, DOUBLINGS_MAX), self.max_s)
+        return delay_s * random.uniform(*self.jitter) if self.jitter else delay_s
+
+    async def call(self, operation: Callable[[], Awaitable[_T]], *transient: str) -> _T:
+        """Run an operation, and repeat it if it is refused with one of the `transient` error codes.
+
+        Raises:
+            Refused: any other refusal at once, or the last refusal if the policy is exhausted.
+        """
+        started_s, failures = monotonic_s(), count(1)
+        while True:
+            try:
+                return await operation()
+            except Refused as refusal:
+                if refusal.code not in transient or not await self._wait(next(failures), started_s):
+                    raise
+
+    async def poll(self, read: Callable[[], Awaitable[_T]], until: Callable[[_T], bool] = bool) -> _T:
+        """Repeat a read until its result satisfies `until` or the policy is exhausted. Return the last result."""
+        started_s, failures = monotonic_s(), count(1)
+        while True:
+            result = await read()
+            if until(result) or not await self._wait(next(failures), started_s):
+                return result
+
+    async def _wait(self, failures: int, started_s: float) -> bool:
+        """Wait for the next attempt, or return False if the policy allows no more."""
+        if self.attempts is not None and failures >= self.attempts:
+            return False
+        if self.within_s is not None and monotonic_s() - started_s >= self.within_s:
+            return False
+        await asyncio.sleep(self.delay_s(failures))
+        return True
+
+
+CONFLICT: Final = Retry(attempts=8)
+"""Another writer took the version or number first. The operation reads the state again and retries at once."""
+LOCAL_WAIT: Final = Retry(attempts=50, first_s=0.1)
+"""Another process on this machine needs a few seconds to release a lock or to notice a file."""
+RESTART: Final = Retry(first_s=1.0, max_s=60.0)
+"""A background task or a child process has failed and is started again."""
