@@ -45,12 +45,19 @@ SUBMIT_RETRIES_MAX: Final = 60
 OPERATION_OVERHEAD_BYTES: Final = 64
 TRANSACTION_OVERHEAD_BYTES: Final = 512
 
+Keep = Callable[[Verified[Transaction]], Awaitable[None]]
+"""Saves a signed transaction before it is submitted."""
+
 _W = TypeVar("_W", bound=codec.Wire)
 
 
 class RefusedByLedger(Refused):
     """The ledger decided, and refused: this transaction will never take effect. Any other error after a transaction has
     left leaves that open."""
+
+
+class NotAdmitted(Refused):
+    """A node did not admit the transaction to its mempool. After a failover, another node may have admitted it."""
 
 
 def new_id() -> bytes:
@@ -112,7 +119,7 @@ class Session:
         operations: Sequence[Operation],
         *,
         certified: bool = False,
-        keep: Callable[[Verified[Transaction]], Awaitable[None]] | None = None,
+        keep: Keep | None = None,
     ) -> Committed:
         """Sign the operations as one atomic transaction, and wait until it is decided.
 
@@ -133,10 +140,10 @@ class Session:
         return _accepted(signed, await self.send(signed, certified=certified))
 
     async def submit_again(self, signed: Verified[Transaction], *, certified: bool = False) -> Committed:
-        """Hand in what `submit` signed and `keep` kept, where no answer came: it has one effect, however often.
+        """Resubmit a saved transaction whose outcome is unknown. This is idempotent: it executes at most once.
 
-        Raises as `submit` does, and Refused `transaction.expired` where it was not included in time, and never will be.
-        After these two it is certain that it has no effect; any other refusal leaves that open.
+        Raises RefusedByLedger if the ledger rejected it, and Refused `transaction.expired` if no block contains it and
+        none ever will. After any other error the outcome is still unknown. `Outbox` applies these rules to a store.
         """
         certified = certified or self._certified
         try:
@@ -242,9 +249,9 @@ class Session:
             if answer.code is None or answer.code == "transaction.duplicate":
                 return
             if answer.retry_after_ms is None:
-                raise Refused(answer.code, answer.detail)
+                raise NotAdmitted(answer.code, answer.detail)
             await asyncio.sleep(answer.retry_after_ms / 1000)
-        raise Refused("mempool.full", "the node was still full after many tries")
+        raise NotAdmitted("mempool.full", "the node was still full after many tries")
 
 
 def _decoded(slot: Slot[_W], raw: bytes | None) -> _W | None:

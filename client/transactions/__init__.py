@@ -1,1 +1,5 @@
-"""Ways to submit transactions: in batches, atomically, or as a dry run."""
+"""Ways to submit transactions: in batches, atomically, as a dry run, or through an outbox."""
+
+from consilium.client.transactions.outbox import Outbox, OutboxStore
+
+__all__ = ["Outbox", "OutboxStore"]

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -23,6 +23,7 @@ from consilium.client.rpc import Committed
 from consilium.client.session import (
     OPERATION_OVERHEAD_BYTES,
     TRANSACTION_OVERHEAD_BYTES,
+    Keep as Keep,
     RefusedByLedger,
     Session,
 )
@@ -37,8 +38,6 @@ from consilium.ledger.transaction import (
 
 GATHERED_S: Final = 0.005
 """So long the first act waits for others."""
-
-Keep = Callable[[Verified[Transaction]], Awaitable[None]]
 
 
 @dataclass(frozen=True, slots=True, eq=False)
