@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from consilium.client import wallet as wallets
 from consilium.client.operations.consent import representation
@@ -23,6 +23,7 @@ from consilium.client.operations.records import records as recording, writing
 from consilium.client.operations.records.records import Imported, Payload
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session, new_id
+from consilium.client.transactions.outbox import Outbox, Outcome
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.classes import ClassMap
 from consilium.client.wallet.file import LOCAL_COST
@@ -38,9 +39,7 @@ from consilium.ingest.matching.patient_matching import Document, Whose, Word
 from consilium.ingest.validation.bundle import Bundle
 from consilium.ingest.validation.patient_identifiers import PatientKey
 from consilium.ledger.errors import Refused
-from consilium.ledger.execution import OK
 from consilium.ledger.genesis import Genesis
-from consilium.ledger.transaction import Transaction, Verified, verify_transaction
 from consilium.runtime import files
 
 SETTLE_S: Final = 3.0
@@ -232,6 +231,27 @@ class AccountElsewhere:
         return self.identity
 
 
+class _Closing(NamedTuple):
+    """An outbox entry: the transaction that completes a bundle."""
+
+    transaction: bytes
+
+
+class _BundleOutbox(NamedTuple):
+    """The outbox store of one bundle, in the import journal."""
+
+    journal: IntakeJournal
+    bundle: bytes
+
+    async def save(self, entry: _Closing) -> None:
+        await asyncio.to_thread(self.journal.close, self.bundle, entry.transaction)
+
+    async def settle(self, entry: _Closing, outcome: Outcome) -> None:
+        await asyncio.to_thread(
+            self.journal.finish if outcome == "committed" else self.journal.abandon, self.bundle
+        )
+
+
 class Intake:
     """Imports checked bundles as one institution, by way of its own node.
 
@@ -288,30 +308,31 @@ class Intake:
 
     async def require_new(self, file: Checked) -> None:
         """Raises Refused `records.imported_before` where the file's records are on the chain already, and as
-        `Session.send` where that cannot be known yet."""
+        `Outbox.resume` where that cannot be known yet."""
         for noted in await asyncio.to_thread(self._journal.imports, file.sha256):
             if not noted.done:
                 # That run ended before it knew. The chain knows.
-                if not await self._became_whole(noted.bundle) and not await self._closed(noted.closing):
+                if not await self._became_whole(noted.bundle) and not await self._resumed(
+                    noted.bundle, noted.closing
+                ):
                     continue
                 await asyncio.to_thread(self._journal.finish, noted.bundle)
             raise Refused(
                 "records.imported_before", f"as bundle {noted.bundle.hex()} of patient {noted.patient.hex()}"
             )
 
-    async def _closed(self, raw: bytes | None) -> bool:
-        """Whether the transaction that was to make a bundle whole did. It may still wait for its block, here or at
-        another node, and then it would after us: so it is sent once more, which counts once, until it is decided or
-        can no longer be."""
+    async def _resumed(self, bundle: bytes, raw: bytes | None) -> bool:
+        """Resume the transaction that completes a bundle, if one was signed, and return whether it has committed."""
         if raw is None:
             return False
+        outbox = Outbox[_Closing](self._session, _BundleOutbox(self._journal, bundle))
         try:
-            signed = verify_transaction(raw, self._session.chain_id)
-            return (await self._session.send(signed)).leaf.code == OK
+            return await outbox.resume(_Closing(raw)) is not None
         except Refused as refusal:
-            if refusal.code not in ("transaction.expired", "transaction.wrong_chain"):
+            if not refusal.code.startswith("chain."):
                 raise
-            return False
+        # The transaction can no longer execute, and this node lacks the blocks of that time. State has the answer.
+        return await self._became_whole(bundle)
 
     async def _became_whole(self, bundle: bytes) -> bool:
         """Whether a bundle is complete on the chain. What was decided just now is certified by the next block only;
@@ -385,21 +406,22 @@ class Intake:
         await asyncio.to_thread(self._journal.note_recorded, patient, bundle, found.noted, found.corrected)
         await self._classing.note(file.bundle, patient, prepared)
 
-        async def keep_last(signed: Verified[Transaction]) -> None:
-            await asyncio.to_thread(self._journal.close, bundle, signed.raw)
-
-        imported = await recording.import_records(
-            self._recorder,
-            patient,
-            found.payloads,
-            progress,
-            class_map=class_map,
-            vaults=self._vaults,
-            bundle=bundle,
-            keep_last=keep_last,
-            unsorted=class_map is None,
+        outbox = Outbox[_Closing](self._recorder, _BundleOutbox(self._journal, bundle))
+        imported = await outbox.run(
+            lambda keep: recording.import_records(
+                self._recorder,
+                patient,
+                found.payloads,
+                progress,
+                class_map=class_map,
+                vaults=self._vaults,
+                bundle=bundle,
+                keep_last=keep,
+                unsorted=class_map is None,
+            ),
+            _Closing,
         )
-        await asyncio.to_thread(self._journal.finish, bundle)
+        await outbox.complete()
         corrected = await self._recognising.correct(patient)
         if found.corrected and not corrected:
             notes += (

@@ -1,15 +1,14 @@
-"""Acts that are done once, though somebody types them twice: because no answer came, or by pressing a key twice.
+"""Idempotent commands: a command takes effect once, even if the user repeats it after a lost response or by accident.
 
     retyped = Retyped(folder, report.when_told)
     done = await retyped.once(session, f"transfer {to.hex()} {amount}", lambda keep: client.transfer(…, keep=keep))
 
-What is signed is kept in the folder before it leaves, under what was typed. Who types the same again is told what
-became of it, and nothing else is done. Once that was told, the same words mean another act: not before the command's
-answer is printed, since much can fail between the two. `beside` is what else must not be lost with it, such as the
-codes of vouchers: who types it again gets the first ones.
+The command's text is the idempotency key of an outbox entry in the folder. Repeating the command reports that entry's
+outcome and submits nothing new. The key becomes free only after the result has been printed. `beside` is stored with
+the entry and returned on a repeat; use it for values that must not be lost, such as voucher codes.
 
-An act whose answer was lost long ago is told as a refusal, once: this month's rent is not last month's. But what lies
-beside some acts is wanted however late, as vouchers are that nobody was shown.
+If the entry committed long ago, the repeat fails once with `cli.done_before`, because the user probably means a new
+operation, such as this month's rent. `however_late` returns the old result instead.
 """
 
 from __future__ import annotations
@@ -27,22 +26,19 @@ import msgspec
 from consilium.appkit.cli.start_time import began_s
 from consilium.appkit.cli.timestamps import when
 from consilium.client.rpc import Committed
-from consilium.client.session import RefusedByLedger, Session
+from consilium.client.session import Keep as Keep, Session
+from consilium.client.transactions.outbox import Outbox, Outcome
 from consilium.client.user_files import SECRET_MODE, private_folder, write_over
 from consilium.ledger.errors import Refused
-from consilium.ledger.transaction import TRANSACTION_BYTES_MAX, Transaction, Verified, verify_transaction
+from consilium.ledger.transaction import TRANSACTION_BYTES_MAX
 from consilium.runtime.files import alone, read_bounded
 
 SENT, TOLD = ".sent", ".told"
 """Of a file: nobody knows what became of it, or somebody was told."""
-DEAD_CODES: Final = frozenset({"transaction.expired", "transaction.wrong_chain"})
-"""With these `Session.submit_again` says that it never will take effect here."""
 FILE_BYTES_MAX: Final = 512 * 1024
 BESIDE_MAX: Final = 1_000
 RETYPED_MS: Final = 60 * 60_000
 """Who types it again within so long means the same."""
-
-Keep = Callable[[Verified[Transaction]], Awaitable[None]]
 
 
 class Kept(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -94,85 +90,68 @@ class Retyped:
         `cli.done_before` where it was done long ago.
         """
         path = self.folder / f"{hashlib.sha256(typed.encode()).hexdigest()[:32]}{SENT}"
-        kept = self._untold(path)
+        store = _EntryFile(path, self._when_told)
+        outbox = Outbox[Kept](session, store)
+        kept = store.load()
         while True:
-            done = None if kept is None else await self._finished(session, path, kept, however_late)
-            if done is not None:
-                return done
+            if kept is not None and (done := await outbox.resume(kept)) is not None:
+                if done.time_ms + RETYPED_MS < session.clock_ms and not however_late:
+                    store.mark_reported(kept)  # This error is the report.
+                    raise Refused(
+                        "cli.done_before", f"at {when(done.time_ms)}, by transaction {done.id.hex()}"
+                    )
+                await outbox.complete()
+                return Once(done, is_again=True, beside=kept.beside)
             try:
-                return await self._perform(path, perform, tuple(beside))
+                done = await outbox.run(perform, lambda raw: Kept(raw, tuple(beside)))
             except _Meanwhile as other:
                 kept = other.kept
+            else:
+                await outbox.complete()
+                return Once(done, is_again=False, beside=tuple(beside))
 
-    async def _perform(
-        self, path: Path, perform: Callable[[Keep], Awaitable[Committed]], beside: tuple[str, ...]
-    ) -> Once:
-        kept: Kept | None = None
 
-        async def keep(signed: Verified[Transaction]) -> None:
-            nonlocal kept
-            private_folder(self.folder)
-            with alone(self.folder):  # of two who type it in the same moment, one signs
-                other = self._untold(path)
-                if other is not None:
-                    raise _Meanwhile(other)
-                made = Kept(signed.raw, beside)
-                self._write(path, made)
-            kept = made
+@dataclass(frozen=True, slots=True)
+class _EntryFile:
+    """The outbox store of one idempotency key."""
 
-        try:
-            done = await perform(keep)
-        except Refused as refusal:
-            if kept is not None and not _is_open(refusal):
-                self._forget(path, kept)
-            raise
-        if kept is not None:
-            self._when_told(partial(self._tell, path, kept))
-        return Once(done, is_again=False, beside=beside)
+    path: Path
+    when_told: Callable[[Callable[[], None]], None]
 
-    async def _finished(self, session: Session, path: Path, kept: Kept, however_late: bool) -> Once | None:
-        """What became of what was kept; None where it has no effect, and never will."""
-        try:
-            signed = verify_transaction(kept.transaction, session.chain_id)
-            done = await session.submit_again(signed, certified=True)
-        except Refused as refusal:
-            if not isinstance(refusal, RefusedByLedger) and refusal.code not in DEAD_CODES:
-                raise
-            self._forget(path, kept)
-            return None
-        if done.time_ms + RETYPED_MS < session.clock_ms and not however_late:
-            self._tell(path, kept)  # by this refusal
-            raise Refused("cli.done_before", f"at {when(done.time_ms)}, by transaction {done.id.hex()}")
-        self._when_told(partial(self._tell, path, kept))
-        return Once(done, is_again=True, beside=kept.beside)
-
-    def _untold(self, path: Path) -> Kept | None:
-        """What was signed and not told, or told only after this command was typed."""
-        if path.exists():
-            return _read(path)
-        told = path.with_suffix(TOLD)
+    def load(self) -> Kept | None:
+        """Return the entry, unless its result was reported before this command started."""
+        if self.path.exists():
+            return _read(self.path)
+        told = self.path.with_suffix(TOLD)
         with suppress(FileNotFoundError):
             if told.stat().st_mtime >= began_s():
                 return _read(told)
         return None
 
-    def _tell(self, path: Path, kept: Kept) -> None:
-        """Keep it for whoever types it in this moment, and throw away what is older."""
-        with alone(self.folder):
-            if _stands(path, kept):
-                path.replace(path.with_suffix(TOLD))
-                path.with_suffix(TOLD).touch()
-            for old in self.folder.glob(f"*{TOLD}"):
+    async def save(self, kept: Kept) -> None:
+        private_folder(self.path.parent)
+        with alone(self.path.parent):  # If two commands run at once, only one of them submits.
+            if (other := self.load()) is not None:
+                raise _Meanwhile(other)
+            write_over(self.path, msgspec.json.encode(kept), SECRET_MODE)
+
+    async def settle(self, kept: Kept, outcome: Outcome) -> None:
+        if outcome == "committed":
+            self.when_told(partial(self.mark_reported, kept))
+            return
+        with alone(self.path.parent):
+            if _stands(self.path, kept):
+                self.path.unlink()
+
+    def mark_reported(self, kept: Kept) -> None:
+        """Keep the entry only for commands that have already started, and delete old reported entries."""
+        with alone(self.path.parent):
+            if _stands(self.path, kept):
+                self.path.replace(self.path.with_suffix(TOLD))
+                self.path.with_suffix(TOLD).touch()
+            for old in self.path.parent.glob(f"*{TOLD}"):
                 if old.stat().st_mtime < began_s() - RETYPED_MS / 1_000:
                     old.unlink()
-
-    def _write(self, path: Path, kept: Kept) -> None:
-        write_over(path, msgspec.json.encode(kept), SECRET_MODE)
-
-    def _forget(self, path: Path, kept: Kept) -> None:
-        with alone(self.folder):
-            if _stands(path, kept):
-                path.unlink()
 
 
 def _stands(path: Path, kept: Kept) -> bool:
@@ -185,10 +164,3 @@ def _read(path: Path) -> Kept:
         return msgspec.json.decode(read_bounded(path, FILE_BYTES_MAX), type=Kept)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise Refused("cli.bad_value", f"{path}: {error}") from None
-
-
-def _is_open(refusal: Refused) -> bool:
-    """Whether what was handed in for the first time may have taken effect, or may yet."""
-    return not isinstance(refusal, RefusedByLedger) and (
-        refusal.code.startswith("rpc.") or refusal.code in ("mempool.full", "transaction.expired")
-    )

@@ -43,6 +43,7 @@ from consilium.client.private_data import letter_digest
 from consilium.client.rpc import Committed
 from consilium.client.session import Session
 from consilium.client.transactions.dry_run import rehearse
+from consilium.client.transactions.outbox import Outbox, OutboxStore, deliver
 from consilium.client.wallet.pseudonyms import institutions_of
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.facts import FACTS, Fact, FactKind, meant_for
@@ -56,9 +57,6 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import (
     TRANSACTION_BYTES_MAX,
     Operation,
-    Transaction,
-    Verified,
-    verify_transaction,
 )
 
 VERSIONS_AHEAD: Final = 4
@@ -81,14 +79,14 @@ Place = Annotated[bytes, msgspec.Meta(max_length=2 * ID_BYTES)]
 
 
 class Unfinished(codec.Wire, frozen=True):
-    """An act of which it is open what became of it: the signed transaction, and the sealed texts that it names, each
-    with its place among the contract's letters, and its thing's."""
+    """An outbox entry: the signed transaction and its private data. Each item of private data has the index of its
+    kind in the contract, the key of its state object, and the encrypted text."""
 
     transaction: Annotated[bytes, msgspec.Meta(max_length=TRANSACTION_BYTES_MAX)]
     letters: tuple[tuple[codec.Uint, Place, Text], ...]
 
 
-Keep = Callable[[Unfinished], Awaitable[None]]
+Keep = OutboxStore[Unfinished] | Callable[[Unfinished], Awaitable[None]]
 
 
 Slip = Carried[contract.Confirm]
@@ -293,14 +291,13 @@ async def clear(session: Session, claims: Sequence[bytes]) -> Committed:
     return await _sent(session, [operation("claims.clear", contract.Clear(list(claims)))])
 
 
-async def finish(session: Session, unfinished: Unfinished) -> Committed:
-    """Bring an act to its end of which no answer came. Raises RefusedByLedger, and Refused `transaction.expired`, where
-    it has no effect and never will."""
-    signed = verify_transaction(unfinished.transaction, session.chain_id)
-    done = await session.submit_again(signed, certified=True)
+async def finish(session: Session, unfinished: Unfinished, keep: Keep | None = None) -> Committed:
+    """Resume an interrupted operation. This is idempotent. Raises as `Outbox.resubmit` does."""
+    outbox = Outbox[Unfinished](session, keep)
+    done = await outbox.resubmit(unfinished)
     kinds = contract.CONTRACT.letters
-    named = [(kinds[kind], place, text) for kind, place, text in unfinished.letters]
-    await _leave(session, named)
+    await _leave(session, [(kinds[kind], place, text) for kind, place, text in unfinished.letters])
+    await outbox.complete()
     return done
 
 
@@ -408,18 +405,13 @@ async def _sent(
     known = dict(zip(keys, await session.rpc.states(keys), strict=True)) if keys else {}
     state = CertifiedState(_source(session), {**known, **beside})
     await rehearse(session, _RULES, operations, state, time_ms)
-    texts = list(left)
-
-    async def kept(signed: Verified[Transaction]) -> None:
-        if keep is not None:
-            kinds = contract.CONTRACT.letters
-            named = tuple((kinds.index(kind), place, text) for kind, place, text in texts)
-            await keep(Unfinished(signed.raw, named))
-
-    done = await session.submit(operations, certified=True, keep=kept)
+    texts, outbox = list(left), Outbox[Unfinished](session, keep)
+    named = tuple((contract.CONTRACT.letters.index(kind), place, text) for kind, place, text in texts)
+    done = await outbox.submit(operations, lambda raw: Unfinished(raw, named))
     await _leave(session, texts)
+    await outbox.complete()
     return done
 
 
 async def _leave(session: Session, texts: Iterable[Letter]) -> None:
-    await asyncio.gather(*(letters.leave(session, (), kind, place, text) for kind, place, text in texts))
+    await asyncio.gather(*(deliver(session, (), kind, place, text) for kind, place, text in texts))

@@ -28,6 +28,7 @@ from consilium.applications.claims.model.documents import Bill, Names
 from consilium.applications.claims.model.nullifiers import mark_of
 from consilium.applications.claims.model.private_data import BillText, CoverText, PaymentText, SignedReply
 from consilium.client.crypto.texts import OPEN_BYTES_MAX
+from consilium.client.transactions.outbox import Outcome
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused, refused_by_others
 from consilium.runtime.sqlite import execute_all, open_book
@@ -384,9 +385,12 @@ class Book:
 
     # --- what is open -------------------------------------------------------------------------------------------------
 
-    async def waiting(self) -> list[Waiting]:
-        """Acts of which it is not known here what became of them."""
-        found = await self._rows("SELECT * FROM waiting ORDER BY rowid")
+    async def waiting(self, thing: bytes | None = None) -> list[Waiting]:
+        """Return the pending outbox entries, oldest first: all of them, or that of one coverage, claim or payment."""
+        if thing is None:
+            found = await self._rows("SELECT * FROM waiting ORDER BY rowid")
+        else:
+            found = await self._rows("SELECT * FROM waiting WHERE thing = ?", thing)
         return [Waiting(thing, _decoded(act, Unfinished)) for thing, act in found]
 
     async def keep_waiting(self, thing: bytes, act: Unfinished) -> None:
@@ -466,6 +470,30 @@ class Book:
         return open_book(
             self.path, BOOK_VERSION, lambda file: execute_all(file, _TABLES), timeout_s=LOCK_TIMEOUT_S
         )
+
+
+class BookOutbox(NamedTuple):
+    """The outbox store of one object: a new claim or payment to save with the entry, or the id of a known object."""
+
+    book: Book
+    subject: KnownClaim | KnownPayment | bytes
+
+    async def save(self, entry: Unfinished) -> None:
+        """Store the entry and its new object in one database transaction."""
+        if isinstance(self.subject, KnownClaim):
+            await self.book.keep_claim(self.subject, entry)
+        elif isinstance(self.subject, KnownPayment):
+            await self.book.keep_payment(self.subject, entry)
+        else:
+            await self.book.keep_waiting(self.subject, entry)
+
+    async def settle(self, entry: Unfinished, outcome: Outcome) -> None:
+        """Remove the entry, and confirm or delete its new object."""
+        thing = self.subject if isinstance(self.subject, bytes) else self.subject.id
+        if outcome == "committed":
+            self.book.taken(thing)
+        else:
+            await self.book.refused(thing)
 
 
 def _naming(kind: Kind, names: Names, thing: bytes) -> list[Write]:

@@ -40,13 +40,11 @@ from consilium.applications.prescription.operations.queries import (
     show as show,
 )
 from consilium.applications.prescription.operations.submission import (
-    UNFINISHED_VERSION,
     Interrupted as Interrupted,
     Keep,
     Unfinished as Unfinished,
     act,
-    decided,
-    leave,
+    redeliver,
     rehearsed,
     settled,
     signed_for,
@@ -57,12 +55,12 @@ from consilium.client.private_data import letter_digest
 from consilium.client.rpc import Committed, RpcClient
 from consilium.client.session import Session
 from consilium.client.transactions.error_origin import reading, refused_by as refused_by
+from consilium.client.transactions.outbox import Outbox
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.registry import operation
-from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from consilium.ledger.transaction import Operation, verify_transaction
+from consilium.ledger.transaction import Operation
 
 # --- doctors --------------------------------------------------------------------------------------------------------
 
@@ -131,8 +129,8 @@ async def issue_signed(
         known = before.known
     await rehearsed(session, known, operations, time_ms)
     slip.remember(letter_digest(sealed), text)
-    done = await submitted(session, slip, operations, 0, {contract.TEXT_LETTER: sealed}, others, keep)
-    return replace(await decided(session, slip, operations, known, done), text=text, note=Note())
+    found = await submitted(session, slip, operations, known, 0, {contract.TEXT_LETTER: sealed}, others, keep)
+    return replace(found, text=text, note=Note())
 
 
 async def hold(session: Session, slip: View | Found) -> Found:
@@ -350,18 +348,13 @@ async def clear(session: Session, ended: Sequence[View | Found]) -> Committed:
 
 
 async def finish(session: Session, unfinished: Unfinished, *, others: Sequence[RpcClient] = ()) -> Found:
-    """Bring an act to its end that broke off or was not answered. It has one effect, however often this is called.
+    """Resume an interrupted operation. This is idempotent.
 
-    Raises Refused `transaction.expired` where the ledger never had it, and never will: then act anew.
+    Raises Refused `transaction.expired` if the transaction never executed and never will. The caller may then retry.
     """
-    codec.require_known("what was kept", unfinished.version, UNFINISHED_VERSION)
-    slip = slips.read(unfinished.code)
-    slip.seen = unfinished.seen
-    await session.submit_again(verify_transaction(unfinished.transaction, session.chain_id), certified=True)
-    kinds = {kind.digest: kind for kind in contract.CONTRACT.letters}
-    sealed = {kinds[name]: letter for name, letter in unfinished.letters if name in kinds}
-    await look(session, slip)
-    await leave(session, slip, sealed, others)
+    slip = unfinished.slip()
+    await Outbox[Unfinished](session).resubmit(unfinished)
+    await redeliver(session, slip, unfinished, others)
     return await show(session, slip, others=others)
 
 

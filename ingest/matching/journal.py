@@ -263,6 +263,11 @@ class IntakeJournal:
         with self._open() as journal:
             journal.execute("INSERT INTO closing VALUES (?, ?)", (bundle, raw))
 
+    def abandon(self, bundle: bytes) -> None:
+        """Remove the transaction that `close` saved, because it will never take effect. Durable on return."""
+        with self._open() as journal:
+            journal.execute("DELETE FROM closing WHERE bundle = ?", (bundle,))
+
     def finish(self, bundle: bytes) -> None:
         """An import is done. Durable on return."""
         with self._open() as journal:

@@ -15,10 +15,9 @@ import asyncio
 import math
 import re
 from collections import Counter, defaultdict
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Sequence
+from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
-from functools import partial
 from typing import Final
 
 from consilium.applications.claims import client
@@ -55,10 +54,10 @@ from consilium.applications.claims.model.cards import Shown, View
 from consilium.applications.claims.model.documents import Bill, Insurance, Line, Names, same
 from consilium.applications.claims.model.nullifiers import mark_of, marked
 from consilium.applications.claims.model.private_data import BillText, SignedReply
-from consilium.applications.claims.store import About, Book, KnownClaim, KnownCover
+from consilium.applications.claims.store import About, Book, BookOutbox, KnownClaim, KnownCover
 from consilium.applications.claims.workflows import coverage_match
 from consilium.applications.claims.workflows.published_plans import Plans
-from consilium.client.session import RefusedByLedger, Session
+from consilium.client.session import Session
 from consilium.ledger.errors import Refused
 
 FIRST_TO_WAKE: Final = timedelta(hours=14)
@@ -137,15 +136,14 @@ class Billing:
 
     async def appeal(self, claim: KnownClaim, reason: str) -> None:
         """Disagree with an answer. Said twice it is done once."""
+        await resume(self.session, self.book, claim.id)
         view = await self.view(claim)
         (state,) = await client.look(self.session, [claim.id])
         if state is not None and state.appealed is not None:
             said = await client.appeal_of(self.session, view, claim.id)
             if said.reason == reason:
                 return
-        async with act_of(self.book, claim.id):
-            keep = partial(self.book.keep_waiting, claim.id)
-            await client.appeal(self.session, view, claim.id, reason, keep)
+        await client.appeal(self.session, view, claim.id, reason, BookOutbox(self.book, claim.id))
 
     async def read_reply(self, claim: KnownClaim) -> KnownClaim:
         """The claim with its newest answer, if there is one. Raises Refused `claims.not_signed`, `letters.*`."""
@@ -263,20 +261,19 @@ class Billing:
         for _ in range(TRIES):
             claim = KnownClaim(view.claim(number), view.look, who, view.payer, number, text, None)
             try:
-                async with act_of(self.book, claim.id):
-                    await client.submit(
-                        self.session,
-                        view,
-                        text,
-                        number=number,
-                        after=after,
-                        corrects=corrects,
-                        uses=uses,
-                        evidence=evidence,
-                        handed=handed,
-                        is_seen=is_seen,
-                        keep=partial(self.book.keep_claim, claim),
-                    )
+                await client.submit(
+                    self.session,
+                    view,
+                    text,
+                    number=number,
+                    after=after,
+                    corrects=corrects,
+                    uses=uses,
+                    evidence=evidence,
+                    handed=handed,
+                    is_seen=is_seen,
+                    keep=BookOutbox(self.book, claim),
+                )
             except Refused as refusal:
                 if refusal.code in (BILLED.code, BILLED_TO_ANOTHER.code):
                     refusal.detail = await self._billed_in(text) or refusal.detail
@@ -336,27 +333,25 @@ async def used_on(session: Session, book: Book, look: bytes, *, but: bytes | Non
     ]
 
 
-@asynccontextmanager
-async def act_of(book: Book, thing: bytes) -> AsyncIterator[None]:
-    """Settles in the book what becomes of an act that was kept there: what the ledger refused is as if it had never
-    been; where that is open, it waits for `finish`."""
-    try:
-        yield
-    except Refused as refusal:
-        if isinstance(refusal, RefusedByLedger) or refusal.code == "transaction.expired":
-            await book.refused(thing)
-        raise
-    book.taken(thing)
+async def resume(session: Session, book: Book, thing: bytes) -> None:
+    """Resume an object's pending outbox entry, which the next operation on that object would otherwise overwrite.
+
+    Raises Refused if the entry is still pending.
+    """
+    for waiting in await book.waiting(thing):
+        try:
+            await client.finish(session, waiting.act, BookOutbox(book, thing))
+        except Refused:
+            if await book.waiting(thing):
+                raise
 
 
 async def finish(session: Session, book: Book) -> list[bytes]:
-    """Bring to its end what was on its way when a program, or its network, broke off. Returns the claims and payments
-    that the ledger has now."""
+    """Resume all pending outbox entries, and return the ids of those objects whose transactions have committed."""
     taken = []
     for waiting in await book.waiting():
-        with suppress(Refused):
-            async with act_of(book, waiting.thing):
-                await client.finish(session, waiting.act)
+        with suppress(Refused):  # An entry whose outcome is still unknown stays in the database.
+            await client.finish(session, waiting.act, BookOutbox(book, waiting.thing))
             taken.append(waiting.thing)
     return taken
 

@@ -49,8 +49,8 @@ from consilium.applications.claims.model.private_data import (
     signed,
     unseal,
 )
-from consilium.applications.claims.store import Book, KnownClaim, KnownCover, KnownPayment
-from consilium.applications.claims.workflows.billing import LAST_TO_SLEEP, act_of, used_on
+from consilium.applications.claims.store import Book, BookOutbox, KnownClaim, KnownCover, KnownPayment
+from consilium.applications.claims.workflows.billing import LAST_TO_SLEEP, resume, used_on
 from consilium.applications.claims.workflows.published_plans import Plans
 from consilium.client import private_data
 from consilium.client.session import Session
@@ -109,6 +109,7 @@ class Paying:
             known = KnownCover(card, card.at(self.session.wallet.point), -1, text)
             # A card that stands nowhere harms nobody; one that is lost would.
             await self.book.keep_cover(known)
+        await resume(self.session, self.book, card.look)
         for _ in range(TRIES):
             # What was sent before, and never answered, may stand by now.
             newer = await client.coverage(self.session, card.shown, known.version + 1)
@@ -116,9 +117,9 @@ class Paying:
                 known = known._replace(version=newer[0], text=newer[1])
             if known.version < 0 or known.text != text:
                 try:
-                    async with act_of(self.book, card.look):
-                        keep = partial(self.book.keep_waiting, card.look)
-                        await client.cover(self.session, card, text, known.version + 1, keep)
+                    await client.cover(
+                        self.session, card, text, known.version + 1, BookOutbox(self.book, card.look)
+                    )
                 except Refused as refusal:
                     if refusal.code != PLACE_TAKEN.code:
                         raise
@@ -158,6 +159,7 @@ class Paying:
     async def answer(self, reply: Reply, claim: KnownClaim | None = None) -> KnownClaim:
         """Answer a claim, or an appeal against the last answer. `claim` is looked for by what the document calls it."""
         known = claim or await self._named(reply.claim, reply.patient)
+        await resume(self.session, self.book, known.id)
         (state,) = await client.look(self.session, [known.id])
         if state is None:
             raise UNKNOWN(known.id.hex())
@@ -173,16 +175,15 @@ class Paying:
         is_upheld = state.appealed is not None and reply.outcome in ("denied", "failed")
         units = [one.units for one in services(bill, reply)] if bill.use != "claim" else []
         said = signed(self.session.wallet, self.session.chain_id, known.id, reply)
-        async with act_of(self.book, known.id):
-            await client.answer(
-                self.session,
-                await client.view_of(self.session, await self._card(known), known.provider),
-                known.id,
-                said,
-                "upheld" if is_upheld else None,
-                units,
-                partial(self.book.keep_waiting, known.id),
-            )
+        await client.answer(
+            self.session,
+            await client.view_of(self.session, await self._card(known), known.provider),
+            known.id,
+            said,
+            "upheld" if is_upheld else None,
+            units,
+            BookOutbox(self.book, known.id),
+        )
         answered = known._replace(reply=said)
         await self.book.keep_claim(answered)
         return answered
@@ -334,16 +335,8 @@ class Paying:
     ) -> None:
         total = payment.text.remittance.total
         money = Money(account.currency, total) if account is not None and total > 0 else None
-        async with act_of(self.book, payment.id):
-            await client.pay(
-                session,
-                payment.id,
-                payment.provider,
-                entries,
-                payment.text,
-                money,
-                keep=partial(self.book.keep_payment, payment),
-            )
+        keep = BookOutbox(self.book, payment)
+        await client.pay(session, payment.id, payment.provider, entries, payment.text, money, keep)
 
     # --- inside -------------------------------------------------------------------------------------------------------
 

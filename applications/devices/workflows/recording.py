@@ -21,16 +21,17 @@ from consilium.client.operations.records import corrections
 from consilium.client.operations.records.records import Payload, import_records
 from consilium.client.session import RefusedByLedger, Session, new_id
 from consilium.client.transactions.batching import Together
+from consilium.client.transactions.outbox import Outbox, Outcome
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from consilium.ledger.transaction import TRANSACTION_BYTES_MAX, Transaction, Verified, verify_transaction
+from consilium.ledger.transaction import TRANSACTION_BYTES_MAX
 
 AT_ONCE: Final = 32
 """Days that are on their way at a time."""
 AGAIN_MS: Final = 6 * 60 * 60 * 1000
 """So long a day waits that the ledger refused."""
 AWAY: Final = frozenset({"custodian", "mempool", "rpc", "transaction", "vault"})
-"""Areas of codes that say nothing of a day: it is open what became of it."""
+"""Prefixes of error codes that indicate a problem with the network rather than with one day's record."""
 GOING_BYTES_MAX: Final = TRANSACTION_BYTES_MAX + 1_024
 
 _T = TypeVar("_T")
@@ -45,7 +46,7 @@ class Going(codec.Wire, frozen=True):
 
 
 class Recorded(NamedTuple):
-    """What became of a day: `refusal` says why it is not in the chart."""
+    """The result for one day. `refusal` says why there is no record, or why it did not replace the previous version."""
 
     patient: bytes
     day: date
@@ -57,8 +58,7 @@ class Recorded(NamedTuple):
 async def record_due(session: Session, book: Book, owner: Owner, now_ms: int) -> list[Recorded]:
     """Record all days that are due, as the institution or who records for it: within `Book.alone`. Raises Refused where
     the network is away: nothing is lost, and the next call goes on."""
-    found: list[Recorded] = []
-    await _finish(session, book, now_ms)
+    found = await _resume(session, book, now_ms)
     together = Together(
         session.rpc,
         session.genesis,
@@ -93,48 +93,67 @@ async def _record(session: Session, book: Book, owner: Owner, day: Day, now_ms: 
     zone = Days(owner.zone).zone
     raw = await asyncio.to_thread(daily_record.record, content, patient, owner.who, zone, now_ms)
 
-    async def keep(signed: Verified[Transaction]) -> None:
-        await book.change(lambda file: _note(file, day, Going(going.record, going.outdated, signed.raw)))
-
     payload = Payload(raw, daily_record.header(content), (day.sensitivity,), going.record)
+    outbox = Outbox[Going](session, _DayOutbox(book, day, now_ms + AGAIN_MS))
     try:
-        await import_records(session, patient, [payload], keep_last=keep, unsorted=True)
-        await _correct(session, going)
+        await outbox.run(
+            lambda keep: import_records(session, patient, [payload], keep_last=keep, unsorted=True),
+            partial(Going, going.record, going.outdated),
+        )
     except Refused as refusal:
-        if not isinstance(refusal, RefusedByLedger) and refusal.code.partition(".")[0] in AWAY:
+        if outbox.pending is not None or _is_outage(refusal):
             raise
         await book.change(lambda file: _put_off(file, day, now_ms + AGAIN_MS))
         return Recorded(patient, content.day, None, version, refusal)
-    await book.change(lambda file: _done(file, day, going.record))
-    return Recorded(patient, content.day, going.record, version + 1)
+    return await _complete(session, book, outbox, day, going)
 
 
-async def _correct(session: Session, going: Going) -> None:
-    """The new version takes the place of the one before, whose readers are told."""
-    if going.outdated is not None and await corrections.can_correct(session):
-        await corrections.correct(session, {going.record: going.outdated})
-
-
-async def _finish(session: Session, book: Book, now_ms: int) -> None:
-    """What was on its way when the program ended: it arrived, or goes again."""
+async def _resume(session: Session, book: Book, now_ms: int) -> list[Recorded]:
+    """Resume the days that an earlier run left pending, and return those whose correction was rejected."""
+    found = []
     for day, going in await book.ask(_going):
-        if await _arrived(session, going):
-            await _correct(session, going)
-            await book.change(partial(_done, day=day, record=going.record))
-        else:
+        outbox = Outbox[Going](session, _DayOutbox(book, day, now_ms))
+        if not going.transaction:
             await book.change(partial(_put_off, day=day, until_ms=now_ms))
+        elif await outbox.resume(going) is not None:
+            found.append(await _complete(session, book, outbox, day, going))
+    return [one for one in found if one.refusal is not None]
 
 
-async def _arrived(session: Session, going: Going) -> bool:
-    if not going.transaction:
-        return False
+async def _complete(session: Session, book: Book, outbox: Outbox[Going], day: Day, going: Going) -> Recorded:
+    """Replace the previous version with the committed record. The day counts as recorded even if that is rejected."""
+    rejection = None
     try:
-        await session.submit_again(verify_transaction(going.transaction, session.chain_id), certified=True)
+        if going.outdated is not None and await corrections.can_correct(session):
+            await corrections.correct(session, {going.record: going.outdated})
     except Refused as refusal:
-        if isinstance(refusal, RefusedByLedger) or refusal.code == "transaction.expired":
-            return False
-        raise
-    return True
+        if _is_outage(refusal):
+            raise
+        rejection = refusal
+    await outbox.complete()
+    _, version, patient = await book.ask(partial(_latest, day=day))
+    return Recorded(patient, date.fromordinal(day.number), going.record, version, rejection)
+
+
+def _is_outage(refusal: Refused) -> bool:
+    return not isinstance(refusal, RefusedByLedger) and refusal.code.partition(".")[0] in AWAY
+
+
+class _DayOutbox(NamedTuple):
+    """The outbox store of one day. If its transaction has no effect, the day is due again at `retry_ms`."""
+
+    book: Book
+    day: Day
+    retry_ms: int
+
+    async def save(self, going: Going) -> None:
+        await self.book.change(partial(_note, day=self.day, going=going))
+
+    async def settle(self, going: Going, outcome: Outcome) -> None:
+        if outcome == "committed":
+            await self.book.change(partial(_done, day=self.day, record=going.record))
+        else:
+            await self.book.change(partial(_put_off, day=self.day, until_ms=self.retry_ms))
 
 
 # --- rows -------------------------------------------------------------------------------------------------------------
@@ -162,10 +181,16 @@ def _going(file: sqlite3.Connection) -> list[tuple[Day, Going]]:
     return [(Day._make(row[:3]), codec.decode(row[3], Going, GOING_BYTES_MAX)) for row in file.execute(asked)]
 
 
-def _begin(file: sqlite3.Connection, day: Day) -> tuple[Going, bytes, int]:
+def _latest(file: sqlite3.Connection, day: Day) -> tuple[bytes | None, int, bytes]:
+    """Return the day's latest record, its version and the patient."""
     asked = """SELECT record, version, who FROM days JOIN people ON people.id = person
         WHERE person = ? AND day = ? AND sensitivity = ?"""
-    outdated, version, patient = file.execute(asked, day).fetchone()
+    record, version, patient = file.execute(asked, day).fetchone()
+    return record, version, patient
+
+
+def _begin(file: sqlite3.Connection, day: Day) -> tuple[Going, bytes, int]:
+    outdated, version, patient = _latest(file, day)
     going = Going(new_id(), outdated)
     said = "UPDATE days SET due_ms = NULL, going = ? WHERE person = ? AND day = ? AND sensitivity = ?"
     file.execute(said, (codec.encode(going), *day))

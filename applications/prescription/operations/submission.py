@@ -24,6 +24,7 @@ from consilium.client.private_data import letter_digest
 from consilium.client.rpc import Committed, RpcClient
 from consilium.client.session import RefusedByLedger, Session
 from consilium.client.transactions.dry_run import rehearse
+from consilium.client.transactions.outbox import Outbox, OutboxStore, deliver
 from consilium.contracts import registry
 from consilium.contracts.kernel.letters import LetterKind
 from consilium.ledger import codec
@@ -32,20 +33,16 @@ from consilium.ledger.transaction import (
     TRANSACTION_BYTES_MAX,
     VALIDITY_MAX_MS,
     Operation,
-    Transaction,
-    Verified,
 )
 
 UNFINISHED_VERSION: Final = 1
-OPEN: Final = frozenset({"custodian", "letters", "rpc", "vault"})
-"""Areas of codes after which it is open what became of a transaction: others say no before it is admitted."""
 
 _RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
 _W = TypeVar("_W", contract.Cancel, contract.Claim, contract.Release, contract.Supply)
 
 
 class Unfinished(codec.Wire, frozen=True):
-    """What an act needs to come to its end, whatever breaks off: keep it like the slip itself, and `finish` it."""
+    """An outbox entry, which `finish` resumes. It contains the slip's code, so protect it like the slip."""
 
     version: codec.Uint
     code: Annotated[str, msgspec.Meta(max_length=slips.CODE_TEXT_CHARS_MAX)]
@@ -56,16 +53,23 @@ class Unfinished(codec.Wire, frozen=True):
         msgspec.Meta(max_length=4),
     ]
 
+    def slip(self) -> View:
+        """Return the slip as it was before the transaction. Raises Refused `codec.newer_version`."""
+        codec.require_known("the outbox entry", self.version, UNFINISHED_VERSION)
+        slip = slips.read(self.code)
+        slip.seen = self.seen
+        return slip
+
 
 class Interrupted(Refused):
-    """No answer came, or the nodes did not take a text: whether the ledger took the act is open. `finish` it."""
+    """The transaction may have committed. Pass `unfinished` to `finish`, and do not repeat the operation."""
 
     def __init__(self, refusal: Refused, unfinished: Unfinished) -> None:
         super().__init__(refusal.code, refusal.detail, refusal.entry)
         self.unfinished = unfinished
 
 
-Keep = Callable[[Unfinished], Awaitable[None]]
+Keep = OutboxStore[Unfinished] | Callable[[Unfinished], Awaitable[None]]
 Sealed = Mapping[LetterKind, bytes]
 NOTHING: Final[Sealed] = {}
 
@@ -94,12 +98,11 @@ async def settled(
 ) -> Found:
     """Send operations that each give the slip another name, and return it after them."""
     number = found.number + len(operations)
-    done = await submitted(session, found.slip, operations, number, sealed, others, keep)
-    after = await decided(session, found.slip, operations, found.known, done)
+    after = await submitted(session, found.slip, operations, found.known, number, sealed, others, keep)
     return replace(after, text=found.text, note=found.note)
 
 
-async def decided(
+async def _decided(
     session: Session, slip: View, operations: Sequence[Operation], known: CertifiedState, done: Committed
 ) -> Found:
     """The slip after what the ledger took: what it did follows from its rules."""
@@ -118,47 +121,49 @@ async def submitted(
     session: Session,
     slip: View,
     operations: Sequence[Operation],
+    known: CertifiedState,
     number: int,
     sealed: Sealed,
     others: Sequence[RpcClient],
     keep: Keep | None,
-) -> Committed:
-    """Send operations, after which the slip stands under its name of that number, and leave the sealed texts that they
-    name. `keep` has all that it takes before anything leaves.
+) -> Found:
+    """Submit operations that move the slip to its name `number`, deliver their private data, and return the slip.
 
-    Raises Interrupted where it is open what became of it, and RefusedByLedger.
+    Raises Interrupted if the transaction may have committed. After any other error it has no effect.
     """
-    unfinished: Unfinished | None = None
-
-    async def kept(signed: Verified[Transaction]) -> None:
-        nonlocal unfinished
-        texts = tuple((kind.digest, text) for kind, text in sealed.items())
-        unfinished = Unfinished(UNFINISHED_VERSION, slip.code, slip.seen, signed.raw, texts)
-        if keep is not None:
-            await keep(unfinished)
-
+    outbox = Outbox[Unfinished](session, keep)
+    named = tuple((kind.digest, text) for kind, text in sealed.items())
     try:
-        done = await session.submit(operations, certified=True, keep=kept)
+        done = await outbox.submit(
+            operations, lambda raw: Unfinished(UNFINISHED_VERSION, slip.code, slip.seen, raw, named)
+        )
         slip.seen = number
-        await leave(session, slip, sealed, others)
-    except RefusedByLedger:
-        raise
+        await _deliver(session, slip, sealed, others)
+        found = await _decided(session, slip, operations, known, done)
+        await outbox.complete()
     except Refused as refusal:
-        if unfinished is None or refusal.code.partition(".")[0] not in OPEN:
+        if outbox.pending is None:
             raise
-        raise Interrupted(refusal, unfinished) from None
-    return done
+        raise Interrupted(refusal, outbox.pending) from None
+    return found
 
 
-async def leave(session: Session, slip: View, sealed: Sealed, others: Sequence[RpcClient]) -> None:
-    """Leave sealed texts where the slip stands. It may have moved on since: nobody reads what it no longer names."""
+async def redeliver(
+    session: Session, slip: View, unfinished: Unfinished, others: Sequence[RpcClient] = ()
+) -> None:
+    """Deliver the private data of a resumed entry that has committed."""
+    kinds = {kind.digest: kind for kind in contract.CONTRACT.letters}
+    await look(session, slip)
+    await _deliver(
+        session, slip, {kinds[name]: text for name, text in unfinished.letters if name in kinds}, others
+    )
+
+
+async def _deliver(session: Session, slip: View, sealed: Sealed, others: Sequence[RpcClient]) -> None:
+    """Deliver private data under the slip's current name, which a later transaction may have changed."""
     place = slip.place(slip.seen)
     for kind, text in sealed.items():
-        try:
-            await letters.leave(session, others, kind, place, text)
-        except Refused as refusal:
-            if refusal.code != "letters.not_named":
-                raise
+        if not await deliver(session, others, kind, place, text):
             found = await look(session, slip)
             if kind.named_by(found.state, 0) == letter_digest(text):
                 await letters.leave(session, others, kind, found.place, text)

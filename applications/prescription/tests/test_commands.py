@@ -169,7 +169,7 @@ def test_what_was_not_answered_is_given_once() -> None:
 
     async def broken_off(here: Town) -> None:
         async def keep(unfinished: Any) -> None:
-            SlipFolder(Path("linden")).begin(slips.read(unfinished.code), unfinished)
+            await SlipFolder(Path("linden")).save(unfinished)
 
         await client.fill(here.linden, slips.Slip(SLIP.secret), given(1), keep=keep)
 

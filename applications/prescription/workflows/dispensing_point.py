@@ -25,14 +25,14 @@ from consilium.appkit.staff_actions import Desk
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import Found, Unfinished
 from consilium.applications.prescription.errors import GIVEN_MEANWHILE
-from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.operations.queries import known, read_note
-from consilium.applications.prescription.operations.submission import OPEN, Interrupted, Keep
+from consilium.applications.prescription.operations.submission import Interrupted, Keep, redeliver
 from consilium.applications.prescription.workflows import status_text
 from consilium.applications.prescription.workflows.slip_store import SlipFolder
 from consilium.applications.prescription.workflows.status_text import Seen
 from consilium.client.session import RefusedByLedger, Session
+from consilium.client.transactions.outbox import Outbox
 from consilium.client.wallet import Wallet
 from consilium.ledger.errors import Refused
 
@@ -148,7 +148,7 @@ class Counter:
         """Do something with a slip, keep what is known of it from then on, and say what is so."""
         slip = self.folder.find(typed)
         with naming_who(self.report):
-            done = await self._finished(slip)
+            done = await self.resume(slip)
             if done is None:
                 done = await self._performed(slip, perform)
             else:
@@ -159,32 +159,20 @@ class Counter:
 
     async def issue(self, make: Callable[[Keep], Awaitable[Found]]) -> Found:
         """Make a slip. One of which nobody was told is found by its name here."""
-        begun: list[View] = []
-
-        async def keep(unfinished: Unfinished) -> None:
-            begun.append(slips.read(unfinished.code))
-            self.folder.begin(begun[-1], unfinished)
-
         try:
-            found = await make(keep)
-        except Interrupted:
-            called = self.folder.keep(begun[-1])
+            return await make(self.folder)
+        except Interrupted as interrupted:
+            called = self.folder.keep(interrupted.unfinished.slip())
             self.report.note(
                 "Nobody knows yet whether the ledger took it. Do not prescribe it again: "
                 f"`consilium prescription show --slip {called}` finds out, and shows the slip."
             )
             raise
-        except Refused:
-            for slip in begun:
-                self.folder.forget(slip)
-            raise
-        self.folder.settle(found.slip)
-        return found
 
     async def show(self, typed: str, *, whole: bool) -> tuple[Found, Answer]:
         """What a slip says, and where it stands. With `whole` the slip itself is kept, and not only the view of it."""
         slip = self.folder.find(typed)
-        finished = await self._finished(slip)
+        finished = await self.resume(slip)
         found = finished or await self.opened(await client.look(self.session, slip))
         answer = await self.answer(found, whole=whole)
         if finished is not None and type(finished.slip) is not type(slip):
@@ -224,41 +212,31 @@ class Counter:
             self.report.note(f"What it says cannot be read: {refusal.words}")
             return found
 
-    async def keep(self, unfinished: Unfinished) -> None:
-        """Keep an act that was signed, before it is sent."""
-        self.folder.begin(slips.read(unfinished.code), unfinished)
-
     async def _performed(self, slip: View, perform: Callable[[Found, Keep], Awaitable[Found]]) -> Found:
         try:
-            done = await in_turn(self.session, slip, lambda found: perform(found, self.keep))
+            return await in_turn(self.session, slip, lambda found: perform(found, self.folder))
         except Interrupted:
             self.report.note(
                 "Nobody knows yet whether the ledger took it. Type the same again: it is done once."
             )
             raise
         except Refused as refusal:
-            self.folder.settle(slip)
             if refusal.code in ELSEWHERE:
                 found = await client.look(self.session, slip)
                 if found.state.pharmacy is not None:
                     refusal.detail = f"{refusal.words} {found.state.pharmacy.hex()} has it."
             raise
-        self.folder.settle(slip)
-        return done
 
-    async def _finished(self, slip: View) -> Found | None:
-        """What came of an act that was not answered; None where there is none, or the ledger did not take it."""
-        unfinished = self.folder.unfinished(slip)
-        if unfinished is None:
+    async def resume(self, slip: View) -> Found | None:
+        """Resume the slip's outbox entry. Return None if there is no entry, or if its transaction had no effect."""
+        outbox, unfinished = Outbox[Unfinished](self.session, self.folder), self.folder.unfinished(slip)
+        if unfinished is None or await outbox.resume(unfinished) is None:
             return None
-        done = None
-        try:
-            done = await client.finish(self.session, unfinished)
-        except Refused as refusal:
-            if refusal.code.partition(".")[0] in OPEN and not isinstance(refusal, RefusedByLedger):
-                raise
-        self.folder.settle(slip)
-        return done
+        slip = unfinished.slip()  # The entry may hold the whole slip, even if the caller has only its view.
+        await redeliver(self.session, slip, unfinished)
+        found = await self.opened(await client.look(self.session, slip))
+        await outbox.complete()
+        return found
 
 
 def counter(session: Session, chosen: Node, report: Report, folder: Path | None) -> Counter:

@@ -94,7 +94,9 @@ async def issue(desk: Desk, asked: Signed) -> Issued:
     if text.doctor != desk.person:
         raise NOT_SIGNED("somebody else is logged in")
     try:
-        found = await here.issue(lambda keep: client.issue_signed(here.session, slip, text, keep=keep))
+        found = await here.resume(slip) or await here.issue(
+            lambda keep: client.issue_signed(here.session, slip, text, keep=keep)
+        )
     except Refused as refusal:
         if refusal.code != contract.PLACE_TAKEN.code:
             raise

@@ -19,6 +19,7 @@ from consilium.applications.prescription.errors import BAD_CODE
 from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.workflows.status_text import Seen
+from consilium.client.transactions.outbox import Outcome
 from consilium.client.user_files import SECRET_MODE, named_file, private_folder, write_over
 from consilium.formats import secret_codes
 from consilium.ledger import codec
@@ -110,22 +111,23 @@ class SlipFolder:
             code = kept.code
         return self._write(path, slip, replace(kept, code=code, seen=seen or kept.seen))
 
-    def begin(self, slip: View, unfinished: Unfinished) -> None:
-        """Keep an act that is about to be sent, until `settle`."""
+    async def save(self, unfinished: Unfinished) -> None:
+        """Store an outbox entry in its slip's file."""
+        slip = unfinished.slip()
         path, kept = self._place(slip)
         kept = kept or Kept(code=slip.view.code)
         self._write(path, slip, replace(kept, unfinished=codec.encode(unfinished)))
 
-    def settle(self, slip: View) -> None:
-        """It is known what became of the act that was begun."""
+    async def settle(self, unfinished: Unfinished, outcome: Outcome) -> None:
+        """Remove an outbox entry. If its transaction had no effect, delete a file that holds nothing else."""
+        slip = unfinished.slip()
         path, kept = self._place(slip)
-        if kept is not None and kept.unfinished is not None:
+        if kept is None or kept.unfinished != codec.encode(unfinished):
+            return
+        if outcome != "committed" and kept.seen is None and kept.code == slip.view.code:
+            path.unlink()
+        else:
             self._write(path, slip, replace(kept, unfinished=None))
-
-    def forget(self, slip: View) -> None:
-        """Keep a slip no more."""
-        path, _ = self._place(slip)
-        path.unlink(missing_ok=True)
 
     def _write(self, path: Path, slip: View, kept: Kept) -> str:
         private_folder(self.path)

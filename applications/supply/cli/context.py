@@ -134,7 +134,7 @@ async def record(session: Session, book: Book, *events: Reported) -> None:
     try:
         outcomes = await capture.Recorder(session, book).record(events)
     except Refused as refusal:
-        if refusal.code.partition(".")[0] not in capture.OPEN:
+        if not (refusal.code.startswith("rpc.") or await book.waiting() or await book.letters()):
             raise
         told = (
             f"{refusal.words} It may have been recorded all the same: `consilium supply stock` says so later."

@@ -25,6 +25,7 @@ from typing import Final, Literal, NamedTuple, TypeVar
 
 from consilium.applications.supply.errors import ANOTHERS_BOOK, BOOK_UNUSABLE
 from consilium.applications.supply.model import gs1_keys
+from consilium.client.transactions.outbox import Outcome
 from consilium.runtime.sqlite import execute_all, open_book
 
 BOOK_FILE: Final = "supply.sqlite"
@@ -391,3 +392,18 @@ def _noting(table: str, columns: str) -> list[str]:
         f"CREATE TRIGGER {table}_update AFTER UPDATE ON {table} BEGIN {known} END",
         f"CREATE TRIGGER {table}_delete AFTER DELETE ON {table} BEGIN {known} END",
     ]
+
+
+class BookOutbox(NamedTuple):
+    """The outbox store of a database. `letters` is the private data that is saved with a new entry."""
+
+    book: Book
+    letters: Sequence[Letter] = ()
+
+    async def save(self, entry: Waiting) -> None:
+        """Commit the open database transaction together with the entry."""
+        await self.book.keep(entry, self.letters)
+
+    async def settle(self, entry: Waiting, outcome: Outcome) -> None:
+        """Remove the entry, and undo its changes to the stock unless it has committed."""
+        await self.book.settle(entry.id, is_taken=outcome == "committed")

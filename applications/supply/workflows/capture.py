@@ -41,7 +41,7 @@ from consilium.applications.supply.model.events import (
 )
 from consilium.applications.supply.model.transfers import Act, Move, joined, operations
 from consilium.applications.supply.store import stock
-from consilium.applications.supply.store.database import Book, Letter, Waiting
+from consilium.applications.supply.store.database import Book, BookOutbox, Letter, Waiting
 from consilium.applications.supply.workflows import arrivals, cancelled_shipments
 from consilium.applications.supply.workflows.event_rules import Decided, Facts, Reported, Unknown, decide
 from consilium.applications.supply.workflows.serial_publishing import described
@@ -51,14 +51,13 @@ from consilium.client.private_data import letter_digest
 from consilium.client.rpc import RpcClient
 from consilium.client.session import RefusedByLedger, Session, slices
 from consilium.client.transactions.dry_run import rehearse
+from consilium.client.transactions.outbox import Outbox, deliver
 from consilium.contracts import registry
 from consilium.ledger.errors import Refused
-from consilium.ledger.transaction import Operation, Transaction, Verified, verify_transaction
+from consilium.ledger.transaction import Operation, open_transaction
 
 TOGETHER_MAX: Final = 512
 """Events of one transaction. Most of them join others."""
-OPEN: Final = frozenset({"custodian", "letters", "rpc", "vault"})
-"""Areas of codes after which it is open what became of a transaction: others say no before it is admitted."""
 TOO_MUCH: Final = ("codec.oversized", "transaction.too_heavy")
 ALONE: Final = (ErrorDeclaration, Hold, Recall, Transformation, VoidShipping)
 """Events that take back what others did, or change what may be done: they go by themselves."""
@@ -162,27 +161,15 @@ async def finish(session: Session, book: Book, others: Sequence[RpcClient] = ())
     Raises Refused `supply.anothers_book`.
     """
     await book.require_owner(session.identity)
-    waiting = await book.waiting()
-    if waiting is not None:
-        signed = verify_transaction(waiting.transaction, session.chain_id)
-        try:
-            await session.submit_again(signed, certified=True)
-        except Refused as refusal:
-            if not isinstance(refusal, RefusedByLedger) and refusal.code != "transaction.expired":
-                raise
-            await book.settle(waiting.id, is_taken=False)
-        else:
-            await book.settle(waiting.id, is_taken=True)
+    outbox, waiting = Outbox[Waiting](session, BookOutbox(book)), await book.waiting()
+    if waiting is not None and await outbox.resume(waiting) is not None:
+        await outbox.complete()  # The private data has its own table, from which it is delivered below.
     left = await book.letters()
     await asyncio.gather(*(_leave(session, book, one, others) for one in left))
 
 
 async def _leave(session: Session, book: Book, letter: Letter, others: Sequence[RpcClient]) -> None:
-    try:
-        await private_data.leave(session, others, KINDS[letter.kind], letter.place, letter.text)
-    except Refused as refusal:
-        if refusal.code != "letters.not_named":  # all of it was taken already, or another text came since
-            raise
+    await deliver(session, others, KINDS[letter.kind], letter.place, letter.text)
     await book.left(letter)
 
 
@@ -282,19 +269,11 @@ class _Together:
         all_of_it = [one for act in acts for one in operations(act, self._facts.shipments)]
         if len(slices(all_of_it)) > 1:
             raise Refused("codec.oversized", f"{len(all_of_it)} operations")
-        kept: list[bytes] = []
-
-        async def keep(signed: Verified[Transaction]) -> None:
-            kept.append(signed.id)
-            await self._book.keep(Waiting(signed.id, signed.raw), [*left, *pages_left])
-
-        try:
-            await self._session.submit(all_of_it, certified=True, keep=keep)
-        except Refused as refusal:
-            if kept and _is_decided(refusal):
-                await self._book.settle(kept[0], is_taken=False)
-            raise
-        await self._book.settle(kept[0], is_taken=True)
+        outbox = Outbox[Waiting](self._session, BookOutbox(self._book, [*left, *pages_left]))
+        await outbox.submit(
+            all_of_it, lambda raw: Waiting(open_transaction(raw, self._session.chain_id).id, raw)
+        )
+        await outbox.complete()
 
     def _sent(self) -> list[bytes]:
         sent = [act.of[0] for act in self._acts if isinstance(act, Move) and act.kind == "send"]
@@ -317,8 +296,3 @@ class _Together:
 def _is_verdict(refusal: Refused) -> bool:
     """Whether somebody said no to an event, and nothing broke."""
     return refusal.code.startswith("supply.") and refusal.code != BOOK_UNUSABLE.code
-
-
-def _is_decided(refusal: Refused) -> bool:
-    """Whether it is certain that a transaction has no effect, and never will."""
-    return isinstance(refusal, RefusedByLedger) or refusal.code.partition(".")[0] not in OPEN
