@@ -110,6 +110,6 @@ def test_a_site_sees_who_signs_again_and_takes_no_consent_that_does_not_hold(tmp
 @pytest.mark.integration
 def test_who_only_looks_is_told_a_refusal() -> None:
     """In a process of its own: this one has imported the contract, and with it all codes."""
-    program = f"import {queries.__name__} as commands; print(commands.looking.trial.UNKNOWN())"
+    program = f"import {queries.__name__} as commands; print(commands.queries.trial.UNKNOWN())"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
     assert done.stdout.startswith("trials.unknown: "), done.stderr

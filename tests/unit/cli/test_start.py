@@ -30,7 +30,9 @@ def test_it_ends_without_a_word() -> None:
 
 
 def test_reading_and_importing_load_nothing_that_only_a_running_node_needs() -> None:
-    modules = ", ".join(f"consilium.cli.{name}" for name in ("records", "reading", "importing", "taking"))
+    modules = ", ".join(
+        f"consilium.cli.records.{name}" for name in ("commands", "read", "import_command", "import_run")
+    )
     program = f"import sys, {modules}; print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert not {"aiohttp.web", "plyvel", "pydantic", "structlog"} & {*done.stdout.split()}

@@ -90,7 +90,7 @@ def test_a_policy_without_ed25519(sick: Any, tmp_path: Path) -> None:
     """For real: OpenSSL reads its policy when a process begins."""
     policy = tmp_path / "openssl.cnf"
     policy.write_text(WITHOUT_ED25519)
-    asks = "from consilium.node.doctor.machine import tls_fault; print(tls_fault())"
+    asks = "from consilium.cli.doctor.machine import tls_fault; print(tls_fault())"
 
     def fault() -> str:
         said = subprocess.run([sys.executable, "-c", asks], capture_output=True, text=True, check=True)

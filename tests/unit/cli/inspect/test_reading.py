@@ -123,7 +123,7 @@ def test_what_stands_within_bytes_is_read_by_its_name(path: Path) -> None:
 
 @pytest.mark.parametrize("module", ["reading", "files", "shapes", "identifiers", "documents"])
 def test_the_second_reader_does_not_lean_on_the_first(module: str) -> None:
-    tree = ast.parse((PROJECT / "node" / "inspection" / f"{module}.py").read_bytes())
+    tree = ast.parse((PROJECT / "cli" / "inspect" / f"{module}.py").read_bytes())
     imported = {one.module or "" for one in ast.walk(tree) if isinstance(one, ast.ImportFrom)}
     imported |= {name.name for one in ast.walk(tree) if isinstance(one, ast.Import) for name in one.names}
     known = {"consilium.ledger.errors", "consilium.runtime.encodings"}

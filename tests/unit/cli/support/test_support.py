@@ -68,7 +68,7 @@ def log_of(canary: str) -> list[str]:
     """Lines that nodes write, with a canary wherever something can be put in."""
     at = {"timestamp": "2026-12-24T05:52:14.123456Z", "level": "warning", "logger": "consilium.node"}
     trace = (
-        f'Traceback (most recent call last):\n  File "/home/{canary}/consilium/node/wire.py", line 12, in run\n'
+        f'Traceback (most recent call last):\n  File "/home/{canary}/consilium/node/app/wiring.py", line 12, in run\n'
         f"    value = {canary!r}\nValueError: {canary}\nconsilium.ledger.errors.Refused: store.full: {canary}"
     )
     members: list[dict[str, Any]] = [

@@ -47,5 +47,5 @@ def test_what_was_raised_stands_beneath() -> None:
 
 @pytest.mark.parametrize("event", SENTENCES)
 def test_every_sentence_is_of_an_event_that_is_logged(event: str) -> None:
-    found = [path for path in product_files("node", "p2p") if path.name != "log_words.py"]
+    found = [path for path in product_files("config", "node", "p2p", "runtime") if path.name != "console.py"]
     assert any(re.search(rf'"{re.escape(event)}"', path.read_text("utf-8")) for path in found)
