@@ -216,8 +216,8 @@ def test_a_bad_extension_is_refused(raw: bytes) -> None:
 
 
 def test_every_class_of_the_table_is_one_of_the_network() -> None:
-    folder = Path(prepare.__code__.co_filename).parent
-    raw = json.loads((folder / "classification" / "classification_table.json").read_text())
+    folder = Path(prepare.__code__.co_filename).parent / "classification"
+    raw = json.loads((folder / "classification_table.json").read_text())
     codes = json.loads((folder / "classification_codes.json").read_text())
     used = {name for names in raw["sensitivities"].values() for name in names}
     used |= {name for by_class in codes["codes"].values() for name in by_class}

@@ -132,7 +132,7 @@ def test_what_is_offered_is_recorded(method: str) -> None:
     if method in ANSWERING:
         return
     called = re.compile(rf"metrics\.{method}\b")
-    sources = [path for path in product_files("node") if path.name != "metrics.py"]
+    sources = [path for path in product_files("node") if path.parent.name != "metrics"]
     assert any(called.search(path.read_text(encoding="utf-8")) for path in sources)
 
 
