@@ -94,7 +94,7 @@ class Retyped:
         outbox = Outbox[Kept](session, store)
         kept = store.load()
         while True:
-            if kept is not None and (done := await outbox.resume(kept)) is not None:
+            if kept is not None and (done := await _resume(outbox, store, kept)) is not None:
                 if done.time_ms + RETYPED_MS < session.clock_ms and not however_late:
                     store.mark_reported(kept)  # This error is the report.
                     raise Refused(
@@ -164,3 +164,14 @@ def _read(path: Path) -> Kept:
         return msgspec.json.decode(read_bounded(path, FILE_BYTES_MAX), type=Kept)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise Refused("cli.bad_value", f"{path}: {error}") from None
+
+
+async def _resume(outbox: Outbox[Kept], store: _EntryFile, kept: Kept) -> Committed | None:
+    """Resume an entry. An entry of another network belongs to another command, and must not block this one."""
+    try:
+        return await outbox.resume(kept)
+    except Refused as error:
+        if error.code != "transaction.wrong_chain":
+            raise
+        await store.settle(kept, "rejected")
+        return None

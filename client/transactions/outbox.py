@@ -108,15 +108,16 @@ class Outbox(Generic[_E]):
         """Submit a saved entry again, and wait until the commit is certified. Call `complete` afterwards.
 
         Raises:
-            Refused: The entry is settled after `RefusedByLedger`, `transaction.expired` and `transaction.wrong_chain`.
-                After any other error the outcome is unknown, and the entry stays pending.
+            Refused: The entry is settled after `RefusedByLedger` and `transaction.expired`. After any other error the
+                outcome is unknown, and the entry stays pending. That includes `transaction.wrong_chain`: the caller may
+                have connected to the wrong network, and the entry may hold the only copy of its private data.
         """
         self.pending = entry
         try:
             signed = verify_transaction(entry.transaction, self._session.chain_id)
             return await self._session.submit_again(signed, certified=True)
         except Refused as error:
-            if isinstance(error, RefusedByLedger) or error.code == "transaction.wrong_chain":
+            if isinstance(error, RefusedByLedger):
                 await self._settle("rejected")
             elif error.code == "transaction.expired":  # `submit_again` has checked that no block contains it.
                 await self._settle("expired")

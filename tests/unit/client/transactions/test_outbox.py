@@ -154,7 +154,7 @@ async def test_a_transaction_that_no_node_admits_is_rejected(program):
     assert program.outcomes == ["rejected"]
 
 
-async def test_an_entry_of_another_network_does_not_block_this_one(program):
+async def test_an_entry_of_another_network_is_reported_and_kept(program):
     signed = sign_transaction(
         program.session.wallet.signing,
         chain_id=bytes(32),
@@ -164,8 +164,9 @@ async def test_an_entry_of_another_network_does_not_block_this_one(program):
         operations=[operation("teams.form", teams.FormTeam(new_id(), "role"))],
     )
     program.entry = Entry(signed.raw, b"")
-    await program.run()
-    assert program.outcomes == ["rejected", "committed"]
+    assert await code_of(program.run()) == "transaction.wrong_chain"
+    assert program.outcomes == []
+    assert program.entry == Entry(signed.raw, b"")
 
 
 async def test_a_damaged_entry_is_reported_and_kept(program):
