@@ -302,7 +302,7 @@ class PatientsSection(Section, frozen=True):
         list[Host],
         Meta(
             max_length=64,
-            description="RPC addresses of other institutions' nodes, which `consilium patients` asks beside this one.",
+            description="RPC addresses of institutions to ask directly. Empty: all are asked through this node.",
         ),
     ] = []
     questions_per_day: Annotated[

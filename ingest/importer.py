@@ -14,6 +14,7 @@ import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 
+from consilium.client.custody import institutions
 from consilium.client.operations.records import records, writing
 from consilium.client.operations.records.records import Imported
 from consilium.client.rpc import RpcClient
@@ -61,8 +62,9 @@ async def import_bundle(
 
     A patient whom the network does not know yet is enrolled, and gets a compartment for each class of records. Their
     secrets come into the wallet, so `save` must keep the one that it is given, durably: no later import needs it.
-    `custodians` are the nodes of those who keep sensitive records too. They get their shares of a new patient, and the
-    envelopes where their token is known; from others they fetch theirs within seconds.
+    The custodians of a new patient's sensitive records get their key shares through the session's node, and fetch the
+    envelopes from it within seconds. `custodians` names their nodes instead; those whose token is known get the
+    envelopes at once.
 
     With `partial`, what has faults is left out. `classification` is the institution's own addition to the classes, the
     content of its `classification_file`; `earlier` is `sensitive` of earlier imports for the patient.
@@ -117,7 +119,10 @@ def _keep_nothing(_: Wallet) -> None:
 
 
 async def _institutions(session: Session, custodians: Sequence[RpcClient]) -> dict[bytes, RpcClient]:
-    """Whose nodes these are, the session's own left out."""
+    """Return the other institutions' clients: those given, or else all that the session's node can reach."""
+    if not custodians:
+        available = await institutions.available_custodians(session.rpc)
+        return {one: client for one, client in available.items() if one != session.identity}
     found: dict[bytes, RpcClient] = {}
     for one in custodians:
         institution = (await one.status())["institution"]

@@ -3,7 +3,7 @@
     async with sdk.connect("http://127.0.0.1:7200", wallet, chain_id=known) as session:
         granted, _ = await sdk.consent.grant(session, reader, ["TREAT"], not_before_ms=now, not_after_ms=end)
         asked = await sdk.access.request(session, "TREAT", record_ids=[record])
-        opened = await sdk.access.fetch(session, asked, custodian)
+        opened = await sdk.access.fetch(session, asked)
 
 The functions stand in modules by subject, all of them here; `SUBJECTS` says what each is for, those too that submit
 nothing: charts, studies, pseudonyms, recovery words. `OPERATIONS` says which function does each of the ledger's
@@ -20,6 +20,7 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any, Final
 
 from consilium import applications
+from consilium.client.custody import institutions
 from consilium.client.operations.charts import (
     access,
     accounting_export,
@@ -376,8 +377,14 @@ async def connect(
 
 
 @asynccontextmanager
-async def custodians(addresses: Sequence[str]) -> AsyncIterator[list[RpcClient]]:
-    """Connections to several nodes, each by itself, as reading and recording take them: sensitive records are opened by
-    several custodians together."""
+async def custodians(addresses: Session | Sequence[str]) -> AsyncIterator[list[RpcClient]]:
+    """Open one client for each custodian.
+
+    Given a session, the clients reach all available custodians through the session's node. Given addresses, they
+    connect to those nodes directly.
+    """
+    if isinstance(addresses, Session):
+        yield list((await institutions.available_custodians(addresses.rpc)).values())
+        return
     async with AsyncExitStack() as stack:
         yield [await stack.enter_async_context(RpcClient(one)) for one in addresses]

@@ -137,7 +137,7 @@ Custodian = Annotated[
     typer.Option(
         "--custodian",
         metavar="DIR|URL",
-        show_default="the nodes beside --node, where that is a cluster's",
+        show_default="all custodians, through --node",
         help="A custodian's node, or a cluster's folder for all its nodes; may be given again.",
     ),
 ]

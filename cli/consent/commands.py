@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal
 
@@ -15,7 +16,7 @@ from consilium.appkit.cli.nodes import Node, require_known
 from consilium.appkit.cli.output import Answer, Report, example, table
 from consilium.appkit.cli.signing import Made, person, signed, unsigned
 from consilium.cli.consent import fhir_files
-from consilium.cli.consent.conditions import Asked, Limits, keepers, require_institutions
+from consilium.cli.consent.conditions import Asked, Limits, keepers, report_undelivered, require_institutions
 from consilium.cli.consent.linked_denials import LinkedAccount, kept_in_step
 from consilium.cli.consent.options import CheckOption, Knowing
 from consilium.client.operations.consent import consent as consenting
@@ -166,9 +167,14 @@ async def grant(
     if check:
         return Answer({"says": told, "classes": named}, " ".join(told))
     report.note(naming.current().readable(" ".join(told)))
-    async with keepers(session, report, chosen, custodian, needed=bool(conditions)) as vaults:
+    async with keepers(session, custodian if conditions else None) as vaults:
         consent, done = await consenting.grant_provisions(
-            session, [provision], conditions=conditions, vaults=vaults, transferable=transferable
+            session,
+            [provision],
+            conditions=conditions,
+            vaults=vaults,
+            transferable=transferable,
+            on_undelivered=partial(report_undelivered, report),
         )
     in_step = await kept_in_step(session, linked, report) if deny else []
     return Answer(

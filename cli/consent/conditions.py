@@ -10,11 +10,9 @@ from typing import Annotated, Final, NamedTuple
 import typer
 
 from consilium.appkit.cli.inputs import identity_id
-from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Report
 from consilium.appkit.cli.signing import Made
 from consilium.cli.context.custodians import custodian_targets, custodians
-from consilium.cli.context.nodes import Target
 from consilium.client.crypto.envelope import reference_tag
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
@@ -177,18 +175,18 @@ async def require_institutions(session: Session, asked: Asked) -> None:
 
 
 @asynccontextmanager
-async def keepers(
-    session: Session, report: Report, chosen: Node, given: Sequence[str] | None, *, needed: bool
-) -> AsyncIterator[list[RpcClient]]:
-    """The custodians' nodes that are to keep the conditions, beside the session's own; none where none is `needed`."""
-    if not needed:
+async def keepers(session: Session, given: Sequence[str] | None) -> AsyncIterator[list[RpcClient]]:
+    """Open clients of the nodes that `--custodian` names and whose tokens are available."""
+    if not given:
         yield []
         return
-    targets = custodian_targets(given, chosen) if isinstance(chosen, Target) else []
-    async with custodians(targets, named=bool(given)) as known:
-        if not known:
-            report.note(
-                "the conditions are kept at this node alone: other custodians release nothing on this consent until "
-                "they have them (--custodian)"
-            )
+    async with custodians(session.rpc, custodian_targets(given)) as known:
         yield [one.rpc for one in known if one.takes_envelopes]
+
+
+def report_undelivered(report: Report, missing: Sequence[bytes]) -> None:
+    """Tell the user which custodians did not receive a consent's conditions."""
+    report.note(
+        f"these custodians did not receive the conditions, and release nothing on this consent: "
+        f"{', '.join(one.hex() for one in missing)}. Grant the consent again when their nodes are reachable"
+    )

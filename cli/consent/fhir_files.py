@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import tzinfo
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
@@ -15,7 +16,7 @@ from consilium.appkit.cli.inputs import identity_id, wall_ms
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, Report, example
 from consilium.appkit.cli.signing import Made, committed, person, signed
-from consilium.cli.consent.conditions import keepers
+from consilium.cli.consent.conditions import keepers, report_undelivered
 from consilium.cli.consent.options import CheckOption, Knowing
 from consilium.cli.context.nodes import Target
 from consilium.client.crypto.envelope import reference_tag
@@ -179,7 +180,7 @@ async def import_(
             {"consent": stands.consent.hex(), "source": kept, **value, **place},
             f"consent {stands.consent.hex()} says what {file} says: nothing was granted again",
         )
-    async with keepers(session, report, chosen, custodian, needed=True) as vaults:
+    async with keepers(session, custodian) as vaults:
         source = None
         if isinstance(chosen, Target) and chosen.config is not None and _has_restricted(class_map):
             desk = Session(
@@ -199,6 +200,7 @@ async def import_(
             vaults=vaults,
             source=source,
             transferable=draft.transferable,
+            on_undelivered=partial(report_undelivered, report),
         )
     kept = None if source is None else source.hex()
     return Answer(

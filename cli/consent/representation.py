@@ -157,7 +157,7 @@ def takeover(
         if out.exists():
             raise Refused("wallet.exists", f"{out} exists")
         chosen = target(node)
-        targets = custodian_targets(custodian, chosen) or [chosen]
+        targets = custodian_targets(custodian)
         old = open_wallet(wallet_file, passphrase_file)
         secret = passphrase(new_passphrase_file, f"the new wallet {out}", confirm=True)
         fresh = Wallet.create(old.label, "patient")
@@ -165,7 +165,7 @@ def takeover(
         async def run() -> dict[str, Any]:
             async with (
                 chosen.connect() as (rpc, genesis),
-                custodians(targets, named=custodian is not None) as known,
+                custodians(rpc, targets) as known,
             ):
                 session = Session(rpc, genesis, old, sender=speaks_for)
                 with unless_refused(report, {"file": str(out)}) as written:

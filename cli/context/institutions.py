@@ -10,9 +10,11 @@ from typing import Final, NamedTuple
 
 from consilium.cli.context.custodians import CALL_TIMEOUT_S, custodian_targets
 from consilium.cli.context.nodes import Target, target
+from consilium.client.custody import institutions
 from consilium.client.operations.identity import patients
 from consilium.client.operations.identity.patients import Member
 from consilium.client.rpc import RpcClient
+from consilium.client.session import Session
 from consilium.ledger.errors import Refused
 
 STATUS_TIMEOUT_S: Final = 3.0
@@ -34,20 +36,21 @@ class _Asked(NamedTuple):
 
 
 def institution_targets(given: Sequence[str] | None, chosen: Target) -> list[Target]:
-    """The nodes that were named, else those of the configuration or of the cluster, and the one that is talked to."""
+    """Return the nodes that were named, on the command line or in the configuration."""
     if not given and chosen.config is not None and chosen.config.patients.institutions:
         return [chosen, *map(target, chosen.config.patients.institutions)]
-    return custodian_targets(given, chosen) or [chosen]
+    return custodian_targets(given)
 
 
 @asynccontextmanager
-async def asked_institutions(targets: Sequence[Target]) -> AsyncIterator[_Asked]:
-    """Clients of these nodes, each with the institution that it is of."""
+async def asked_institutions(session: Session, targets: Sequence[Target]) -> AsyncIterator[_Asked]:
+    """Open clients of the named nodes. If none is named, reach all institutions through the session's node."""
     async with AsyncExitStack() as stack:
-        found = _Asked([], [])
         clients = [
             await stack.enter_async_context(RpcClient(one.url, timeout_s=CALL_TIMEOUT_S)) for one in targets
         ]
+        clients = clients or list((await institutions.discover(session.rpc)).values())
+        found = _Asked([], [])
         for rpc, member in zip(clients, await asyncio.gather(*map(_member, clients)), strict=True):
             if isinstance(member, Refused):
                 found.silent.append((rpc.urls[0], member))

@@ -13,13 +13,9 @@ from consilium.cli.doctor.finding import Finding, check
 from consilium.cli.doctor.machine import words
 from consilium.cli.doctor.own_files import configuration, genesis, secrets
 from consilium.cli.doctor.surroundings import ed25519
-from consilium.config.addresses import ALL_INTERFACES, GENESIS_FILE
-from consilium.config.layout import CARD_FILE, CONFIG_FILE
-from consilium.config.loader import Config, load_config
+from consilium.config.addresses import ALL_INTERFACES
 from consilium.config.sections import Peer
 from consilium.ledger.catalogue import CATALOGUE
-from consilium.ledger.errors import Refused
-from consilium.node.membership.genesis.ceremony import read_card
 from consilium.node.membership.invitations.joining_node import KEPT_FILE
 from consilium.p2p.dialer import OTHER_NODE, SHUT_OUT
 from consilium.p2p.handshake import Verdict
@@ -54,15 +50,11 @@ def peers(node: Examined) -> Iterator[Finding]:
     away = [one for one in node.answers if one.event and _code(one) == "peer.away"]
     if len(away) == len(node.config.p2p.peers) > 1:
         errors = ", ".join(sorted({_reason(one) for one in away}))
-        yield Finding(
-            "peer.away", f"none of the {len(away)} other nodes: {errors}", _starting(node, away[0].peer)
-        )
+        yield Finding("peer.away", f"none of the {len(away)} other nodes: {errors}")
         return
     for one in node.answers:
         if one.event and not (_code(one) == "peer.shut_out" and _is_let_in(node)):
-            yield Finding(
-                _code(one), f"{_name(one.peer)} ({one.peer.address}): {_reason(one)}", _mending(node, one)
-            )
+            yield Finding(_code(one), f"{_name(one.peer)} ({one.peer.address}): {_reason(one)}")
 
 
 @check(after=(configuration, secrets, genesis, ed25519))
@@ -151,46 +143,6 @@ def _reason(answer: Answer) -> str:
     if answer.event == "p2p.not_welcome":
         return f"chain {said['chain'][:16]}, protocol {said['version']}"
     return str(said.get("error") or said.get("reason") or answer.event).lower()
-
-
-def _mending(node: Examined, answer: Answer) -> str:
-    """What this machine can do: where the other node is on it, too."""
-    beside = _beside(node, answer.peer)
-    if beside is None:
-        return ""
-    join = ["consilium", "node", "join"]
-    match _code(answer):
-        case "peer.away":
-            return _starting(node, answer.peer)
-        case "peer.other_node":
-            return words(
-                [*join, node.folder, "--genesis", node.config.genesis_path, beside.folder / CARD_FILE]
-            )
-        case "peer.shut_out":
-            card = node.config.folder / CARD_FILE
-            return words([*join, beside.folder, "--genesis", beside.genesis_path, card])
-    return ""
-
-
-def _starting(node: Examined, peer: Peer) -> str:
-    beside = _beside(node, peer)
-    if beside is None:
-        return ""
-    cluster = beside.folder.parent
-    if (cluster / GENESIS_FILE).exists():
-        return words(["consilium", "cluster", "start", cluster])
-    return words(["consilium", "node", "start", beside.folder])
-
-
-def _beside(node: Examined, peer: Peer) -> Config | None:
-    """The folder of a peer whose node is beside this one's, as in a cluster."""
-    for path in sorted(node.config.folder.parent.glob(f"*/{CARD_FILE}")):
-        try:
-            if read_card(path).node_key == peer.key:
-                return load_config(path.parent / CONFIG_FILE, {})
-        except Refused:
-            continue
-    return None
 
 
 def _name(peer: Peer) -> str:

@@ -68,7 +68,7 @@ def start(
             ceremony.read_genesis(chosen.config.genesis_path),
             InstitutionWallet.of(chosen.config, wallet_of),
             chosen,
-            custodian_targets(custodian, chosen),
+            custodian_targets(custodian),
             institution_targets(None, chosen),
             {one.id: one.name for one in known_peers.of_folder(chosen.config)[0]},
         )

@@ -109,7 +109,7 @@ def follow(
             ceremony.read_genesis(config.genesis_path),
             InstitutionWallet.of(config, wallet_of),
             chosen,
-            custodian_targets(custodian, chosen),
+            custodian_targets(custodian),
         )
         changed = connector_process.follow(beside, source, tls=tls, is_once=once, is_confirmed=confirm_gone)
         if once:

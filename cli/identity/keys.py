@@ -156,22 +156,22 @@ def deliver(
     """Hand custodians their shares of a patient's compartments, from the patient's wallet. Again is no error."""
     with reporting(as_json) as report:
         chosen = target(node)
-        targets = custodian_targets(custodian, chosen) or [chosen]
+        targets = custodian_targets(custodian)
         patient = open_wallet(wallet_file, passphrase_file)
         whose = speaks_for or patient.identity
-        served = asyncio.run(_deliver(report, chosen, targets, custodian is not None, patient, whose))
+        served = asyncio.run(_deliver(report, chosen, targets, patient, whose))
         said = f"{len(served)} custodians have the shares that are theirs"
         report.answer(Answer(_served(whose, served), said))
 
 
 async def _deliver(
-    report: Report, chosen: Target, targets: Sequence[Target], named: bool, patient: Wallet, whose: bytes
+    report: Report, chosen: Target, targets: Sequence[Target], patient: Wallet, whose: bytes
 ) -> list[bytes]:
     served: list[bytes] = []
     silent: list[Refused] = []
     async with (
         chosen.connect() as (rpc, genesis),
-        custodians(targets, named=named, silent=silent) as known,
+        custodians(rpc, targets, silent=silent) as known,
     ):
         session = Session(rpc, genesis, patient, sender=whose)
         for institution, custodian in {one.institution: one.rpc for one in known}.items():
@@ -405,14 +405,14 @@ def renew(
     """
     with reporting(as_json) as report:
         chosen, which = target(node), identifier("a compartment's id")(compartment)
-        targets = custodian_targets(custodian, chosen) or [chosen]
+        targets = custodian_targets(custodian)
         secret = passphrase(passphrase_file, str(wallet_file))
         patient = wallets.load(wallet_file, secret)
 
         async def run() -> dict[str, Any]:
             async with (
                 chosen.connect() as (rpc, genesis),
-                custodians(targets, named=custodian is not None) as known,
+                custodians(rpc, targets) as known,
             ):
                 session = Session(rpc, genesis, patient, sender=speaks_for)
 

@@ -43,7 +43,7 @@ Institutions = Annotated[
     typer.Option(
         "--institution",
         metavar="DIR|URL",
-        show_default="those of the configuration, or of the cluster that --node is in",
+        show_default="those of the configuration, or else all, through --node",
         help="The node of an institution to ask; may be given again.",
     ),
 ]
@@ -126,7 +126,7 @@ def find(
         targets = institution_targets(institution, chosen) if needs_others else []
 
         async def run(session: Session) -> Answer:
-            async with asked_institutions(targets) as asked:
+            async with asked_institutions(session, targets) as asked:
                 if number is not None:
                     found = await patients.find(session, number, asked.members, partial=True)
                     return _found_answer(found, asked.silent)
@@ -208,7 +208,7 @@ def register(
         targets = institution_targets(institution, chosen)
 
         async def run(session: Session) -> Answer:
-            async with asked_institutions(targets) as asked:
+            async with asked_institutions(session, targets) as asked:
                 await patients.register(session, patient, number, asked.members, agreed=agreed.value)
             value = {"patient": patient.hex(), "scheme": number.scheme}
             return Answer(value, f"patient {patient.hex()} is found by the number, {number.scheme}")
@@ -380,7 +380,7 @@ def _ask_each(
         targets = institution_targets(institution, chosen)
 
         async def run(session: Session) -> Answer:
-            async with asked_institutions(targets) as asked:
+            async with asked_institutions(session, targets) as asked:
                 answers = [{"node": url, **_why(refusal)} for url, refusal in asked.silent]
                 for member in asked.members:
                     try:

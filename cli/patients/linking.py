@@ -488,10 +488,10 @@ def _at_desk(
     """Run with a session of the node's institution, or of another signer, and the custodians that answer."""
     chosen = target(node)
     wallet = signer or chosen.institution()
-    targets = custodian_targets(custodian, chosen)
+    targets = custodian_targets(custodian)
 
     async def connected() -> Answer:
-        async with desk(chosen, targets, named=custodian is not None) as (rpc, genesis, known):
+        async with desk(chosen, targets) as (rpc, genesis, known):
             return await run(Session(rpc, genesis, wallet, clock_ms=wall_ms, certified=True), known)
 
     report.answer(asyncio.run(connected()))

@@ -153,7 +153,7 @@ def import_(
         from consilium.ingest.matching.patient_matching import Word
 
         chosen = target(node)
-        targets = custodian_targets(custodian, chosen)
+        targets = custodian_targets(custodian)
         is_named = named is not None or patient_wallet is not None
         with import_report.read(report, files, same) as delivery:
             parts = import_report.accepted(
@@ -189,7 +189,6 @@ def import_(
                     accounts,
                     parts,
                     targets,
-                    custodian is not None,
                     again,
                     word,
                     recorder,

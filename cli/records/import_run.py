@@ -42,7 +42,6 @@ async def import_files(
     accounts: Accounts | AccountElsewhere,
     checked: Sequence[Part],
     targets: Sequence[Target],
-    named: bool,
     again: bool,
     word: Word | None = None,
     recorder: Signer | None = None,
@@ -58,7 +57,7 @@ async def import_files(
     institution = node.institution()
     folder = node.config.folder if node.config is not None else Path()
     taken: list[Taken] = []
-    async with node.connect() as (rpc, genesis), custodians(targets, named=named) as known:
+    async with node.connect() as (rpc, genesis), custodians(rpc, targets) as known:
         others = [one for one in known if one.institution != institution.identity]
         intake = Intake(
             rpc,
@@ -96,7 +95,7 @@ async def _findable(
     node: Target, rpc: RpcClient, genesis: Genesis, file: Part, taken: Taken, agreed: Agreed
 ) -> Taken:
     session = Session(rpc, genesis, node.institution(), clock_ms=wall_ms)
-    async with asked_institutions(institution_targets(None, node)) as asked:
+    async with asked_institutions(session, institution_targets(None, node)) as asked:
         found_by, notes = await registration.register(
             session, file.bundle, taken.imported.patient, asked.members, agreed.value
         )

@@ -96,10 +96,10 @@ def move(
         institution = chosen.institution()
         wallet = None if patient_wallet is None else open_kept(node, patient_wallet, passphrase_file)
         other = account if account_wallet is None else open_kept(node, account_wallet, passphrase_file)
-        targets = custodian_targets(custodian, chosen)
+        targets = custodian_targets(custodian)
 
         async def run() -> Moved:
-            async with desk(chosen, targets, named=custodian is not None) as (rpc, genesis, known):
+            async with desk(chosen, targets) as (rpc, genesis, known):
                 session = Session(rpc, genesis, institution, clock_ms=wall_ms, certified=True)
                 return await moving.move(
                     session,
@@ -119,14 +119,14 @@ def move(
 
 @asynccontextmanager
 async def desk(
-    node: Target, targets: Sequence[Target], *, named: bool
+    node: Target, targets: Sequence[Target]
 ) -> AsyncIterator[tuple[RpcClient, Any, list[Custodian]]]:
     """A client of the node with its network's genesis, and the custodians that answer: records are read from as many as
-    it takes. Raises Refused `rpc.unreachable` where some were `named` and none answers."""
+    it takes. Raises Refused `rpc.unreachable` if some were named and none answers."""
     async with AsyncExitStack() as stack:
         rpc, genesis = await stack.enter_async_context(node.connect())
-        known = await stack.enter_async_context(custodians(targets, named=named and len(targets) == 1))
-        if named and not known:
+        known = await stack.enter_async_context(custodians(rpc, targets, silent=[]))
+        if targets and not known:
             raise Refused("rpc.unreachable", ", ".join(one.url for one in targets))
         yield rpc, genesis, known
 

@@ -38,7 +38,7 @@ from consilium.runtime.files import SECRET_MODE
 
 INDEX_FILE: Final = "index.json"
 EXAMPLE: Final = example(
-    "consilium records read --node demo/node-1 --custodian demo/node-0 --patient 5b0c… --out chart/",
+    "consilium records read --node demo/node-1 --patient 5b0c… --out chart/",
     "consilium records read --own --node demo/node-0 --wallet lee.wallet --patient 5b0c… --out chart/",
 )
 
@@ -153,9 +153,7 @@ def read(
         named = [hexadecimal(one, 16, "a record's id") for one in record or []]
         whose = identity_id(patient) if patient is not None else None
         chosen = target(node)
-        targets = custodian_targets(custodian, chosen)
-        if not targets:
-            raise typer.BadParameter("give --custodian: the node of each custodian of the records")
+        targets = custodian_targets(custodian)
         purpose_code(purpose)
         by = None if application is None else identity_id(application)
         asker = charts.Asker(by, automated)
@@ -177,7 +175,7 @@ def keep_shared(
     reading = _read(
         report,
         node,
-        custodian_targets(custodian, node) or [node],
+        custodian_targets(custodian),
         Signer(opened.wallet),
         guests.PURPOSE,
         (),

@@ -10,10 +10,11 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from consilium.client.crypto.boxes import BoxKey
-from consilium.client.crypto.envelope import envelope_digest
+from consilium.client.crypto.envelope import ENVELOPE_BYTES_MAX, envelope_digest
 from consilium.client.crypto.release import Partial, open_release
 from consilium.client.rpc import Released, RpcClient
 from consilium.client.rpc.answers import Withheld
+from consilium.client.rpc.proxy import PIECE_BYTES_MAX, ProxyClient, open_record
 from consilium.ledger.errors import Refused
 
 FETCH_BYTES_MAX: Final = 256 * 1024 * 1024
@@ -54,9 +55,37 @@ async def released(
             if isinstance(answer, Refused) and answer.code == "rpc.invalid_params" and envelope_bytes_max:
                 # A node of an earlier release gives whole what fits into a message.
                 answer = await _pages(transaction, signature, ephemeral, custodian, None)
+            if isinstance(answer, Answer) and isinstance(custodian, ProxyClient):
+                limit = ENVELOPE_BYTES_MAX if envelope_bytes_max is None else envelope_bytes_max
+                await _add_large(answer, transaction, signature, ephemeral, custodian, limit)
             return answer
+    except Refused as refusal:
+        return refusal
     except TimeoutError:
         return Refused("rpc.timeout", f"a custodian's answer within {FETCH_TIMEOUT_S:g} s")
+
+
+async def _add_large(
+    answer: Answer, transaction: bytes, signature: bytes, ephemeral: BoxKey, custodian: RpcClient, limit: int
+) -> None:
+    """Fetch in pieces the envelopes of up to `limit` bytes that were too large for a sealed answer."""
+    if limit <= PIECE_BYTES_MAX:
+        return
+    total = sum(map(len, answer.envelopes.values()))
+    for record in {one.record for one in answer.withheld if one.record and one.code == "vault.oversized"}:
+        async with open_record(custodian, transaction, record, signature) as large:
+            if large.size > limit:
+                continue
+            total += large.size
+            if total > FETCH_BYTES_MAX:
+                raise Refused("custodian.release_too_large", f"more than {FETCH_BYTES_MAX} bytes")
+            partials = open_release(large.sealed_partials, ephemeral, transaction).partials
+            if [one.record for one in partials] != [record]:
+                raise Refused("sealing.wrong_request", "a custodian names another record")
+            envelope = b"".join([piece async for piece in large.pieces])
+        answer.partials[record] = partials[0].partial
+        answer.envelopes[await asyncio.to_thread(envelope_digest, envelope)] = envelope
+        answer.withheld = [one for one in answer.withheld if one.record != record]
 
 
 async def _pages(

@@ -143,3 +143,21 @@ groups:
           summary: "Lines of the log of {{ $labels.instance }} are lost"
           remedy: "Nobody reads the pipe that it logs to, or the disk of the file is full."
           page: docs/running.md#logs-and-signals
+
+      - alert: ConsiliumGatewayDown
+        expr: up{job="consilium-gateway"} == 0 or consilium_gateway_healthy == 0
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "The gateway {{ $labels.instance }} does not answer, or cannot open charts"
+          remedy: "`GET /health` at the gateway gives the reason. If it does not answer, read the last lines of its log."
+          page: docs/endpoint.md#run-it
+
+      - alert: ConsiliumGatewayErrors
+        expr: sum by (instance) (rate(consilium_gateway_responses_total{status=~"5.."}[10m])) > 0.01
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The gateway {{ $labels.instance }} keeps answering with server errors"
+          remedy: "The `gateway.refused` lines in its log give the cause. `consilium node status DIR` shows which institutions are not connected."
+          page: docs/endpoint.md#run-it

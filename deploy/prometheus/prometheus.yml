@@ -6,3 +6,7 @@ scrape_configs:
   - job_name: consilium
     static_configs:
       - targets: ["localhost:7200"]
+  # Remove this job if the node has no gateway.
+  - job_name: consilium-gateway
+    static_configs:
+      - targets: ["localhost:7300"]

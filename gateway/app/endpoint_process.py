@@ -15,9 +15,10 @@ from typing import Any, Final
 import msgspec
 
 from consilium import applications
-from consilium.client.operations.identity import patients
+from consilium.client.custody import institutions
 from consilium.client.operations.identity.patients import Member
 from consilium.client.rpc import RpcClient
+from consilium.client.session import Session
 from consilium.config import gateway_address
 from consilium.config.loader import Config
 from consilium.config.portal_address import addresses
@@ -47,8 +48,6 @@ from consilium.runtime.threads import PartedThreads, share_interpreter
 
 LOCK_FOLDER: Final = "endpoint"
 """There, locked as long as an endpoint runs."""
-STATUS_S: Final = 3.0
-"""Somebody waits at the desk: a node that is silent for so long is left out."""
 
 
 def run_in_foreground(
@@ -127,7 +126,7 @@ async def _run(
             names=beside.names,
             known=IntakeJournal(config.folder / JOURNAL_FILE),
             systems=config.intake.record_number_systems,
-            members=lambda: _members(asked),
+            members=lambda: _members(institution, asked),
         )
         told = {"url": url}
         if tried is not None:
@@ -207,14 +206,7 @@ def _login(config: Config) -> LoginSection:
     return msgspec.structs.replace(section, client_secret=str(config.folder / section.client_secret))
 
 
-async def _members(asked: Sequence[RpcClient]) -> Asked:
-    """The institutions whose nodes answer."""
-
-    async def one(client: RpcClient) -> Member | None:
-        with contextlib.suppress(Refused, TimeoutError):
-            async with asyncio.timeout(STATUS_S):
-                return await patients.member_of(client)
-        return None
-
-    found = [member for member in await asyncio.gather(*map(one, asked)) if member is not None]
-    return Asked(found, len(asked) - len(found))
+async def _members(session: Session, named: Sequence[RpcClient]) -> Asked:
+    """Return the institutions that answer: the named ones, or else all, through the session's node."""
+    found = await institutions.probe(named or await institutions.all_nodes(session.rpc))
+    return Asked([Member(*one) for one in found.clients.items()], len(found.errors))

@@ -30,6 +30,7 @@ from consilium.gateway.core.subscribers import Subscribers
 from consilium.gateway.rest import metadata, reads
 from consilium.gateway.rest.app import application
 from consilium.gateway.rest.authentication import Askers
+from consilium.gateway.rest.metrics import add_metrics
 from consilium.gateway.rest.reads import Accepted
 from consilium.gateway.search import routes as searching
 from consilium.gateway.smart.wiring import Smart
@@ -78,8 +79,8 @@ class Door(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Own:
-    """What the endpoint speaks with: a session of the institution, with its own node's token, and the nodes of all
-    custodians, the own among them. `url` is the endpoint's address, which ends in `/fhir`; `road` takes records in.
+    """What the endpoint speaks with: a session of the institution, with its own node's token, and the custodians that
+    the operator named, if any. `url` is the endpoint's address, which ends in `/fhir`; `road` takes records in.
     `folder` is the node's, `desks` what staff do with applications."""
 
     session: Session
@@ -173,6 +174,7 @@ async def serve(
 
     origins = smart.origins.also(settings.origins) if smart else settings.origins
     app = application(routes, base=own.url, origins=origins, heard=heard)
+    add_metrics(app, lambda: _health(session.rpc, charts))
     runner = web.AppRunner(app, access_log=None, keepalive_timeout=KEEPALIVE_S, shutdown_timeout=SHUTDOWN_S)
     await runner.setup()
     watch = Watch(session.rpc, session.chain_id, charts)

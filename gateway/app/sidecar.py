@@ -35,8 +35,9 @@ class Reached(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Beside:
-    """What a process has of the node that it stands beside, and the nodes of further custodians. `institutions` are
-    the nodes that are asked for a patient who is new here, `names` what institutions are called."""
+    """The node that a process runs beside. `custodians` and `institutions` (asked for a patient who is new here) are
+    nodes that the operator named; if they are empty, the process reaches all institutions through its own node. `names`
+    maps institutions to their names."""
 
     config: Config
     genesis: Genesis
@@ -49,8 +50,8 @@ class Beside:
 
 @dataclass(frozen=True, slots=True)
 class Joined:
-    """The institution's session at its own node, clients of all custodians, the own node first, and the road. `running`
-    must go on: where one of these ends, so does the process."""
+    """The institution's session at its own node, clients of the named custodians (the own node first; empty if none
+    was named), and the ingestion pipeline. If one of the `running` tasks ends, so does the process."""
 
     institution: Session
     custodians: Sequence[RpcClient]
@@ -71,11 +72,12 @@ async def joined(beside: Beside) -> AsyncIterator[Joined]:
         ]
         clock_ms = named_clock(beside.genesis.chain_id) or wall_ms
         institution = Session(rpc, beside.genesis, beside.institution, clock_ms=clock_ms)
-        road = await stack.enter_async_context(receiving.opened(beside.config, institution, others))
+        named = [rpc, *others] if beside.custodians else []
+        road = await stack.enter_async_context(receiving.opened(beside.config, institution, named))
         recording = await stack.enter_async_context(recording_beside(road))
         wallet = asyncio.create_task(beside.institution.run(), name="institution.wallet")
         stack.push_async_callback(end_task, wallet)
-        yield Joined(institution, [rpc, *others], road, (recording, wallet))
+        yield Joined(institution, named, road, (recording, wallet))
 
 
 async def end_task(task: asyncio.Task[Any]) -> None:

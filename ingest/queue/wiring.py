@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from typing import Final
 
+from consilium.client.custody import institutions
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.config.loader import Config
+from consilium.contracts.people.identity import CUSTODIAN
 from consilium.ingest.classification.institution_table import table_of
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
 from consilium.ingest.queue.accounts import Accounts
@@ -22,22 +25,22 @@ from consilium.ingest.queue.pipeline import Receiving, Recorders
 from consilium.ingest.queue.recorder import Recording
 from consilium.ingest.queue.splitter import Sorting
 from consilium.ingest.queue.withdrawals import Withdrawing
-from consilium.ledger.errors import Refused
 
 LOCK_FOLDER: Final = "receiving"
 """In the node's `data`, locked by whoever records."""
-STATUS_S: Final = 3.0
 KNOWN_S: Final = 60.0
-"""So long it is not asked again which custodians answer."""
+"""How long the list of available custodians is cached."""
+INCOMPLETE_S: Final = 2.0
+"""How long it is cached if a custodian is missing: a new patient's key shares go only to those on the list."""
 
 
 @asynccontextmanager
 async def opened(
     config: Config, session: Session, custodians: Sequence[RpcClient]
 ) -> AsyncIterator[Receiving]:
-    """The road of the institution whose `session` it is, at its own node. `custodians` are clients of further nodes, to
-    which new patients' sensitive compartments are given. Several processes may open it; what waits is recorded by one
-    of them. Raises Refused `receiving.unusable`, `classification.bad_table`."""
+    """The road of the institution whose `session` it is, at its own node. New patients' sensitive compartments go to
+    `custodians`, or if that is empty to those that the node can reach. Several processes may open it; what waits is
+    recorded by one of them. Raises Refused `receiving.unusable`, `classification.bad_table`."""
     section = config.intake
     inbox = await asyncio.to_thread(Inbox, config.folder / INBOX_FILE, section.waiting_bytes)
     try:
@@ -59,7 +62,7 @@ async def opened(
                 journal,
                 inbox,
                 withdrawing,
-                custodians=_Custodians(custodians, session.identity).answering,
+                custodians=_Custodians(session, custodians).answering,
                 recorder=recorders.find,
                 systems=systems,
                 table=table,
@@ -73,31 +76,20 @@ async def opened(
 
 
 class _Custodians:
-    """Further custodians by institution, as far as their nodes answer."""
+    """The other custodians whose nodes answer, by institution."""
 
-    def __init__(self, clients: Sequence[RpcClient], own: bytes) -> None:
-        self._clients = clients
-        self._own = own
+    def __init__(self, session: Session, named: Sequence[RpcClient]) -> None:
+        self._session = session
+        self._named = named
         self._known: dict[bytes, RpcClient] = {}
-        self._asked_s = -KNOWN_S
+        self._expires_s = -math.inf
 
     async def answering(self) -> Mapping[bytes, RpcClient]:
-        """Those that answered within the last minute."""
-        if time.monotonic() - self._asked_s >= KNOWN_S:
-            self._asked_s = time.monotonic()
-            found = await asyncio.gather(*map(_institution, self._clients))
-            self._known = {
-                institution: client
-                for institution, client in zip(found, self._clients, strict=True)
-                if institution is not None and institution != self._own
-            }
+        """Return those that answered recently. Raises Refused `rpc.*` if the own node does not answer."""
+        if time.monotonic() >= self._expires_s:
+            session = self._session
+            clients = self._named or list((await institutions.discover(session.rpc, CUSTODIAN)).values())
+            found, errors = await institutions.probe(clients)
+            self._known = {one: client for one, client in found.items() if one != session.identity}
+            self._expires_s = time.monotonic() + (INCOMPLETE_S if errors else KNOWN_S)
         return self._known
-
-
-async def _institution(client: RpcClient) -> bytes | None:
-    try:
-        async with asyncio.timeout(STATUS_S):
-            named = (await client.status())["institution"]
-    except (Refused, TimeoutError):
-        return None
-    return bytes.fromhex(named) if isinstance(named, str) else None

@@ -43,6 +43,7 @@ from consilium.contracts.access.access import (
     Verdict,
 )
 from consilium.contracts.access.accounting import RELEASED_RECORDS_MAX
+from consilium.contracts.access.consent import CONSENTS
 from consilium.contracts.kernel.conditions import Conditions
 from consilium.contracts.people import identity
 from consilium.contracts.records import records
@@ -191,6 +192,16 @@ class Custodian:
             return  # anybody may deposit: what is kept already costs no write
         self._shares.put_share(claimed.compartment, claimed.epoch, parcel)
         self._opened.remember(claimed.compartment, claimed.epoch, opened)
+
+    def check_conditions(self, consent: bytes, sealed: bytes) -> None:
+        """Check that a committed consent names these conditions, and that they are sealed to this institution.
+
+        Raises Refused `consent.unknown`, and as `open_conditions`.
+        """
+        granted = CONSENTS.get(self._ledger.tip_state(), consent)
+        if granted is None or granted.obligations is None:
+            raise Refused("consent.unknown", f"no consent {consent.hex()} with conditions is committed here")
+        open_conditions(sealed, granted.obligations, self._chain_id, [consent], self._wallet.encryption)
 
     def release(
         self,

@@ -209,6 +209,10 @@ class NodeApi(Protocol):
         """Take over a custodian's share of a compartment's secret, sealed to this institution's encryption key."""
         ...
 
+    async def deposit_conditions(self, consent: bytes, sealed: bytes) -> None:
+        """Store the sealed conditions that a committed consent names, if they are sealed to this institution."""
+        ...
+
     async def release(
         self,
         transaction: bytes,

@@ -2,7 +2,7 @@
 for its own institution.
 
 A sealed call has no more rights than one that comes from elsewhere without a token, and few methods are there for it:
-those that a patient's page needs of institutions that it does not talk to itself.
+those that pages, gateways, commands and programs need from institutions other than their own.
 """
 
 from __future__ import annotations
@@ -33,11 +33,17 @@ from consilium.node.rpc.jsonrpc import encode_answer, refusal_response
 ANSWERED: Final = frozenset(
     {
         CARRY,
+        "custodian.conditions",
         "custodian.deposit",
         "custodian.piece",
         "custodian.release",
         "events.list",
         "node.status",
+        "patients.look",
+        "patients.part",
+        "patients.seen",
+        "patients.take",
+        "patients.withdraw",
         "readings.lines",
         *(row.name for row in signaling.ROWS),
         "staff.names",

@@ -42,6 +42,7 @@ from consilium.node.rpc.params import (
     AccountingParams,
     BlockParams,
     CommitParams,
+    ConditionsParams,
     DepositParams,
     EventsParams,
     ExtendParams,
@@ -194,6 +195,11 @@ async def deposit(context: Context, params: DepositParams) -> Any:
     return {}
 
 
+async def conditions(context: Context, params: ConditionsParams) -> Any:
+    await context.api.deposit_conditions(bytes(params.consent), params.sealed)
+    return {}
+
+
 async def release(context: Context, params: ReleaseParams) -> Any:
     handed = await context.api.release(
         bytes(params.transaction),
@@ -326,6 +332,12 @@ _ROWS: Final = (
     Method("vault.put", "Store sealed envelopes durably.", PutParams, vault_put, privileged=True),
     Method("vault.get", "An envelope by its digest.", GetParams, vault_get, privileged=True),
     Method("custodian.deposit", "Hand over a custodian's sealed share.", DepositParams, deposit),
+    Method(
+        "custodian.conditions",
+        "Give a custodian a consent's sealed conditions.",
+        ConditionsParams,
+        conditions,
+    ),
     Method(
         "accounting.list",
         "Lines of a patient's accounting, on a committed consultation.",

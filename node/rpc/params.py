@@ -10,6 +10,7 @@ from typing import Annotated, Final
 import msgspec
 
 from consilium.client.crypto.envelope import ENVELOPE_BYTES_MAX
+from consilium.client.crypto.obligations import SEALED_BYTES_MAX
 from consilium.client.rpc.values import (
     CursorText,
     Hex16,
@@ -134,6 +135,11 @@ class GetParams(_Params, frozen=True):
 
 class DepositParams(_Params, frozen=True):
     parcel: Annotated[bytes, msgspec.Meta(max_length=PARCEL_BYTES_MAX)]
+
+
+class ConditionsParams(_Params, frozen=True):
+    consent: Hex16
+    sealed: Annotated[bytes, msgspec.Meta(max_length=SEALED_BYTES_MAX)]
 
 
 class ReleaseParams(_Params, frozen=True):

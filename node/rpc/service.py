@@ -244,6 +244,11 @@ class Service:
         """See `NodeApi.deposit_share`."""
         await asyncio.to_thread(self._require_custodian().deposit, parcel)
 
+    async def deposit_conditions(self, consent: bytes, sealed: bytes) -> None:
+        """See `NodeApi.deposit_conditions`."""
+        await asyncio.to_thread(self._require_custodian().check_conditions, consent, sealed)
+        await self.put_envelopes([sealed])
+
     async def release(
         self,
         transaction: bytes,

@@ -11,6 +11,7 @@ import sys
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 import aiohttp
@@ -105,8 +106,17 @@ async def endpoint_of(
     environment = clock_environment(cluster.folder, node.config())
     environment |= {f"CONSILIUM_GATEWAY_{name.upper()}": value for name, value in settings.items()}
     environment |= {f"CONSILIUM_LOGIN_{name.upper()}": value for name, value in (login or {}).items()}
+    async with endpoint_at(node.path, practitioner, environment) as endpoint:
+        yield endpoint
+
+
+@asynccontextmanager
+async def endpoint_at(
+    folder: Path, practitioner: bytes | None, environment: Mapping[str, str]
+) -> AsyncIterator[Endpoint]:
+    """Start the gateway of the node in a folder."""
     tried = () if practitioner is None else ("--try", practitioner.hex())
-    arguments = (str(node.path), *tried, "--stop-on-eof", "--json")
+    arguments = (str(folder), *tried, "--stop-on-eof", "--json")
     process = Process([*COMMAND, *arguments], environment)
     try:
         told = await asyncio.to_thread(process.first_answer)

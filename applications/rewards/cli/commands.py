@@ -243,7 +243,7 @@ async def admit(
             "--institution",
             metavar="DIR|URL",
             callback=parsers.nodes,
-            show_default="that of --node alone",
+            show_default="all, through --node",
             help="The node of another institution that makes the mark of the number; give it again for each.",
         ),
     ] = None,

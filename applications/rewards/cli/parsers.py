@@ -227,8 +227,11 @@ def nodes(context: typer.Context, named: list[str] | None) -> list[Node]:
 
 @asynccontextmanager
 async def institutions(session: Session, others: Sequence[Node]) -> AsyncIterator[list[patients.Member]]:
-    """Those that make marks of numbers together: whose node the session talks to, and those of the others. Raises
+    """Those that make marks of numbers together: the session's and the named ones, or all if none is named. Raises
     Refused `rpc.*`, `patients.disabled`."""
+    if not others:
+        yield await patients.all_members(session)
+        return
     async with AsyncExitStack() as stack:
         clients = [session.rpc]
         for one in others:

@@ -117,11 +117,11 @@ def number_in(path: Path) -> OfficialNumber:
 async def tagging(
     session: Session, number: OfficialNumber | None, nodes: Sequence[Node]
 ) -> AsyncIterator[Tagger | None]:
-    """Tags of a number, made by the institutions of these nodes."""
+    """Tags of a number, made by the institutions of these nodes, or else by all, through the session's node."""
     if number is None:
         yield None
         return
     async with AsyncExitStack() as stack:
         clients = [(await stack.enter_async_context(one.connect()))[0] for one in nodes]
-        members = [await patients.member_of(one) for one in clients or [session.rpc]]
+        members = [await patients.member_of(one) for one in clients] or await patients.all_members(session)
         yield national_identifiers.tagger(session, number, members)

@@ -37,7 +37,7 @@ Custodians = Annotated[
     typer.Option(
         "--custodian",
         metavar="DIR|URL",
-        show_default="the node alone",
+        show_default="all, through --node",
         help="A node of an institution that makes a part of the tag; again for each.",
     ),
 ]

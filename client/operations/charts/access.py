@@ -10,7 +10,8 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable, Mapping, Sequence
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple, overload
@@ -19,6 +20,7 @@ from consilium.client.crypto import boxes, group, records as sealing
 from consilium.client.crypto.envelope import Context, ParsedEnvelope, SignedHeader, parse_anchored
 from consilium.client.crypto.release import Partial
 from consilium.client.crypto.sharing import CompartmentKey
+from consilium.client.custody import institutions
 from consilium.client.custody.quorum_request import Gathering
 from consilium.client.custody.releases import (
     FETCH_BYTES_MAX as FETCH_BYTES_MAX,
@@ -43,6 +45,10 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.execution import RESULT_BYTES_MAX
 
 _RELEASE_TAG: Final = Tag("consilium/release-request/1")
+COPIED_S: Final = 15.0
+"""How long custodians may take to copy a new record's envelope from its author."""
+COPIED_POLL_S: Final = 0.25
+NOT_COPIED: Final = "vault.unknown"
 LARGE: Final = "vault.oversized"
 """With this code custodians name what does not fit into memory: `files.fetch` reads it in pieces."""
 
@@ -214,7 +220,7 @@ async def request(
 async def fetch(session: Session, asked: Asked, *custodians: RpcClient, partial: bool = False) -> Fetched:
     """Fetch and open everything that the decision allows, from as many custodians as its records take to open.
 
-    The general class is opened by one; give the nodes of several for sensitive ones. A custodian that refuses, lies or
+    Without `custodians`, all institutions are asked through the session's node. A custodian that refuses, lies or
     is silent does no harm while enough others answer, and is not waited for. Raises Refused with the reason where a
     record cannot be opened; with `partial` only where none can, and the others are withheld by name. Raises
     `custodian.incomplete` where a record is left out without any reason. What answers something else than what was
@@ -247,9 +253,45 @@ async def collect(
 
     So is an envelope that is longer than `envelope_bytes_max`, with the code LARGE. `opening` is called once, as soon
     as a custodian has released a record. Raises Refused where every custodian refuses the whole, and as `fetch` for the
-    rest.
+    rest. If custodians are still copying a new record from its author, this waits for them for up to COPIED_S.
     """
+    custodians = custodians or tuple(await institutions.all_nodes(session.rpc))
     known = _Known(session)
+    deadline_s = time.monotonic() + COPIED_S
+    while True:
+        try:
+            found = await _collect(known, asked, custodians, envelope_bytes_max, opening)
+        except Refused as refusal:
+            if refusal.code != NOT_COPIED or not await wait_for_copy(
+                asked, (await known.allowed(asked)).values(), deadline_s
+            ):
+                raise
+        else:
+            missing = [one.record for one in found.withheld if one.record and one.refusal.code == NOT_COPIED]
+            if not missing or not await wait_for_copy(
+                asked, (await known.entries(missing)).values(), deadline_s
+            ):
+                return found
+
+
+async def wait_for_copy(asked: Asked, missing: Iterable[records.Record | None], deadline_s: float) -> bool:
+    """Pause and return True if a missing record is so new that custodians may still be copying it from its author."""
+    since_ms = asked.decision.time_ms - COPIED_S * 1_000
+    if time.monotonic() >= deadline_s or not any(one and one.anchored_ms > since_ms for one in missing):
+        return False
+    await asyncio.sleep(COPIED_POLL_S)
+    return True
+
+
+async def _collect(
+    known: _Known,
+    asked: Asked,
+    custodians: Sequence[RpcClient],
+    envelope_bytes_max: int | None,
+    opening: Callable[[], None],
+) -> Fetched:
+    """Ask each custodian once."""
+    session = known.session
     names_all = all(one.records is not None for one in asked.decision.verdicts if one.allow)
     answers: dict[int, Answer | Refused] = {}
     tried = 0
@@ -281,6 +323,11 @@ async def collect(
     return await _read(known, asked, _in_order(answers))
 
 
+def by_relevance(refusals: Sequence[Refused]) -> list[Refused]:
+    """Sort custodians' errors so that "this record is not kept here" never hides why its custodian failed."""
+    return sorted(refusals, key=lambda one: one.code in ("custodian.not_ours", "custodian.disabled"))
+
+
 def _has_records(answer: Answer | Refused) -> bool:
     return isinstance(answer, Answer) and bool(answer.partials)
 
@@ -308,7 +355,7 @@ async def _early(known: _Known, asked: Asked, answers: Sequence[Answer | Refused
 async def _read(known: _Known, asked: Asked, answers: Sequence[Answer | Refused]) -> Fetched:
     """Open what was released, as `collect`."""
     session = known.session
-    refusals = [answer for answer in answers if isinstance(answer, Refused)]
+    refusals = by_relevance([answer for answer in answers if isinstance(answer, Refused)])
     sent = [answer for answer in answers if isinstance(answer, Answer)]
     named = list(dict.fromkeys(one for answer in sent for one in answer.partials))
     decided = _decided(asked, await known.entries(named))

@@ -10,7 +10,14 @@ from functools import partial
 from typing import Any, Final
 
 from consilium.client.operations.charts import access as reading, linking
-from consilium.client.operations.charts.access import Asked, Fetched, Opened, Withheld
+from consilium.client.operations.charts.access import (
+    COPIED_POLL_S,
+    COPIED_S,
+    Asked,
+    Fetched,
+    Opened,
+    Withheld,
+)
 from consilium.client.operations.charts.decisions import ENDED, FROM_LEDGER, Decisions
 from consilium.client.operations.charts.linking import Linked
 from consilium.client.operations.network.history import records_of
@@ -32,9 +39,6 @@ WHOLE_BYTES_MAX: Final = 4 * 1024 * 1024
 WITHHELD_SLICES_MAX: Final = 4
 """After so many slices of which nothing that was allowed came out, it is the custodian's fault."""
 
-COPIED_S: Final = 15.0
-"""So long a custodian may take to fetch what another institution has just recorded."""
-COPIED_POLL_S: Final = 0.25
 AHEAD_S: Final = 60.0
 """Files of a slice that was read ahead are fetched on its decision for so long; then the ledger is asked anew, as the
 decision's window may close meanwhile."""
@@ -346,9 +350,9 @@ async def links_in(
     session: Session, wallet: Wallet, custodians: Sequence[RpcClient], asker: Asker = BY_HAND
 ) -> list[Linked]:
     """The accounts that a wallet's account is linked with, also from before the wallet took the place of another: these
-    the patient finds by reading the chart, as far as `custodians` open it."""
+    the patient finds by reading the chart, from `custodians` or else through the session's node."""
     found = await linking.links_of(session, wallet)
-    if identity_of(wallet.signing.public) == wallet.identity or not custodians:
+    if identity_of(wallet.signing.public) == wallet.identity:
         return found
     patient = linking.as_patient(session, wallet)
     general, _, _ = await general_compartment(session, wallet.identity)
@@ -382,7 +386,7 @@ async def _fetched(
     deadline = time.monotonic() + patience_s
     while True:
         found = await reading.collect(session, asked, *several, envelope_bytes_max=bytes_max, opening=opening)
-        is_copying = any(one.refusal.code == "vault.unknown" for one in found.withheld)
+        is_copying = any(one.refusal.code == reading.NOT_COPIED for one in found.withheld)
         if not is_copying or time.monotonic() >= deadline:
             large = [
                 one for one in found.withheld if one.refusal.code == reading.LARGE and one.record is not None

@@ -16,6 +16,7 @@ import asyncio
 import contextlib
 import mimetypes
 import stat
+import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -25,6 +26,7 @@ from consilium.client.crypto.envelope import RESOURCE_ID_CHARS_MAX, Context, Hea
 from consilium.client.crypto.record_streams import BEGINNING_BYTES, ResumedOpening, seal_pieces, split_head
 from consilium.client.crypto.records import data_key_with_partials
 from consilium.client.crypto.release import Partial, open_release
+from consilium.client.custody import institutions
 from consilium.client.custody.encrypted_files import Note, SealedFile, Sealer, envelope_bytes, fingerprint
 from consilium.client.custody.partial_files import PartFile, part_bytes
 from consilium.client.custody.quorum_request import Gathering
@@ -34,7 +36,8 @@ from consilium.client.operations.charts.access import Asked, release_digest
 from consilium.client.operations.charts.decisions import ENDED, KeptDecisions
 from consilium.client.operations.records.records import author_of, place_for
 from consilium.client.rpc import Committed, RpcClient
-from consilium.client.rpc.streaming import put_rest, received_of, released_record, vault_room
+from consilium.client.rpc.proxy import open_record
+from consilium.client.rpc.streaming import put_rest, received_of, vault_room
 from consilium.client.session import Session, new_id
 from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.kernel.classes import GENERAL
@@ -271,6 +274,8 @@ async def fetch(
 ) -> ReadFile:
     """Read a record that a decision allows into a file of this name, which is replaced.
 
+    If `custodians` is empty, all institutions are asked through the session's node.
+
     Raises Refused as `access.fetch` does for one record, `cli.no_room` before anything was fetched, `cli.unwritable`,
     `rpc.*`. What came is kept beside the name, and is the beginning of the next attempt.
     """
@@ -293,7 +298,17 @@ async def fetch(
                 problem = refusal
         raise problem
 
-    sources, others = await _sources(asked, custodians, record, signature, key.threshold, opening)
+    custodians = custodians or await institutions.all_nodes(session.rpc)
+    deadline_s = time.monotonic() + reading.COPIED_S
+    while True:
+        try:
+            sources, others = await _sources(asked, custodians, record, signature, key.threshold, opening)
+            break
+        except Refused as refusal:
+            if refusal.code != reading.NOT_COPIED or not await reading.wait_for_copy(
+                asked, [known], deadline_s
+            ):
+                raise
     first = await asyncio.to_thread(opening, sources)
     await reading.check_author(session, first.header.key, known.author)
     with await asyncio.to_thread(PartFile, target) as part:
@@ -341,21 +356,17 @@ async def _sources(
                     await asyncio.to_thread(opening, sources)
                     return sources, asking.waiting
     if len(sources) < threshold:
-        raise refusals[0] if refusals else Refused("sealing.too_few_partials", f"record {record.hex()}")
+        raise (
+            reading.by_relevance(refusals)[0]
+            if refusals
+            else Refused("sealing.too_few_partials", f"record {record.hex()}")
+        )
     return sources, ()
 
 
 async def _ask(asked: Asked, custodian: RpcClient, record: bytes, signature: bytes) -> _Source:
     """A custodian's partial, and the beginning of the envelope. Raises Refused where it gives none."""
-    async with released_record(
-        custodian.urls[0],
-        asked.transaction,
-        0,
-        record,
-        signature,
-        end=BEGINNING_BYTES,
-        tls=custodian.tls,
-    ) as released:
+    async with open_record(custodian, asked.transaction, record, signature, end=BEGINNING_BYTES) as released:
         opened = open_release(released.sealed_partials, asked.ephemeral, asked.transaction)
         if [one.record for one in opened.partials] != [record]:
             raise Refused("sealing.wrong_request", "a custodian names another record")
@@ -401,14 +412,8 @@ class _Download(NamedTuple):
         def keep(piece: bytes) -> None:
             part.add(opening.take(piece))
 
-        async with released_record(
-            custodian.urls[0],
-            self.asked.transaction,
-            0,
-            self.record,
-            self.signature,
-            opening.wanted,
-            tls=custodian.tls,
+        async with open_record(
+            custodian, self.asked.transaction, self.record, self.signature, opening.wanted
         ) as released:
             async for piece in released.pieces:
                 await asyncio.to_thread(keep, piece)

@@ -70,7 +70,7 @@ async def headers_of(
     for one in happened:
         await in_parts([line for line in one.written if line.author == session.identity], own)
         others = [line.record for line in one.written if line.record not in found]
-        if others and custodians and one.account in wallets:
+        if others and one.account in wallets:
             patient = as_patient(session, wallets[one.account])
             with contextlib.suppress(Refused):
                 async for slice_ in charts.read_records(patient, custodians, "PATRQT", others):

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Final, Literal
 
 import msgspec
 
 from consilium.client.crypto.obligations import seal_conditions
 from consilium.client.crypto.sharing import CUSTODIANS_MAX
+from consilium.client.custody import institutions
+from consilium.client.custody.fanout import hand_over
 from consilium.client.operations.records.records import general_compartment
 from consilium.client.rpc import Committed, RpcClient
 from consilium.client.session import Session, new_id
@@ -75,17 +78,20 @@ async def grant_provisions(
     transferable: bool = False,
     countersignature: Attestation | None = None,
     identifier: bytes | None = None,
+    on_undelivered: Callable[[Sequence[bytes]], None] = lambda custodians: None,
 ) -> tuple[bytes, Committed]:
     """Grant a consent of several provisions. `patient` is whose, where somebody else speaks.
 
-    `conditions` are sealed to every custodian of the patient, and to the patient, and kept by the session's node and
-    those of `vaults`: a custodian without them releases nothing on the consent.
+    `conditions` are sealed to every custodian of the patient, and to the patient, and stored at the session's node and
+    those of `vaults`. The patient's other custodians get them through the session's node. A custodian without them
+    releases nothing on the consent; `on_undelivered` is called with the custodians that did not confirm them.
     `source` is the record with the consent as the patient signed it. Returns as `grant`.
     """
     consent_id = identifier or new_id()
     whose = patient or session.identity
     digest = None
     if conditions:
+        custodians = await _custodians_of(session, whose)
         keys = await custodian_keys(session, whose)
         if len(keys) < CUSTODIANS_MAX:
             keys.append((await session.identity_of(whose)).encryption_key)
@@ -101,7 +107,38 @@ async def grant_provisions(
         transferable=transferable,
         countersignature=countersignature,
     )
-    return consent_id, await session.submit([operation("consent.grant", body)])
+    done = await session.submit([operation("consent.grant", body)])
+    if conditions:
+        missing = await _deliver_conditions(session, consent_id, sealed, done, custodians, vaults)
+        if missing:
+            on_undelivered(missing)
+    return consent_id, done
+
+
+async def _deliver_conditions(
+    session: Session,
+    consent_id: bytes,
+    sealed: bytes,
+    done: Committed,
+    custodians: Sequence[bytes],
+    vaults: Sequence[RpcClient],
+) -> list[bytes]:
+    """Send a granted consent's conditions to the patient's custodians. Return those that did not confirm them."""
+    served: set[bytes] = set()
+
+    async def send(institution: bytes, client: RpcClient) -> None:
+        if client is not session.rpc:
+            await client.wait(done.id)
+            await client.ask("custodian.conditions", {"consent": consent_id.hex(), "sealed": sealed}, dict)
+        served.add(institution)
+
+    # The consent is on the ledger by now, so no error from here on may look like a failure to grant it.
+    with suppress(Refused):
+        served.update((await institutions.probe(vaults)).clients)
+        clients = await institutions.discover(session.rpc)
+        to = {one: clients[one] for one in custodians if one in clients and one not in served}
+        await hand_over(to, send, lambda _: True, can_spare=lambda _: True)
+    return [one for one in custodians if one not in served]
 
 
 async def _general_compartment(session: Session) -> bytes:
@@ -113,6 +150,10 @@ async def _general_compartment(session: Session) -> bytes:
 
 async def custodian_keys(session: Session, patient: bytes) -> list[bytes]:
     """The X25519 keys of everybody who keeps a compartment of the patient now."""
+    return [(await session.identity_of(one)).encryption_key for one in await _custodians_of(session, patient)]
+
+
+async def _custodians_of(session: Session, patient: bytes) -> list[bytes]:
     opened = await session.state(records.PATIENTS, patient)
     custodians: dict[bytes, None] = {}
     for identifier in opened.compartments if opened is not None else []:
@@ -120,7 +161,7 @@ async def custodian_keys(session: Session, patient: bytes) -> list[bytes]:
         number = records.epoch_bytes(known.epoch if known is not None else 0)
         epoch = await session.state(records.EPOCHS, identifier, number)
         custodians.update(dict.fromkeys(epoch.custodians if epoch is not None else []))
-    return [(await session.identity_of(one)).encryption_key for one in custodians]
+    return list(custodians)
 
 
 async def revoke(session: Session, identifier: bytes) -> Committed:

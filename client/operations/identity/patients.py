@@ -19,6 +19,7 @@ from nacl.utils import random
 from consilium.client.crypto import boxes, tag_keys, tagging
 from consilium.client.crypto.release import Partial
 from consilium.client.crypto.tag_keys import Deal, TagKey
+from consilium.client.custody import institutions
 from consilium.client.custody.quorum_request import Gathering
 from consilium.client.rpc import RpcClient, patients as rpc
 from consilium.client.session import Session
@@ -59,6 +60,11 @@ async def member_of(client: RpcClient) -> Member:
     if not isinstance(institution, str):
         raise Refused("patients.disabled", client.urls[0])
     return Member(bytes.fromhex(institution), client)
+
+
+async def all_members(session: Session) -> list[Member]:
+    """Return every institution that runs a validator, reached through the session's node."""
+    return [Member(*one) for one in (await institutions.discover(session.rpc)).items()]
 
 
 @dataclass(frozen=True, slots=True)

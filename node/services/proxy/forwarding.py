@@ -12,6 +12,7 @@ asks: so two who are to meet at an institution do.
 from __future__ import annotations
 
 import random
+from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
@@ -30,6 +31,8 @@ FAR_S: Final = 25.0
 """The same with a validator between: still less than a call of the RPC has."""
 WAITING_MAX: Final = 256
 """Calls of this node's clients that are on their way."""
+WAITING_PER_INSTITUTION_MAX: Final = 64
+"""Keeps the calls to one slow institution from using up WAITING_MAX."""
 ANSWERED_AT_ONCE: Final = 16
 ASKED_AT_ONCE: Final = 4
 """Of one peer: so many of the longest answers fit into what is kept for it to be sent."""
@@ -61,17 +64,18 @@ class InstitutionCalls:
         self._questions = PeerQuestions(
             CallAsk, CallAnswer, peers, self._said, at_once=ANSWERED_AT_ONCE, of_peer=ASKED_AT_ONCE
         )
-        self._waiting = 0
+        self._waiting: Counter[bytes] = Counter()
 
     async def ask(self, institution: bytes, sealed: bytes) -> bytes:
         """See `api.CallDesk`."""
-        if self._waiting >= WAITING_MAX:
-            raise Refused("rpc.busy", f"{self._waiting} calls to institutions are on their way")
-        self._waiting += 1
+        total = self._waiting.total()
+        if total >= WAITING_MAX or self._waiting[institution] >= WAITING_PER_INSTITUTION_MAX:
+            raise Refused("rpc.busy", f"{total} calls to institutions are on their way")
+        self._waiting[institution] += 1
         try:
             found = await self._found(CallAsk(UNSENT, institution, sealed, far=True), besides=None)
         finally:
-            self._waiting -= 1
+            self._waiting -= Counter([institution])  # subtraction drops the keys that reach zero
         if found is None:
             raise Refused("institutions.unreached", institution.hex())
         return found

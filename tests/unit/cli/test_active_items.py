@@ -265,7 +265,7 @@ async def test_custodians_that_have_their_shares_are_named_though_the_next_refus
         monkeypatch.setattr(keys, "custodians", two)
         node: Any = SimpleNamespace(connect=here)
         with pytest.raises(typer.Exit), reporting(True) as report:
-            await keys._deliver(report, node, [], True, care.petra, care.petra.identity)
+            await keys._deliver(report, node, [], care.petra, care.petra.identity)
         told = json.loads(capsys.readouterr().out)
         assert told["custodians"] == [care.north.identity.hex()]
         assert told["error"]["code"] == "custodian.not_ours"

@@ -40,6 +40,8 @@ SOUND = {
     "consilium_own_readings_alarm": "0x120",
     "consilium_summary_log_alarm": "0x120",
     "consilium_log_lines_dropped_total": "0x120",
+    "consilium_gateway_healthy": "1x120",
+    'consilium_gateway_responses_total{status="503"}': "0x120",
 }
 """What a node shows in two hours without trouble, a value a minute."""
 CAUSES = {
@@ -59,6 +61,8 @@ CAUSES = {
     "ConsiliumEmergencyReviewOverdue": {"consilium_emergency_reviews_overdue": "1x120"},
     "ConsiliumReadingsUnreported": {"consilium_summary_log_alarm": "1x120"},
     "ConsiliumLogLinesLost": {"consilium_log_lines_dropped_total": "0+5x120"},
+    "ConsiliumGatewayDown": {"consilium_gateway_healthy": "0x120"},
+    "ConsiliumGatewayErrors": {'consilium_gateway_responses_total{status="503"}': "0+5x120"},
 }
 
 
@@ -67,8 +71,8 @@ def _rules() -> list[dict[str, Any]]:
 
 
 def _series() -> set[str]:
-    """As a scrape names them: docs/metrics.md is written from the node's own."""
-    page = (PROJECT / "docs" / "metrics.md").read_text("utf-8")
+    """As a scrape names them: docs/metrics.md lists those of the node, docs/endpoint.md those of the gateway."""
+    page = "".join((PROJECT / "docs" / name).read_text("utf-8") for name in ("metrics.md", "endpoint.md"))
     rows = re.findall(r"^\| `(consilium_\w+)` \| (\w+) \|", page, re.M)
     return {name + part for name, kind in rows for part in PARTS[kind]}
 

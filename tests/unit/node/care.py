@@ -54,6 +54,7 @@ class DirectRpc:
 
     def __init__(self, service: Service) -> None:
         self.service = service
+        self.urls = ("direct",)
         self.tls = None
         self.calls: list[str] = []
         self.fail: dict[str, list[BaseException]] = {}

@@ -58,7 +58,7 @@ def test_custodians_are_named_one_by_one_and_counted_once(cluster: Path) -> None
         custodians.custodian_targets([f"http://{n}" for n in range(65)], Target("http://elsewhere"))
 
 
-async def test_a_frozen_custodian_is_left_out_soon_unless_it_was_named(
+async def test_a_frozen_custodian_is_reported_soon(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(custodians, "LATE_S", 0.1)

@@ -50,6 +50,11 @@ def two(sick: Any, tmp_path: Path) -> Iterator[Two]:
         yield Two(sick, tmp_path / "two", held.ports)
 
 
+def joining(node: Path, peer: Path) -> str:
+    """The command with which an operator takes in a peer's card."""
+    return f"consilium node join {node} --genesis {node / 'genesis.json'} {peer / 'card.json'}"
+
+
 def test_a_node_that_is_reached_is_no_finding(two: Two) -> None:
     with two.answers():
         assert two.sick.findings() == []
@@ -58,7 +63,7 @@ def test_a_node_that_is_reached_is_no_finding(two: Two) -> None:
 def test_a_node_that_does_not_run(two: Two) -> None:
     (finding,) = two.sick.findings()
     assert finding.code == "peer.away"
-    assert finding.command == f"consilium cluster start {two.sick.folder.parent}"
+    assert finding.command == ""  # the other node's operator must act, even if its folder is next to this one
     assert "node-1" in finding.detail
     assert "connection refused" in finding.detail
 
@@ -68,7 +73,9 @@ def test_a_node_that_has_moved(two: Two) -> None:
     stranger = SigningKey(bytes([7]) * 32)
     with two.answers(), answering(stranger, two.chain_id, []) as old:
         write_peers(two.sick.config.peers_path, [Peer(key=two.key.public, address=old.address, name="west")])
-        two.sick.is_healed("peer.other_node", types="consilium node join")
+        assert [one.code for one in two.sick.findings()] == ["peer.other_node"]
+        two.sick.type(joining(two.sick.folder, two.other.path))
+        assert two.sick.findings() == []
 
 
 def test_a_node_of_another_network(two: Two) -> None:
@@ -83,7 +90,7 @@ def test_a_node_that_does_not_know_this_one(two: Two) -> None:
         (finding,) = two.sick.findings()
     assert finding.code == "peer.shut_out"
     two.other.config().peers_path.unlink()
-    two.sick.type(finding.command)
+    two.sick.type(joining(two.other.path, two.sick.folder))
     knows = [bytes(one.key) for one in two.other.config().p2p.peers]
     with two.answers(knows=knows):
         assert two.sick.findings() == []

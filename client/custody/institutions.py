@@ -1,0 +1,82 @@
+"""Finds the network's institutions on the ledger, and returns clients that reach them through the caller's own node."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final, NamedTuple
+
+from consilium.client.custody.quorum_request import Gathering
+from consilium.client.rpc import RpcClient
+from consilium.client.rpc.proxy import ProxyClient
+from consilium.contracts.people import identity as identities
+from consilium.ledger.errors import Refused
+
+STATUS_TIMEOUT_S: Final = 3.0
+"""How long `probe` waits for the next answer."""
+
+
+class Probed(NamedTuple):
+    """The nodes that answered, by institution, and the error of each node that did not."""
+
+    clients: dict[bytes, RpcClient]
+    errors: dict[RpcClient, Refused]
+
+
+async def discover(rpc: RpcClient, role: identities.Role | None = None) -> dict[bytes, RpcClient]:
+    """Return a client for every institution that runs a validator, without contacting any of them.
+
+    The node's own institution comes first, and the others follow in a ring, so that the patients of different hospitals
+    get different custodians. With `role`, only active institutions that have this role are returned.
+    """
+    status = await rpc.status()
+    own = None if status["institution"] is None else bytes.fromhex(status["institution"])
+    ring = sorted({bytes.fromhex(validator["institution"]) for validator in status["validators"]})
+    start = ring.index(own) if own in ring else 0
+    ring = ring[start:] + ring[:start]
+    clients: dict[bytes, RpcClient] = {}
+    entries = await rpc.states([identities.IDENTITIES.key(one) for one in ring])
+    for institution, raw in zip(ring, entries, strict=True):
+        entry = None if raw is None else identities.IDENTITIES.decode(raw)
+        if entry is None or (role is not None and (role not in entry.roles or entry.status != "active")):
+            continue
+        # A client with several addresses may fail over to another institution's node at any time.
+        is_direct = institution == own and len(rpc.urls) == 1
+        clients[institution] = rpc if is_direct else ProxyClient(rpc, institution, entry.encryption_key)
+    return clients
+
+
+async def all_nodes(rpc: RpcClient) -> list[RpcClient]:
+    """Return the clients of `discover`, and `rpc` itself: an observer may be a custodian too."""
+    return list(dict.fromkeys([*(await discover(rpc)).values(), rpc]))
+
+
+async def probe(clients: Sequence[RpcClient]) -> Probed:
+    """Ask nodes for their institution, all at once. Observers are left out, and the order of `clients` is kept."""
+    answers: dict[RpcClient, dict[str, Any] | Refused] = {}
+    async with Gathering[RpcClient, dict[str, Any]]() as asking:
+        for client in clients:
+            asking.ask(client, client.status())
+        while (answer := await asking.next(STATUS_TIMEOUT_S if answers else None)) is not None:
+            answers[answer[0]] = answer[1]
+    found = Probed({}, {})
+    for client in clients:
+        status = answers.get(client) or Refused("rpc.unreachable", f"{client.urls[0]} does not answer")
+        if isinstance(status, Refused):
+            found.errors[client] = status
+        elif isinstance(status["institution"], str):
+            found.clients.setdefault(_institution_id(status["institution"], client), client)
+    return found
+
+
+async def available_custodians(rpc: RpcClient) -> dict[bytes, RpcClient]:
+    """Return the institutions that can take a new patient's key shares now, in the order of `discover`."""
+    candidates = await discover(rpc, identities.CUSTODIAN)
+    errors = (await probe(list(candidates.values()))).errors
+    return {institution: client for institution, client in candidates.items() if client not in errors}
+
+
+def _institution_id(text: str, client: RpcClient) -> bytes:
+    try:
+        return bytes.fromhex(text)
+    except ValueError:
+        raise Refused("rpc.remote_error", f"{client.urls[0]} reports a malformed institution") from None

@@ -1,0 +1,138 @@
+"""An RPC client for another institution's node that sends every call, sealed, through the caller's own node."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any, Final, NoReturn, TypeVar
+
+from consilium.client.rpc import streaming
+from consilium.client.rpc.answers import Committed, Released
+from consilium.client.rpc.client import CALL_TIMEOUT_S, RpcClient
+from consilium.client.rpc.institutions import ask_institution
+from consilium.client.rpc.streaming import ReleasedRecord
+from consilium.client.rpc.values import PieceValue
+from consilium.ledger.errors import Refused
+
+PIECE_BYTES_MAX: Final = 4 * 1024 * 1024
+"""The largest envelope, or piece of one, that fits into a sealed answer."""
+POLL_MIN_S: Final = 0.02
+POLL_MAX_S: Final = 0.5
+
+_T = TypeVar("_T")
+
+
+class ProxyClient(RpcClient):
+    """Calls the methods that an institution answers to sealed calls (docs/rpc.md, `institutions.ask`).
+
+    It borrows the connections of `own`, so it needs no `async with`. It has no token. If the own node cannot reach the
+    institution, a call raises Refused `rpc.unreachable`, as a direct client does.
+    """
+
+    def __init__(self, own: RpcClient, institution: bytes, encryption_key: bytes) -> None:
+        super().__init__("proxy.invalid")
+        self.urls = (f"institution {institution.hex()}",)  # for messages only: `_open` never connects
+        self._proxy = own
+        self._institution = institution
+        self._encryption_key = encryption_key
+
+    async def wait(
+        self, transaction: bytes, timeout_s: float = CALL_TIMEOUT_S, certified: bool = False
+    ) -> Committed:
+        """Wait until the institution's node has committed, or also certified, a transaction.
+
+        This polls the node's height, because a long poll would occupy one of the few slots for sealed calls.
+        """
+        pause_s = POLL_MIN_S
+        try:
+            async with asyncio.timeout(timeout_s):
+                committed = await self._proxy.wait(transaction, timeout_s, certified)
+                while (await self.status())["certified_height" if certified else "height"] < committed.height:
+                    await asyncio.sleep(pause_s)
+                    pause_s = min(2 * pause_s, POLL_MAX_S)
+        except TimeoutError:
+            raise Refused("rpc.timeout", f"{self.urls[0]} lacks transaction {transaction.hex()}") from None
+        return committed
+
+    async def release(
+        self,
+        transaction: bytes,
+        operation: int,
+        signature: bytes,
+        start: int = 0,
+        envelope_bytes_max: int | None = None,
+    ) -> Released:
+        """As `RpcClient.release`. An envelope above PIECE_BYTES_MAX is only named: read it with `open_record`."""
+        limit = PIECE_BYTES_MAX if envelope_bytes_max is None else min(envelope_bytes_max, PIECE_BYTES_MAX)
+        return await super().release(transaction, operation, signature, start, limit)
+
+    async def _call(
+        self,
+        method: str,
+        params: dict[str, Any],
+        kind: type[_T],
+        *,
+        timeout_s: float | None = None,
+        privileged: bool = False,
+    ) -> _T:
+        try:
+            return await ask_institution(
+                self._proxy, self._institution, self._encryption_key, method, params, kind
+            )
+        except Refused as refusal:
+            if refusal.code != "institutions.unreached":
+                raise
+            raise Refused("rpc.unreachable", f"{self.urls[0]} does not answer through this node") from None
+
+    def _open(self) -> NoReturn:
+        raise Refused("rpc.unknown_method", f"{self.urls[0]} answers only single calls through another node")
+
+
+@asynccontextmanager
+async def open_record(
+    custodian: RpcClient,
+    transaction: bytes,
+    record: bytes,
+    signature: bytes,
+    start: int = 0,
+    end: int | None = None,
+) -> AsyncIterator[ReleasedRecord]:
+    """Stream the bytes `start` to `end` of a record's envelope that a committed decision releases.
+
+    A direct client downloads them over HTTP, and a proxy client requests them piece by piece. Raises as
+    `streaming.released_record`.
+    """
+    if not isinstance(custodian, ProxyClient):
+        async with streaming.released_record(
+            custodian.urls[0], transaction, 0, record, signature, start, end, custodian.tls
+        ) as released:
+            yield released
+        return
+    params = {
+        "transaction": transaction.hex(),
+        "operation": 0,
+        "signature": signature.hex(),
+        "record": record.hex(),
+    }
+
+    async def piece_at(offset: int) -> PieceValue:
+        length = PIECE_BYTES_MAX if end is None else min(PIECE_BYTES_MAX, end - offset)
+        piece = await custodian.ask(
+            "custodian.piece", {**params, "start": offset, "bytes_max": length}, PieceValue
+        )
+        if len(piece.data) != min(length, piece.size - offset) or not piece.data:
+            raise Refused("rpc.remote_error", f"{custodian.urls[0]} sent a piece of the wrong length")
+        return piece
+
+    first = await piece_at(start)
+
+    async def pieces() -> AsyncIterator[bytes]:
+        yield first.data
+        offset = start + len(first.data)
+        while offset < (first.size if end is None else min(end, first.size)):
+            data = (await piece_at(offset)).data
+            yield data
+            offset += len(data)
+
+    yield ReleasedRecord(first.sealed_partials, first.size, pieces())

@@ -1,0 +1,35 @@
+"""The gateway's Prometheus metrics at `/metrics`. They need no token, so no label names a patient, a user or a path."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from aiohttp import hdrs, web
+from prometheus_client import CollectorRegistry, Counter, Gauge, generate_latest
+from prometheus_client.exposition import CONTENT_TYPE_LATEST
+
+
+def add_metrics(app: web.Application, health: Callable[[], Awaitable[dict[str, Any]]]) -> None:
+    """Count the application's responses, and serve these counts with the figures that `health` reports."""
+    registry = CollectorRegistry()
+    responses = Counter(
+        "consilium_gateway_responses", "HTTP responses, by status code.", ["status"], registry=registry
+    )
+    gauges = {
+        "healthy": Gauge("consilium_gateway_healthy", "1 if charts can be opened.", registry=registry),
+        "charts": Gauge("consilium_gateway_open_charts", "Charts in memory.", registry=registry),
+        "memory_bytes": Gauge("consilium_gateway_chart_bytes", "Memory that charts use.", registry=registry),
+    }
+
+    async def count(request: web.Request, response: web.StreamResponse) -> None:
+        responses.labels(str(response.status)).inc()
+
+    async def scrape(request: web.Request) -> web.StreamResponse:
+        figures = await health()
+        for name, gauge in gauges.items():
+            gauge.set(figures[name])
+        return web.Response(body=generate_latest(registry), headers={hdrs.CONTENT_TYPE: CONTENT_TYPE_LATEST})
+
+    app.on_response_prepare.append(count)
+    app.router.add_get("/metrics", scrape)
