@@ -12,6 +12,8 @@ from consilium.ledger.errors import Refused
 CONFIG_FILE: Final = "consilium.toml"
 CARD_FILE: Final = "card.json"
 WALLET_FILE: Final = "institution.wallet"
+PASSPHRASE_FILE: Final = "passphrase"
+LOG_FILE: Final = "node.log"
 
 
 def node_config(folder: Path) -> Config:

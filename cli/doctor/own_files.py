@@ -14,13 +14,12 @@ from consilium.cli.doctor.examined import Examined
 from consilium.cli.doctor.finding import Finding, check
 from consilium.cli.doctor.machine import groups_of, name_of, words
 from consilium.cli.doctor.remedies import found
-from consilium.config.layout import CONFIG_FILE, WALLET_FILE
+from consilium.config.layout import CONFIG_FILE, PASSPHRASE_FILE, WALLET_FILE
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.node.app.startup import open_parts
 from consilium.node.stores.disk import CHAIN_FOLDER, CONTRADICTED_FILE, open_stores
 from consilium.runtime.disk_errors import damage
 from consilium.runtime.files import NAMES_OF_DISKS, read_secret
-from consilium.testkit.cluster.folder import PASSPHRASE_FILE
 
 LOOKED_AT_MAX: Final = 10_000
 """Files of other users are most often many: who has looked at so many has seen one."""

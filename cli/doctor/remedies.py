@@ -7,7 +7,7 @@ file, line and key stand at the beginning of what it says.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -15,15 +15,12 @@ from typing import Final
 from consilium.cli.doctor.examined import Examined
 from consilium.cli.doctor.finding import Finding
 from consilium.cli.doctor.machine import SUDO_FOLDERS, name_of, program, words
-from consilium.config.addresses import GENESIS_FILE
+from consilium.config.layout import PASSPHRASE_FILE
 from consilium.ledger.errors import Refused
-from consilium.ledger.genesis import Genesis
 from consilium.node.app.startup import PASSPHRASE_VARIABLE
-from consilium.node.membership.genesis.ceremony import read_genesis
 from consilium.node.stores.disk import CHAIN_FOLDER, FOLDERS, PROMISE_FOLDER
 from consilium.runtime.clock import CLOCK_VARIABLE
 from consilium.runtime.files import names_in
-from consilium.testkit.cluster.folder import PASSPHRASE_FILE
 
 _FILE: Final = re.compile(r"(?P<file>/.*?): ")
 _KEY: Final = re.compile(r"/.*?: line \d+: \[(?P<section>\w+)\] (?P<key>\w+)")
@@ -91,27 +88,6 @@ def _migrate(node: Examined, detail: str) -> str:
     return words(["consilium", "node", "migrate", node.folder])
 
 
-def _own_genesis(node: Examined, detail: str) -> str:
-    """A copy of the network's genesis, where one lies near."""
-    target = node.config.genesis_path
-    for path, genesis in _genesis_files(node):
-        if node.key.public in genesis.validator_set:
-            if target.exists():
-                return words(["cp", path, target])
-            return words(["consilium", "node", "join", node.folder, "--genesis", path])
-    return ""
-
-
-def _genesis_files(node: Examined) -> Iterator[tuple[Path, Genesis]]:
-    here = node.config.folder
-    for path in (here.parent / GENESIS_FILE, *sorted(here.parent.glob(f"*/{GENESIS_FILE}"))):
-        if path != node.config.genesis_path and path.is_file():
-            try:
-                yield path, read_genesis(path)
-            except Refused:
-                continue
-
-
 def _missing(node: Examined, detail: str) -> str:
     if PASSPHRASE_VARIABLE in detail:
         if not (node.config.folder / PASSPHRASE_FILE).exists():
@@ -119,7 +95,7 @@ def _missing(node: Examined, detail: str) -> str:
         return words(
             ["consilium", "node", "set", node.folder, f"custodian.passphrase_file={PASSPHRASE_FILE}"]
         )
-    return _own_genesis(node, detail) if detail.startswith(f"{node.config.genesis_path}: ") else ""
+    return ""
 
 
 def _as_owner(node: Examined, detail: str) -> str:
@@ -151,12 +127,10 @@ _BY_CODE: Final[Mapping[str, Callable[[Examined, str], str]]] = {
     "config.missing": _missing,
     "config.unknown_key": _default,
     "config.unreadable": _as_owner,
-    "genesis.malformed": _own_genesis,
     "promise.corrupt": _resync,
     "promise.missing": _resync,
     "store.corrupt": _resync,
     "store.missing": _elsewhere,
     "store.no_rights": _as_owner,
     "store.older_format": _migrate,
-    "store.wrong_chain": _own_genesis,
 }

@@ -26,12 +26,12 @@ from consilium.cli.support.known_messages import own_words
 from consilium.cli.support.redaction import LEFT_OUT, Harmless
 from consilium.client.rpc.streaming import download
 from consilium.config.addresses import own_tls, rpc_url
+from consilium.config.layout import LOG_FILE
 from consilium.config.loader import Config, fields_of
 from consilium.config.sections import SECTIONS
 from consilium.ledger.errors import Refused
 from consilium.node.metrics.descriptions import SERIES
 from consilium.node.stores.disk import CHAIN_FOLDER, FOLDERS, PROMISE_FOLDER
-from consilium.testkit.cluster.processes import LOG_FILE
 
 PACKAGE: Final = "consilium"
 LOG_BYTES_MAX: Final = 2 * 1024 * 1024

@@ -37,7 +37,7 @@ from consilium.config.addresses import (
     rpc_url as rpc_url,
 )
 from consilium.config.editor import change_config
-from consilium.config.layout import CARD_FILE, CONFIG_FILE, WALLET_FILE
+from consilium.config.layout import CARD_FILE, CONFIG_FILE, PASSPHRASE_FILE, WALLET_FILE
 from consilium.config.loader import Config, load_config, write_peers
 from consilium.config.sections import Peer, host_and_port
 from consilium.config.simulated_clock import CLOCK_FILE, clock_environment, on_loopback, reach
@@ -53,7 +53,6 @@ from consilium.runtime.threads import entered
 from consilium.testkit.cluster import processes
 from consilium.testkit.cluster.processes import ProcessMark
 
-PASSPHRASE_FILE: Final = "passphrase"
 PASSPHRASE_BYTES: Final = 32
 HOST_P2P_PORT: Final = 7100
 START_TIMEOUT_S: Final = 60.0

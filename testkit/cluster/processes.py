@@ -20,13 +20,13 @@ from typing import Final
 
 import msgspec
 
+from consilium.config.layout import LOG_FILE as LOG_FILE
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import read_bounded, write_atomically
 from consilium.runtime.hardening import SECRETS
 
 PID_FILE: Final = "pid"
-LOG_FILE: Final = "node.log"
 PID_BYTES_MAX: Final = 1_024
 LOG_TAIL_LINES: Final = 15
 LOG_TAIL_BYTES: Final = 16 * 1024

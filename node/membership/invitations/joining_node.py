@@ -24,7 +24,7 @@ from consilium.client.rpc.values import Hex64, decode_json, encode_json
 from consilium.client.wallet import Wallet
 from consilium.client.wallet.file import LOCAL_COST
 from consilium.config.addresses import GENESIS_FILE
-from consilium.config.layout import CARD_FILE, CONFIG_FILE
+from consilium.config.layout import CARD_FILE, CONFIG_FILE, PASSPHRASE_FILE
 from consilium.config.loader import Config, load_config
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import genesis_to_json
@@ -40,7 +40,6 @@ from consilium.p2p.policy import Address
 from consilium.p2p.visitors import NotReceived, visit
 from consilium.runtime import files
 
-PASSPHRASE_FILE: Final = "passphrase"
 PASSPHRASE_BYTES: Final = 32
 MAKING: Final = ".making"
 """Keys on their way: without them all, nobody has seen any of them."""

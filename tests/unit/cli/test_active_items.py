@@ -170,7 +170,7 @@ async def test_files_that_were_imported_before_a_refusal_are_named(
     nothing: Any = None
     for as_json in (True, False):
         with pytest.raises(typer.Exit) as ended, reporting(as_json) as report:
-            await import_run.import_files(report, node, nothing, files, [], False, False)
+            await import_run.import_files(report, node, nothing, files, [], False)
         assert ended.value.exit_code == 1
         told = capsys.readouterr()
         if as_json:
@@ -206,7 +206,7 @@ async def test_what_was_imported_before_stops_no_other_file(
     async def take(*names: str) -> list[str]:
         files: Any = [SimpleNamespace(path=Path(name), release=lambda: None) for name in names]
         nothing: Any = None
-        taken = await import_run.import_files(Report(False), node, nothing, files, [], False, False)
+        taken = await import_run.import_files(Report(False), node, nothing, files, [], False)
         return [one.path.name for one in taken]
 
     assert await take("old-1.json", "new.json", "old-2.json") == ["new.json"]

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from typing import Any
 
 import pytest
 from typer.testing import CliRunner
 
 from consilium.cli.consent.commands import class_codes
 from consilium.cli.context import custodians
-from consilium.cli.context.nodes import Target, target
+from consilium.cli.context.nodes import Target
 from consilium.cli.main import app
 from consilium.cli.records import import_run
+from consilium.client.custody import institutions
 from consilium.config.loader import write_ports
 from consilium.ledger.errors import Refused
 from consilium.testkit.cluster.folder import open_cluster
@@ -33,46 +35,39 @@ URLS = ["http://127.0.0.1:7000", "http://127.0.0.1:7001"]
 
 
 def test_a_clusters_folder_means_its_running_nodes(cluster: Path) -> None:
-    node = Target("http://elsewhere")
-    found = custodians.custodian_targets([str(cluster)], node)
+    found = custodians.custodian_targets([str(cluster)])
     assert [one.url for one in found] == URLS
     assert all(one.token for one in found)
 
 
-def test_without_a_name_the_nodes_beside_are_meant(cluster: Path) -> None:
-    beside = custodians.custodian_targets(None, target(str(cluster / "node-0")))
-    assert [one.url for one in beside] == URLS
-    assert custodians.custodian_targets(None, Target("http://elsewhere")) == []
-
-
 def test_custodians_are_named_one_by_one_and_counted_once(cluster: Path) -> None:
     named = ["https://a.example", str(cluster / "node-1"), "https://a.example"]
-    found = custodians.custodian_targets(named, target(str(cluster / "node-0")))
+    found = custodians.custodian_targets(named)
     assert [(one.url, one.token is not None) for one in found] == [
         ("https://a.example", False),
         (URLS[1], True),
     ]
     with pytest.raises(Refused):  # who is named must be there
-        custodians.custodian_targets([str(cluster / "node-2")], Target("http://elsewhere"))
+        custodians.custodian_targets([str(cluster / "node-2")])
     with pytest.raises(Refused, match=r"cli\.bad_value"):
-        custodians.custodian_targets([f"http://{n}" for n in range(65)], Target("http://elsewhere"))
+        custodians.custodian_targets([f"http://{n}" for n in range(65)])
 
 
 async def test_a_frozen_custodian_is_reported_soon(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(custodians, "LATE_S", 0.1)
+    monkeypatch.setattr(institutions, "STATUS_TIMEOUT_S", 0.1)
     node = FakeNode()
     monkeypatch.setattr(node, "status", lambda: {"institution": "11" * 16})
     async with frozen() as (url, _), served(node) as running, asyncio.timeout(5):
         targets = [Target(f"http://{url}"), Target(running.url, "token")]
-        async with custodians.custodians(targets, named=False) as known:
-            assert [(one.institution, one.takes_envelopes) for one in known] == [(b"\x11" * 16, True)]
+        unused: Any = None
         silent: list[Refused] = []
-        async with custodians.custodians(targets, named=True, silent=silent) as known:
-            assert (len(known), [one.code for one in silent]) == (1, ["rpc.unreachable"])
+        async with custodians.custodians(unused, targets, silent=silent) as known:
+            assert [(one.institution, one.takes_envelopes) for one in known] == [(b"\x11" * 16, True)]
+            assert [one.code for one in silent] == ["rpc.unreachable"]
         with pytest.raises(Refused, match=r"rpc\.unreachable"):
-            async with custodians.custodians(targets, named=True):
+            async with custodians.custodians(unused, targets):
                 pass
 
 

@@ -119,23 +119,27 @@ def test_a_passphrase_that_only_people_know(sick: Any) -> None:
     assert sick.findings() == []
 
 
-def test_a_genesis_that_is_lost(sick: Any) -> None:
-    sick.config.genesis_path.unlink()
-    (finding,) = sick.findings()
-    assert finding.code == "config.missing"
+def is_healed_by_the_networks_genesis(sick: Any, code: str) -> None:
+    """The operator must fetch the file: the doctor offers no copy from a folder next to the node's."""
+    assert [(one.code, one.command) for one in sick.findings()] == [(code, "")]
     shutil.copy(sick.folder.parent / "genesis.json", sick.folder)
     assert sick.findings() == []
 
 
+def test_a_genesis_that_is_lost(sick: Any) -> None:
+    sick.config.genesis_path.unlink()
+    is_healed_by_the_networks_genesis(sick, "config.missing")
+
+
 def test_a_genesis_that_was_edited(sick: Any) -> None:
     edit(sick.config.genesis_path, '"time_ms"', '"time"')
-    sick.is_healed("genesis.malformed", types="cp")
+    is_healed_by_the_networks_genesis(sick, "genesis.malformed")
 
 
 def test_the_genesis_of_another_network(sick: Any, tmp_path: Path) -> None:
     create_cluster(tmp_path / "other", 1)
     shutil.copy(tmp_path / "other" / "genesis.json", sick.folder)
-    sick.is_healed("store.wrong_chain", types="cp")
+    is_healed_by_the_networks_genesis(sick, "store.wrong_chain")
 
 
 def test_a_data_folder_that_is_another(sick: Any) -> None:

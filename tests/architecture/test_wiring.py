@@ -1,0 +1,57 @@
+"""The product behaves the same whether or not a node's folder is inside a test cluster's folder."""
+
+from __future__ import annotations
+
+import ast
+import re
+
+import pytest
+
+from tests.architecture.rules import PROJECT, product_files
+
+TEST_NETWORKS = ("testkit/", "cli/demo/", "cli/node/cluster.py")
+"""The code whose job is to create and run test networks."""
+EXCEPTIONS = {
+    ("cli/context/custodians.py", "imports the test kit"),  # `--custodian` may name a cluster's folder
+    ("cli/context/custodians.py", "knows a cluster's layout"),
+    ("config/layout.py", "knows a cluster's layout"),  # the error for a cluster's folder given as `--node`
+    ("cli/node/join.py", "looks above a folder"),  # `node init` avoids the default ports of other new nodes
+    ("runtime/files.py", "looks above a folder"),  # finds the nearest folder that exists
+    ("storage/promise.py", "looks above a folder"),  # syncs the data folder
+}
+
+
+def findings(source: str) -> set[str]:
+    found = set()
+    for node in ast.walk(ast.parse(source)):
+        if isinstance(node, ast.Import | ast.ImportFrom) and re.search(r"\btestkit\b", ast.unparse(node)):
+            found.add("imports the test kit")
+        elif isinstance(node, ast.Constant) and re.fullmatch(r"node-(\d+|\*)?", str(node.value)):
+            found.add("knows a cluster's layout")
+        elif isinstance(node, ast.Attribute) and node.attr in ("parent", "parents"):
+            if re.search(r"folder(\.(absolute|resolve)\(\))?$", ast.unparse(node.value)):
+                found.add("looks above a folder")
+    return found
+
+
+def test_the_product_does_not_depend_on_the_layout_of_test_clusters() -> None:
+    sources = {path.relative_to(PROJECT).as_posix(): path for path in product_files()}
+    found = {
+        (name, finding)
+        for name, path in sources.items()
+        if not name.startswith(TEST_NETWORKS)
+        for finding in findings(path.read_text("utf-8"))
+    }
+    assert found == EXCEPTIONS
+
+
+@pytest.mark.parametrize(
+    ("source", "finding"),
+    [
+        ("from consilium.testkit.cluster import folder", "imports the test kit"),
+        ("path / f'node-{index}'", "knows a cluster's layout"),
+        ("node.config.folder.parent.glob('*/card.json')", "looks above a folder"),
+    ],
+)
+def test_the_rule_finds_each_kind_of_dependency(source: str, finding: str) -> None:
+    assert findings(source) == {finding}
