@@ -12,12 +12,13 @@ from pathlib import Path
 from typing import Any
 
 from consilium.client.wallet.file import LOCAL_COST
+from consilium.config.layout import PASSPHRASE_FILE
 from consilium.config.loader import read_peers, write_peers
 from consilium.node.membership.genesis import ceremony
 from consilium.node.membership.genesis.ceremony import Place
 from consilium.runtime import files
 from consilium.runtime.net.ports import LOOPBACK
-from consilium.testkit.cluster.folder import PASSPHRASE_BYTES, PASSPHRASE_FILE, NodeFolder, cluster_genesis
+from consilium.testkit.cluster.folder import PASSPHRASE_BYTES, NodeFolder, cluster_genesis
 
 
 def add_observers(

@@ -19,6 +19,7 @@ EXCEPTIONS = {
     ("runtime/files.py", "looks above a folder"),  # finds the nearest folder that exists
     ("storage/promise.py", "looks above a folder"),  # syncs the data folder
 }
+ABOVE_A_FOLDER = re.compile(r"folder(\.(absolute|resolve)\(\))?\.parents?$")
 
 
 def findings(source: str) -> set[str]:
@@ -28,9 +29,12 @@ def findings(source: str) -> set[str]:
             found.add("imports the test kit")
         elif isinstance(node, ast.Constant) and re.fullmatch(r"node-(\d+|\*)?", str(node.value)):
             found.add("knows a cluster's layout")
-        elif isinstance(node, ast.Attribute) and node.attr in ("parent", "parents"):
-            if re.search(r"folder(\.(absolute|resolve)\(\))?$", ast.unparse(node.value)):
-                found.add("looks above a folder")
+        elif (
+            isinstance(node, ast.Attribute)
+            and "parent" in node.attr
+            and ABOVE_A_FOLDER.search(ast.unparse(node))
+        ):
+            found.add("looks above a folder")
     return found
 
 

@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import cache
 from typing import Final, NamedTuple, overload
 
 from consilium.client.crypto import boxes, group, records as sealing
@@ -257,6 +258,7 @@ async def collect(
     """
     custodians = custodians or tuple(await institutions.all_nodes(session.rpc))
     known = _Known(session)
+    opening = cache(opening)  # runs once, however many custodians answer
     deadline_s = time.monotonic() + COPIED_S
     while True:
         try:
@@ -296,13 +298,10 @@ async def _collect(
     answers: dict[int, Answer | Refused] = {}
     tried = 0
     signature = session.wallet.signing.sign(release_digest(session.chain_id, asked.transaction, 0))
-    is_opening = False
 
     async def release(custodian: RpcClient) -> Answer | Refused:
-        nonlocal is_opening
         answer = await released(asked.transaction, signature, asked.ephemeral, custodian, envelope_bytes_max)
-        if _has_records(answer) and not is_opening:
-            is_opening = True
+        if _has_records(answer):
             opening()
         return answer
 

@@ -8,10 +8,12 @@ from collections.abc import AsyncIterator
 import pytest
 
 from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.custody import institutions
 from consilium.client.operations.charts import access
 from consilium.client.operations.consent import consent as consenting
 from consilium.client.operations.records import records
 from consilium.client.operations.records.records import Imported, Payload
+from consilium.client.rpc.proxy import ProxyClient
 from consilium.contracts.access import consent
 from consilium.contracts.kernel.conditions import Condition
 from consilium.gateway.consent.fhir_import import Known
@@ -98,6 +100,44 @@ async def test_a_custodian_without_the_conditions_releases_nothing(care: Ward) -
     care.custodian._envelopes = type("Lost", (), {"get": staticmethod(lost)})()
     with pytest.raises(Refused, match="no_conditions"):
         await access.fetch(care.south, asked, care.rpc)  # type: ignore[arg-type]
+
+
+async def test_a_custodian_accepts_only_the_conditions_that_a_consent_names(care: Ward) -> None:
+    granted = []
+    for kind in ("Condition", "Observation"):
+        identifier, _ = await consenting.grant_provisions(
+            care.patient,
+            [provision(care, conditional=True)],
+            conditions=[Condition(0, resource_types=[kind])],
+        )
+        digest = consent.CONSENTS.get(care.node.executor.store.state, identifier).obligations
+        granted.append((identifier, await care.rpc.get_envelope(digest)))
+    (first, sealed), (second, _) = granted
+    await care.service.deposit_conditions(first, sealed)
+    with pytest.raises(Refused, match=r"sealing\.damaged"):
+        await care.service.deposit_conditions(second, sealed)
+    with pytest.raises(Refused, match=r"consent\.unknown"):
+        await care.service.deposit_conditions(bytes(16), sealed)
+
+
+async def test_a_custodian_that_did_not_get_the_conditions_is_reported(
+    care: Ward, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    missing: list[bytes] = []
+
+    async def discover(rpc: object) -> dict[bytes, ProxyClient]:
+        return {
+            care.north.identity: ProxyClient(care.north.rpc, bytes(16), care.north.wallet.encryption_public)
+        }
+
+    monkeypatch.setattr(institutions, "discover", discover)  # the node cannot reach this institution
+    await consenting.grant_provisions(
+        care.patient,
+        [provision(care, conditional=True)],
+        conditions=[Condition(0, resource_types=["Condition"])],
+        on_undelivered=missing.extend,
+    )
+    assert care.north.identity in missing
 
 
 async def test_a_fhir_consent_is_taken_in_with_its_original(care: Ward) -> None:

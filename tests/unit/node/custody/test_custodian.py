@@ -620,7 +620,10 @@ async def test_one_verdict_that_has_ended_does_not_keep_the_others_back(care: Wa
     ]
 
 
-async def test_one_record_that_cannot_be_released_does_not_keep_the_others_back(care: Ward) -> None:
+async def test_one_record_that_cannot_be_released_does_not_keep_the_others_back(
+    care: Ward, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("consilium.client.operations.charts.access.COPIED_S", 0.0)
     petras, pauls, asked, _ = await ward_round(care)
     stored = await care.north.state(records.RECORDS, petras.records[0])
     assert stored is not None

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import math
 from collections.abc import AsyncIterator, Callable, Sequence
+from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -285,7 +288,10 @@ async def test_what_one_custodian_holds_back_another_releases(care: Ward) -> Non
             assert found.withheld == ()
 
 
-async def test_what_all_custodians_hold_back_is_named_with_the_reason(care: Ward) -> None:
+async def test_what_all_custodians_hold_back_is_named_with_the_reason(
+    care: Ward, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("consilium.client.operations.charts.access.COPIED_S", 0.0)
     imported, asked = await asked_for(care, 3)
     holding = Holding(care.rpc, asked, imported.records[1:2])
     with pytest.raises(Refused, match=r"1 of 3 records could not be opened; `partial=True`"):
@@ -301,6 +307,27 @@ async def test_what_all_custodians_hold_back_is_named_with_the_reason(care: Ward
         await access.fetch(care.south, asked, everything)  # type: ignore[arg-type]
     named = await access.collect(care.south, asked, everything)  # type: ignore[arg-type]
     assert [one.record for one in named.withheld] == list(imported.records)
+
+
+@pytest.mark.parametrize("lacking", [1, 3])
+async def test_a_read_waits_for_a_custodian_that_is_copying_a_new_record(care: Ward, lacking: int) -> None:
+    imported, asked = await asked_for(care, 3)
+    answers = iter([Holding(care.rpc, asked, imported.records[:lacking]), care.rpc])
+    copying: Any = SimpleNamespace(release=lambda *given: next(answers).release(*given))
+    found = await access.fetch(care.south, asked, copying)
+    assert [one.record for one in found] == list(imported.records)
+
+
+async def test_a_read_does_not_wait_for_an_old_record(care: Ward) -> None:
+    imported, asked = await asked_for(care, 1)
+    record = await care.north.state(records.RECORDS, imported.records[0])
+    later = msgspec.structs.replace(asked.decision, time_ms=asked.decision.time_ms + 15_000)
+    assert not await access.wait_for_copy(replace(asked, decision=later), [record], math.inf)
+
+
+async def test_without_custodians_a_read_finds_them_through_the_sessions_node(care: Ward) -> None:
+    imported, asked = await asked_for(care, 2)
+    assert [one.record for one in await access.fetch(care.south, asked)] == list(imported.records)
 
 
 async def test_a_custodian_that_refuses_does_no_harm_beside_one_that_does_not(care: Ward) -> None:
@@ -438,7 +465,10 @@ async def test_a_frozen_custodian_that_is_not_needed_is_not_waited_for(
     assert frozen.given_up == 4
 
 
-async def test_the_first_release_is_told_once_while_others_are_still_waited_for(care: Ward) -> None:
+async def test_the_first_release_is_told_once_while_others_are_still_waited_for(
+    care: Ward, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("consilium.client.operations.charts.access.COPIED_S", 0.0)
     imported, asked = await asked_for(care, 3)
     told, calls = asyncio.Event(), []
 

@@ -143,6 +143,15 @@ async def test_many_calls_wait_for_their_turn(nets: Any, monkeypatch: pytest.Mon
     assert [getattr(one, "code", "") for one in found] == ["", "", "rpc.busy"]
 
 
+async def test_one_busy_institution_leaves_room_for_the_others(
+    nets: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    net = nets(MESH, 4)
+    monkeypatch.setattr(forwarding, "WAITING_PER_INSTITUTION_MAX", 2)
+    found = await asyncio.gather(*(net.ask(0, to) for to in (1, 1, 1, 2)), return_exceptions=True)
+    assert [getattr(one, "code", "") for one in found] == ["", "", "rpc.busy", ""]
+
+
 def test_the_longest_call_fits_its_messages() -> None:
     ask = CallAsk(bytes(16), bytes(16), bytes(CALL_BYTES_MAX), far=True)
     answer = CallAnswer(bytes(16), bytes(ANSWER_BYTES_MAX))
