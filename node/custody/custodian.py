@@ -347,8 +347,15 @@ class Custodian:
         Raises Refused with the reason where the verdict as a whole cannot be obeyed here.
         """
         verdict = decision.verdicts[index]
-        conditions = self._conditions(state, decision, verdict, now_ms)
         named = islice(self._named(verdict), begin, RELEASED_RECORDS_MAX)
+        try:
+            conditions = self._conditions(state, decision, verdict, now_ms)
+        except Refused:
+            # Only the patient's custodians get the conditions, so their absence elsewhere is not an error.
+            entries = (records.RECORDS.get(state, identifier) for identifier in named)
+            if any(entry is not None and self._keeps(entry, page.kept) for entry in entries):
+                raise
+            return True
         for place, identifier in enumerate(named, begin):
             fits = not page.is_full()
             if fits:

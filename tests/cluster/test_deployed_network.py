@@ -164,11 +164,14 @@ async def test_a_gateway_reads_the_sensitive_chart_that_another_gateway_wrote(ho
 
 async def test_a_consents_conditions_reach_every_custodian(hospitals: Hospitals, tmp_path: Path) -> None:
     patient = await import_chart(hospitals["north"], 2, tmp_path)
-    await permit(hospitals["north"], patient, "west", "--type", "Condition")
-    read = await command(
-        "records", "read", "--node", hospitals["west"], "--patient", patient, "--out", tmp_path / "out"
-    )
-    assert [one["resource_type"] for one in read["records"]] == ["Condition"]
+    # Of these three readers, two are custodians of the diagnosis and one is not.
+    for reader in ("west", "south", "east"):
+        await permit(hospitals["north"], patient, reader, "--type", "Condition")
+        out = tmp_path / reader
+        read = await command(
+            "records", "read", "--node", hospitals[reader], "--patient", patient, "--out", out
+        )
+        assert [one["resource_type"] for one in read["records"]] == ["Condition"]
 
 
 async def test_a_large_sensitive_file_arrives_in_pieces(hospitals: Hospitals, tmp_path: Path) -> None:

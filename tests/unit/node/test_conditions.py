@@ -100,6 +100,10 @@ async def test_a_custodian_without_the_conditions_releases_nothing(care: Ward) -
     care.custodian._envelopes = type("Lost", (), {"get": staticmethod(lost)})()
     with pytest.raises(Refused, match="no_conditions"):
         await access.fetch(care.south, asked, care.rpc)  # type: ignore[arg-type]
+    # An institution that does not keep the records never gets the conditions, and does not report them as missing.
+    care.custodian._wallet = care.south.wallet
+    with pytest.raises(Refused, match="not_ours"):
+        await access.fetch(care.south, asked, care.rpc)  # type: ignore[arg-type]
 
 
 async def test_a_custodian_accepts_only_the_conditions_that_a_consent_names(care: Ward) -> None:
