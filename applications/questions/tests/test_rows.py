@@ -50,14 +50,14 @@ def test_a_table_is_read_in_any_usual_form(raw: bytes) -> None:
         (b"patient,sex\nada,f\n", "column age is missing"),
         (b"sex,age,diagnoses,hba1c\nf,1,,\n", "column patient is missing"),
         (b"patient,sex,age,diagnoses,hba1c\n", "no rows"),
-        (b"patient,sex,age,diagnoses,hba1c\nada,f\n", "row 2 has other columns"),
-        (b"patient,sex,age,diagnoses,hba1c\nada,f,old,,\n", "row 2: 'old' is no number"),
-        (b"patient,sex,age,diagnoses,hba1c\nada,f,1,,\nada,f,1,,\n", "rows 2 and 3 are of the same patient"),
+        (b"patient,sex,age,diagnoses,hba1c\nada,f\n", "line 2 has fewer columns"),
+        (b"patient,sex,age,diagnoses,hba1c\nada,f,old,,\n", "line 2: 'old' is no number"),
+        (b"patient,sex,age,diagnoses,hba1c\nada,f,1,,\nada,f,1,,\n", "lines 2 and 3 are of the same patient"),
         (b'patient,sex,age,diagnoses,hba1c\nada,f,"1,200",,\n', "could be two numbers"),
         (b"patient,sex,age,diagnoses,hba1c\nada,f,1e999999,,\n", "too long"),
         (b"patient,sex,age,diagnoses,hba1c\nada,f,1,,1e999999\n", "no number"),
         (b"patient,sex,age,diagnoses,hba1c\nada,f,NaN,,\n", "no number"),
-        (b"patient,sex,age,diagnoses,hba1c\n,f,1,,\n", "row 2 names no patient"),
+        (b"patient,sex,age,diagnoses,hba1c\n,f,1,,\n", "line 2 names no patient"),
         (b"patient,sex,sex,diagnoses,hba1c\nada,f,1,,\n", "the same name"),
     ],
 )
@@ -80,7 +80,7 @@ def test_words_of_windows_are_counted_and_formulas_are_not_handed_on() -> None:
 
 def test_a_word_that_the_study_does_not_list_is_not_silently_nobodys() -> None:
     has = design.design_of({"columns": {"sex": {"values": ["female", "male"]}}})
-    with pytest.raises(Refused, match="row 2: sex is 'f': write female, male"):
+    with pytest.raises(Refused, match="line 2: sex is 'f': write female, male"):
         rows.read(b"patient,sex\nada,F\n", has, patient)
 
 
