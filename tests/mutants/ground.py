@@ -57,7 +57,7 @@ PROMISE: Final = tests(
 DRIVER: Final = tests(
     "unit/node",
     *(
-        f"tests/unit/node/agreement/test_{name}.py"
+        f"tests/unit/node/consensus/test_{name}.py"
         for name in ("inbox", "driver", "driver_order", "driver_work", "restart", "lagging_peers")
     ),
     LIMITS,

@@ -10,7 +10,7 @@ import pytest
 
 from scripts import _mutants
 from tests.mutants.catalogue import Mutant, at_random, by_hand, chosen, drawn_files, equivalents
-from tests.mutants.ground import PROJECT, Ground, Suite
+from tests.mutants.ground import PROJECT, Ground, Suite, suites_for
 from tests.mutants.operators import draw, every, places
 
 SOURCE = '''
@@ -119,6 +119,13 @@ def test_an_equivalent_is_listed_and_another_is_drawn(monkeypatch: pytest.Monkey
     assert [one["name"] for one in again.equivalent][:1] == [first]
     assert again.mutants[0].name == second
     assert len(again.mutants) == 2
+
+
+def test_the_suites_name_tests_that_exist() -> None:
+    suites = [suite for file in drawn_files(PROJECT) for suite in suites_for(file)]
+    paths = {argument for suite in suites for argument in suite.arguments if argument.startswith("tests/")}
+    assert paths
+    assert [path for path in paths if not (PROJECT / path).exists()] == []
 
 
 def test_names_choose() -> None:
