@@ -40,9 +40,11 @@ class MemoryNode:
 
     def run(self, app: Typer, *arguments: str, status: int = 0) -> Any:
         """What a command of this node's institution answers with `--json`."""
+        asked_before = len(self.asked)
         done = CliRunner().invoke(app, [*arguments, "--node", "there", "--json"], obj=self.find)
         assert done.exit_code == status, done.output
-        assert self.asked[-1] == "there"
+        # A command may reject its arguments before it looks for the node.
+        assert self.asked[asked_before:][-1:] in ([], ["there"])
         return json.loads(done.stdout)
 
     def institution(self) -> Wallet:
