@@ -123,6 +123,7 @@ def test_a_network_that_stalls_at_its_founding_must_stay_safe(monkeypatch: pytes
     assert violation.startswith("durable")
 
 
+@pytest.mark.integration
 def test_a_founder_that_is_silent_without_cause_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     schedule = Schedule(291, 4)
     schedule.liars = 0
@@ -175,6 +176,7 @@ def test_different_seeds_are_different_schedules() -> None:
     assert run_schedule(1, 4).trace != run_schedule(2, 4).trace
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("attacker", CAST)
 def test_every_attacker_bites(attacker: type[Host], monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever is drawn to lie lies, and the honest hold against it."""
@@ -312,6 +314,7 @@ class Unsynced(Host):
         store.commit = unsynced  # type: ignore[method-assign, assignment]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("broken", "found", "shown_by"),
     [
@@ -340,6 +343,7 @@ def test_who_forgets_at_a_start_what_is_in_blocks_is_found(monkeypatch: pytest.M
     assert violation.startswith(("state", "invariant", "validity", "execution")), violation
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("place", "fault"),
     [

@@ -31,6 +31,7 @@ async def hand_on(book: Book, now_ms: int, *, is_cleared: bool) -> None:
     await book.take_up(1)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(30))
 async def test_nothing_of_the_new_patient_is_in_the_old_chart(seed: int, tmp_path: Path) -> None:
     """Each reading's value says which it is. The clock is set at any time, and with a new battery it goes back; the

@@ -83,6 +83,7 @@ def test_a_table_in_which_somebody_typed(text: str, place: int, gone: int, typed
     use((text[:place] + typed + text[place + gone :]).encode("utf-8", "surrogatepass"))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("raw", "reason"),
     [

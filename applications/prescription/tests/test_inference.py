@@ -295,6 +295,7 @@ def taken(region: Region, is_own: Callable[[Prescribed], bool]) -> tuple[list[Se
     return both
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("is_own", [is_of_the_pharmacy, is_of_the_insurer])
 def test_medicines_are_guessed_by_shares_alone(is_own: Callable[[Prescribed], bool]) -> None:
     own, others = taken(lived(), is_own)
@@ -302,6 +303,7 @@ def test_medicines_are_guessed_by_shares_alone(is_own: Callable[[Prescribed], bo
     assert advantage(guesses(own, others, [everything, shape, nothing]), plain) < DEVIATIONS
 
 
+@pytest.mark.integration
 def test_who_guesses_so_would_find_what_is_told() -> None:
     """The same with exact periods and transfers, which name what is controlled."""
     own, others = taken(lived(told_exactly), is_of_the_insurer)
@@ -377,6 +379,7 @@ def people(region: Region) -> tuple[list[Seen], list[Seen]]:
     return both
 
 
+@pytest.mark.integration
 def test_slips_of_different_days_are_tied_together_by_habits_alone() -> None:
     own, others = (pairs_of(slips, is_one_sitting=False) for slips in people(lived()))
     habits, everything = (partners(own, others, view) for view in (as_habits_say, as_all_says))

@@ -228,6 +228,7 @@ async def test_offices_of_one_institution_enter_at_once(care: Ward) -> None:
     assert (await only(care, "NCT99000001")).trial.versions == 4
 
 
+@pytest.mark.integration
 async def test_many_trials_are_found_by_their_words(care: Ward) -> None:
     """More than one transaction has room for, and more than one page of the list."""
     count = contract.PAGE_TRIALS + 2

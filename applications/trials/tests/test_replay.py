@@ -147,6 +147,7 @@ def other_cases() -> dict[str, tuple[Any, dict[str, Any]]]:
     }
 
 
+@pytest.mark.integration
 async def test_other_cases_of_the_same_forms_agree(tmp_path: Path) -> None:
     cases = []
     for name, (file, expect) in other_cases().items():

@@ -14,6 +14,8 @@ from consilium.ledger.errors import Refused
 from tests.unit.client.acting import code_of
 from tests.unit.node.fake_node import FakeNode, event_at, served
 
+pytestmark = pytest.mark.integration
+
 KINDS = ["records.anchored"]
 CHAIN = [event_at(3, 0), event_at(3, 1), event_at(5, 0), event_at(8, 0)]
 """All other blocks are empty."""

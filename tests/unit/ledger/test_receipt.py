@@ -128,6 +128,7 @@ def test_any_changed_byte_makes_it_worthless(case: Case) -> None:
     assert [raw for raw in changed[::3] if by_twin(case, raw)] == []
 
 
+@pytest.mark.integration
 @by_case
 def test_the_checksum_is_not_what_protects(case: Case) -> None:
     """With the checksum put right after each change, nothing verifies but the absence of another key.

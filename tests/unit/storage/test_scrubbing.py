@@ -57,6 +57,7 @@ def test_deleted_rows_stay_in_the_files_until_they_are_scrubbed(store: LevelKV) 
         assert found(store.folder, sample(number)) != []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("deleted", [[0], [399], [7, 200, 301], list(range(0, 400, 3))])
 def test_wherever_the_rows_lie(store: LevelKV, deleted: list[int]) -> None:
     """In several levels, overwritten before, in tables with both a row and its deletion."""

@@ -144,6 +144,7 @@ def new_store(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[], Ke
     return lambda: LevelKV(tmp_path / f"store-{next(numbers)}", create=True)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("split", [False, True])
 def test_a_store_from_a_snapshot_goes_on_as_its_peers(new_store: Callable[[], KeyValue], split: bool) -> None:
     run = Run(new_store())

@@ -256,6 +256,7 @@ def test_no_bucket_is_written_while_the_cache_holds_all(ring) -> None:
     assert ring._file is None
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("ring_bytes", [0, 50_000, RING_BYTES_MAX])
 def test_a_state_beyond_the_cache_has_the_same_roots_and_proofs(tmp_path, ring_bytes) -> None:
     """`History.add` holds every root against the twin's."""

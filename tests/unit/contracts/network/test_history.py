@@ -323,6 +323,7 @@ class Serving:
         self.chain = chain
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("copied", [reopened, restored, fetched])
 @pytest.mark.parametrize("title", SWITCHES)
 def test_a_copy_of_either_side_goes_on_alike(

@@ -187,6 +187,7 @@ class Play:
         assert gone == self.twin.erased
 
 
+@pytest.mark.integration
 @settings(max_examples=150, deadline=None)
 @given(st.lists(STEPS, max_size=25))
 def test_the_same_records_are_gone_as_a_twin_says(steps: list[tuple[object, ...]]) -> None:

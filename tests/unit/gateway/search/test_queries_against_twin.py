@@ -97,6 +97,7 @@ def test_a_query_finds_what_meets_all_its_criteria_page_by_page(data):
     assert set(found) == expected
 
 
+@pytest.mark.integration
 @settings(max_examples=100, deadline=None)
 @given(st.data())
 def test_a_chain_finds_what_refers_to_a_match(data):

@@ -113,6 +113,7 @@ def hospital(tmp_path: Path) -> Hospital:
     return Hospital(tmp_path)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "shared",
     [

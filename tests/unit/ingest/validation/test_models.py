@@ -132,6 +132,7 @@ def test_valid_r4_passes_both(name: str) -> None:
         assert model_faults(resource, findings.resource_types) == []
 
 
+@pytest.mark.integration
 def test_resources_without_model_are_those_that_r4b_lacks_or_rebuilt() -> None:
     differing = set()
     for name in resource_types():

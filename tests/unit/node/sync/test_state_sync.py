@@ -404,6 +404,7 @@ LIES: dict[str, Treatment] = {
 }
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("lie", list(LIES))
 async def test_a_liar_is_at_fault_and_others_are_asked(world: World, lie: str) -> None:
     liar = world.peers[1]
@@ -415,6 +416,7 @@ async def test_a_liar_is_at_fault_and_others_are_asked(world: World, lie: str) -
     assert world.faulty() == {liar}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("lie", list(LIES))
 async def test_one_honest_peer_is_enough(world: World, lie: str) -> None:
     for peer in world.peers[1:]:

@@ -220,6 +220,7 @@ async def test_no_byte_of_a_payload_reaches_chain_or_vault_in_the_clear(admitted
         assert all(HEADER.media_type.encode() not in value for _, value in kv.iterate(b""))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("at", range(10))
 async def test_an_import_that_is_cut_off_leaves_nothing_visible_and_can_be_repeated(
     admitted: Ward, monkeypatch: pytest.MonkeyPatch, at: int

@@ -121,6 +121,7 @@ async def test_a_card_is_enough(tmp_path: Path, host: Config, shared: int) -> No
     assert ("St. Anna", arrival.card.address) in [(one.name, one.address) for one in table.host.p2p.peers]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("shared", VOTES.values(), ids=VOTES)
 async def test_killed_anywhere_it_goes_on(tmp_path: Path, host: Config, shared: int) -> None:
     for last in range(1, 12):
