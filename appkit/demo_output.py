@@ -1,13 +1,15 @@
 """How a demonstration is told: short lines under headings, in a terminal or a file.
 
 An application shows itself by `applications/<name>/demo.py`: `INSTITUTIONS`, the names of those that take part, and
-`async def tell(stage: Stage) -> None`, which prints every sentence after its act.
+`async def tell(stage: Stage) -> None`, which prints every sentence after its act. `demo_actors` provides the
+people who take part.
 """
 
 from __future__ import annotations
 
 import textwrap
-from collections.abc import Sequence
+from collections.abc import Awaitable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
 
@@ -15,6 +17,7 @@ from rich.console import Console
 from rich.markup import escape
 
 from consilium.client.session import Session
+from consilium.ledger.errors import Refused
 
 WIDTH_MAX: Final = 78
 INDENT: Final = "   "
@@ -81,3 +84,26 @@ class Stage:
     def __post_init__(self) -> None:
         for one in self.sessions[1:]:
             one.rpc.share_writes(self.sessions[0].rpc)
+
+    async def refused(self, action: Awaitable[object], *groups: str) -> None:
+        """Await an action that must be refused, as `refusal` describes."""
+        with self.refusal(*groups):
+            await action
+
+    @contextmanager
+    def refusal(self, *groups: str, show_detail: bool = False) -> Iterator[None]:
+        """Expect the block to raise an error whose code is in one of these groups, and print the error's cause.
+
+        With `show_detail`, print the error's own message in place of the catalogue's cause.
+
+        Raises:
+            Refused: `demo.failed` if the block succeeds, or the block's own error if it is in another group.
+        """
+        try:
+            yield
+        except Refused as error:
+            if error.code.partition(".")[0] not in groups:
+                raise
+            self.teller.answer(f"No. {error.detail}." if show_detail else f"No. {error.entry.cause}", False)
+        else:
+            raise Refused("demo.failed", "it was not refused")

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
 from typing import Any, Final
 
-from consilium.appkit import plugins
+from consilium.appkit import demo_actors, plugins
+from consilium.appkit.demo_actors import PATIENT, SECOND_PATIENT
 from consilium.appkit.demo_output import Stage
 from consilium.applications.datasets import client
 from consilium.applications.datasets.contract.duo import Asked
@@ -15,16 +15,12 @@ from consilium.applications.datasets.operations import queries
 from consilium.applications.datasets.operations.queries import Known
 from consilium.client.operations.charts import research
 from consilium.client.operations.consent import consent
-from consilium.client.operations.records import records
 from consilium.client.session import Session, new_id
-from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.ledger.errors import Refused
 
 INSTITUTIONS: Final = ("North Hospital", "Lake University", "Harbour Clinic", "Trust Bank")
 HOSPITAL, UNIVERSITY = range(2)
-BEN: Final = "Ben Example"
-PATIENTS: Final = ("Ada Example", BEN, "Eve Example", "Joy Example")
+PATIENTS: Final = (PATIENT, SECOND_PATIENT, "Eve Example", "Joy Example")
 CODE: Final = "EUR"
 PAID_IN: Final = 5_000_00
 MONTH_MS: Final = 30 * DAY_MS
@@ -46,13 +42,10 @@ WANTED: Final = {
 
 async def tell(stage: Stage) -> None:
     """The whole story. Each sentence is printed after its act."""
-    teller, rpc = stage.teller, stage.sessions[HOSPITAL].rpc
-    # All talk to one node: so each finds at once what another has just done.
-    hospital, university, _, bank = [
-        Session(rpc, one.genesis, one.wallet, certified=True) for one in stage.sessions
-    ]
+    teller = stage.teller
+    hospital, university, _, bank = stage.sessions
     await _fund(bank, university)
-    patients = {name: await _patient(hospital, name) for name in PATIENTS}
+    patients = {name: await demo_actors.patient(hospital, name) for name in PATIENTS}
     permitted = {name: await _permit(one, hospital) for name, one in patients.items()}
 
     teller.heading("Data have terms, and every node reads them")
@@ -72,16 +65,16 @@ async def tell(stage: Stage) -> None:
 
     teller.heading("The money waits, and somebody withdraws")
     order = await _order(hospital, university, known)
-    await consent.revoke(patients[BEN], permitted[BEN])
+    await consent.revoke(patients[SECOND_PATIENT], permitted[SECOND_PATIENT])
     teller.tell(
-        f"{INSTITUTIONS[UNIVERSITY]} orders. Its money is set aside. Before anything is delivered, {BEN} takes his "
-        "consent back. He tells nobody else. The hospital prepares the data, with his:"
+        f"{INSTITUTIONS[UNIVERSITY]} orders. Its money is set aside. Before anything is delivered, "
+        f"{SECOND_PATIENT} takes his consent back. He tells nobody else. The hospital prepares the data, with his:"
     )
     rows = [
         Row(one.identity, {"diagnosis": "melanoma", "age": str(40 + place)})
         for place, one in enumerate(patients.values())
     ]
-    await _refused(stage, client.deliver(hospital, order, rows))
+    await stage.refused(client.deliver(hospital, order, rows), "datasets")
     parcel = await client.deliver(hospital, order, rows, leave_out=True)
     table = await client.accept(university, order, parcel.sealed)
     teller.answer(f"{parcel.people} persons are delivered, without names", True)
@@ -98,21 +91,11 @@ async def tell(stage: Stage) -> None:
     )
     for code in earned.vouchers:
         teller.row(code)
-    teller.say("")
-    teller.say("`consilium datasets --help` has a command for each step.")
 
 
 async def _fund(bank: Session, university: Session) -> None:
     currency = await plugins.offered("issue")(bank, CODE, 10 * PAID_IN)
     await plugins.offered("payments")(bank, currency.id, [(university.identity, PAID_IN, new_id())])
-
-
-async def _patient(hospital: Session, name: str) -> Session:
-    wallet = Wallet.create(name, "patient")
-    await records.enrol(hospital, "patient", wallet)
-    own = Session(hospital.rpc, hospital.genesis, wallet)
-    opened = await records.open_compartments(own, wallet, hospital.identity, lambda _: None)
-    return Session(hospital.rpc, hospital.genesis, opened, certified=True)
 
 
 async def _permit(patient: Session, hospital: Session) -> bytes:
@@ -131,14 +114,3 @@ async def _order(hospital: Session, university: Session, known: Known) -> bytes:
     until_ms = await hospital.tip_ms() + MONTH_MS
     word = await client.vouch(hospital, known.id, university.identity, [], until_ms)
     return (await client.order(university, known.id, _asked({}), word)).id
-
-
-async def _refused(stage: Stage, act: Awaitable[object]) -> None:
-    try:
-        await act
-    except Refused as refusal:
-        if not refusal.code.startswith("datasets."):
-            raise
-        stage.teller.answer(f"No. {refusal.entry.cause}", False)
-    else:
-        raise Refused("demo.failed", "it was not refused")

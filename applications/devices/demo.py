@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import tempfile
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from decimal import Decimal
 from functools import partial
-from pathlib import Path
 from typing import Any, Final
 from zoneinfo import ZoneInfo
 
+from consilium.appkit import demo_actors
+from consilium.appkit.demo_actors import PATIENT, SECOND_PATIENT
 from consilium.appkit.demo_output import Stage, Teller
 from consilium.applications.devices import client, contract
 from consilium.applications.devices.cli import output
@@ -21,13 +21,12 @@ from consilium.applications.devices.model.readings import ClockNote, Reading, Va
 from consilium.applications.devices.model.timestamps import DAY_MS
 from consilium.applications.devices.store import alerts, assignments
 from consilium.applications.devices.store.alerts import Plan
-from consilium.applications.devices.store.database import BOOK_FILE, Book, Owner
+from consilium.applications.devices.store.database import Book, Owner
 from consilium.applications.devices.store.days import Kept, gaps, readings
 from consilium.applications.devices.workflows import daily_record
 from consilium.applications.devices.workflows.hub import Gateway, follow
 from consilium.applications.devices.workflows.recording import record_due
 from consilium.client.operations.charts import charts
-from consilium.client.operations.records import records
 from consilium.client.session import Session, new_id
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.operation import ID_BYTES
@@ -36,8 +35,6 @@ from consilium.ledger.errors import Refused
 
 INSTITUTIONS: Final = ("Harbour Clinic", "Night Service", "Linden Practice", "Medical Board")
 CLINIC, NIGHT = range(2)
-ADA: Final = "Ada Example"
-BEN: Final = "Ben Example"
 NURSE: Final = "Nurse Lee"
 SENSOR: Final = "4711"
 RULE: Final = "oxygen saturation below 90 % in three readings in a row"
@@ -84,12 +81,11 @@ async def tell(stage: Stage) -> None:
     """The whole story. Each sentence is printed after its act."""
     teller, clinic = stage.teller, stage.sessions[CLINIC]
     async with _ward(clinic) as ward:
-        ada, ben = [await _patient(clinic, name) for name in (ADA, BEN)]
-        nurse = Wallet.create(NURSE, "practitioner")
-        await records.enrol(clinic, "practitioner", nurse)
+        ada, ben = [await demo_actors.patient(clinic, name) for name in (PATIENT, SECOND_PATIENT)]
+        nurse = await demo_actors.practitioner(clinic, NURSE)
         await ward.give(ada.identity, ward.began_ms)
 
-        teller.heading(f"{ADA} measures at home")
+        teller.heading(f"{PATIENT} measures at home")
         await _measure(ward)
         teller.tell(
             f"{INSTITUTIONS[CLINIC]} gave her a sensor for oxygen. Its clock is two hours ahead, one reading came "
@@ -108,26 +104,24 @@ async def tell(stage: Stage) -> None:
             f"quarter of an hour {INSTITUTIONS[NIGHT]}. Who looks, and when, stays on the ledger; whom it is about is "
             f"not there. {output.NOT_WOKEN}"
         )
-        at_work = Session(clinic.rpc, clinic.genesis, nurse)
+        at_work = demo_actors.acting_as(clinic, nurse)
         await client.answer(at_work, look.id)
         await client.close(at_work, look.id)
         await follow(clinic, ward.book)
         teller.answer(f"{NURSE} has looked", allowed=True)
 
-        teller.heading(f"The sensor goes to {BEN}")
+        teller.heading(f"The sensor goes to {SECOND_PATIENT}")
         await ward.give(ben.identity, ward.gateway.now_ms)
         own, late = await ward.send(12, 97, None), await ward.send(8, 92, 40)
         if late.holder is None or own.holder is None or late.holder.person == own.holder.person:
             raise Refused("demo.failed", "a reading went into the wrong chart")
         teller.tell(
-            f"Now a reading arrives that {BEN} takes, and one that {ADA} took before. The first goes into his chart, "
-            "the second into hers: it counts who had the sensor when it measured."
+            f"Now a reading arrives that {SECOND_PATIENT} takes, and one that {PATIENT} took before. "
+            "The first goes into his chart, the second into hers: it counts who had the sensor when it measured."
         )
 
         teller.heading("Her day goes into her chart")
         await _record(teller, ward, ada)
-        teller.say("")
-        teller.say("`consilium devices --help` has a command for each step.")
 
 
 async def _measure(ward: Ward) -> None:
@@ -165,16 +159,15 @@ async def _plan(ward: Ward, who: bytes, responders: list[bytes]) -> None:
     )
 
 
-async def _record(teller: Teller, ward: Ward, ada: Wallet) -> None:
+async def _record(teller: Teller, ward: Ward, ada: Session) -> None:
     """What happens after midnight, now."""
     done = await record_due(ward.session, ward.book, ward.owner, ward.gateway.now_ms + 2 * DAY_MS)
     if any(one.refusal is not None for one in done):
         raise Refused("demo.failed", "a day was refused")
     await ward.gateway.tick(is_last=True)
-    own = Session(ward.session.rpc, ward.session.genesis, ada)
-    read = await charts.read_chart(own, [ward.session.rpc], "PATRQT", ada.identity)
+    read = await charts.read_chart(ada, [ward.session.rpc], "PATRQT", ada.identity)
     teller.tell(
-        f"After midnight it becomes one sealed record, which {ADA} reads as every other. The network got one short "
+        f"After midnight it becomes one sealed record, which {PATIENT} reads as every other. The network got one short "
         "root each minute, for all patients together: enough to prove any reading later, and to show a minute that "
         "is missing."
     )
@@ -182,20 +175,12 @@ async def _record(teller: Teller, ward: Ward, ada: Wallet) -> None:
         raise Refused("demo.failed", "the day is not in the chart")
 
 
-async def _patient(clinic: Session, name: str) -> Wallet:
-    wallet = Wallet.create(name, "patient")
-    await records.enrol(clinic, "patient", wallet)
-    own = Session(clinic.rpc, clinic.genesis, wallet)
-    return await records.open_compartments(own, wallet, clinic.identity, lambda _: None)
-
-
 @asynccontextmanager
 async def _ward(clinic: Session) -> AsyncIterator[Ward]:
-    with tempfile.TemporaryDirectory() as folder:
-        async with Book(Path(folder) / BOOK_FILE) as book:
-            owner = await book.owner(clinic.identity)
-            own = Wallet.create("gateway", "application")
-            await client.enrol(clinic, own)
-            gateway = Gateway(Session(clinic.rpc, clinic.genesis, own), book, owner)
-            await gateway.begin()
-            yield Ward(clinic, book, owner, gateway, gateway.now_ms - 60 * MINUTE_MS)
+    async with demo_actors.temporary_stores(Book, 1) as (book,):
+        owner = await book.owner(clinic.identity)
+        own = Wallet.create("gateway", "application")
+        await client.enrol(clinic, own)
+        gateway = Gateway(demo_actors.acting_as(clinic, own), book, owner)
+        await gateway.begin()
+        yield Ward(clinic, book, owner, gateway, gateway.now_ms - 60 * MINUTE_MS)

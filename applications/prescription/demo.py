@@ -8,6 +8,8 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Final
 
+from consilium.appkit import demo_actors
+from consilium.appkit.demo_actors import DOCTOR, PATIENT
 from consilium.appkit.demo_output import Stage, Teller
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import Found
@@ -16,7 +18,6 @@ from consilium.applications.prescription.formats.typed_orders import Amount, Ord
 from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.workflows import status_text
 from consilium.applications.prescription.workflows.dispensing_point import in_turn
-from consilium.client.operations.records import records
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -24,8 +25,6 @@ from consilium.ledger.errors import Refused
 
 INSTITUTIONS: Final = ("Hillside Practice", "Linden Pharmacy", "Harbour Pharmacy", "Medical Board")
 PRACTICE, LINDEN, HARBOUR, BOARD = range(4)
-PATIENT: Final = "Ada Example"
-DOCTOR: Final = "Dr. Lee"
 ORDER: Final = Order("Amoxicillin 500 mg", None, Amount(Decimal(20), "capsules"), 0, 0, PATIENT, None, True)
 DAYS: Final = 28
 LEFT_CHARS: Final = 30
@@ -65,14 +64,11 @@ async def tell(stage: Stage) -> None:
     )
     teller.row(f"{seen.medicine}: {status_text.became(seen)}")
     teller.tell(f"{INSTITUTIONS[BOARD]} has every block, and knows neither {PATIENT} nor her medicine.")
-    teller.say("")
-    teller.say("`consilium prescription --help` has a command for each step.")
 
 
 async def _accredited(sessions: Sequence[Session]) -> Wallet:
     """The doctor, once the board has said who may do what."""
-    doctor, board = Wallet.create(DOCTOR, "practitioner"), sessions[BOARD]
-    await records.enrol(sessions[PRACTICE], "practitioner", doctor)
+    doctor, board = await demo_actors.practitioner(sessions[PRACTICE]), sessions[BOARD]
     end_ms = await board.tip_ms() + 365 * DAY_MS
     subjects: list[tuple[bytes, contract.Task]] = [
         (sessions[PRACTICE].identity, "prescribe"),

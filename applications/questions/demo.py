@@ -8,6 +8,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
+from consilium.appkit import demo_actors
 from consilium.appkit.demo_output import Stage
 from consilium.applications.questions import client, contract
 from consilium.applications.questions.model import design, rows
@@ -16,11 +17,8 @@ from consilium.applications.questions.operations import queries
 from consilium.applications.questions.operations.queries import Asked, Table
 from consilium.applications.questions.store import Shelf
 from consilium.client.operations.consent import consent
-from consilium.client.operations.records import records
 from consilium.client.session import Session
-from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.ledger.errors import Refused
 
 INSTITUTIONS: Final = ("North Hospital", "Lake University", "Harbour Clinic", "Hill Practice")
 UNIVERSITY, CLINIC = 1, 2
@@ -45,9 +43,7 @@ ASKED: Final = b'[{"count": {"diagnoses": "asthma"}}]'
 
 async def tell(stage: Stage) -> None:
     """The whole story. Each sentence is printed after its act."""
-    teller, rpc = stage.teller, stage.sessions[0].rpc
-    # All talk to one node: so each finds at once what another has just done.
-    sessions = [Session(rpc, one.genesis, one.wallet, certified=True) for one in stage.sessions]
+    teller, sessions = stage.teller, list(stage.sessions)
     university = sessions[UNIVERSITY]
     people = await asyncio.gather(*map(patients, stage.sessions))
     with TemporaryDirectory() as folder:
@@ -60,14 +56,10 @@ async def tell(stage: Stage) -> None:
         )
         listed = await client.publish(university, json.dumps(LIST).encode())
         until_ms = await university.tip_ms() + MONTH_MS
-        try:
+        with stage.refusal("questions", show_detail=True):
             await client.open(
                 sessions[0], "Asthma, exactly", listed, until_ms, people[0], Shelf(Path(folder) / "none")
             )
-        except Refused as refusal:
-            if not refusal.code.startswith("questions."):
-                raise
-            teller.answer(f"No. {refusal.detail}.", False)
 
         teller.heading("Four institutions answer, and no record moves")
         described = await client.publish(university, json.dumps(FREE).encode())
@@ -91,8 +83,6 @@ async def tell(stage: Stage) -> None:
         )
         for name, site in zip(INSTITUTIONS, found.sites, strict=True):
             teller.row(f"{name}: {site.standing}")
-    teller.say("")
-    teller.say("`consilium questions --help` has a command for each step.")
 
 
 async def _ask(
@@ -120,11 +110,7 @@ async def patients(institution: Session) -> list[Row]:
     """They permit research. One in each institution is a man."""
     has, found = design.design_of({"columns": COLUMNS}), []
     for place in range(PATIENTS):
-        wallet = Wallet.create("somebody", "patient")
-        await records.enrol(institution, "patient", wallet)
-        own = Session(institution.rpc, institution.genesis, wallet)
-        opened = await records.open_compartments(own, wallet, institution.identity, lambda _: None)
-        own = Session(institution.rpc, institution.genesis, opened, certified=True)
+        own = await demo_actors.patient(institution)
         await consent.grant(own, institution.identity, [client.RESEARCH], not_after_ms=consent.FOREVER)
         said = {"sex": "female" if place else "male", "diagnoses": ["asthma"]}
         found.append(rows.row(has, own.identity, said))

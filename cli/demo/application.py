@@ -20,6 +20,7 @@ def show(name: str, teller: Teller) -> None:
     demo = plugin.module(str(plugin.manifest.demo))
     with Interruption() as interruption:
         interruption.run(_show(demo, teller))
+    teller.say(f"`consilium {name} --help` has a command for each step.")
 
 
 async def _show(demo: ModuleType, teller: Teller) -> None:
@@ -29,4 +30,5 @@ async def _show(demo: ModuleType, teller: Teller) -> None:
     )
     async with LocalCluster(len(names), names=names) as cluster:
         await demo.tell(Stage([cluster.session(place) for place in range(len(names))], teller))
+    teller.say("")
     teller.say("The network is gone again.")

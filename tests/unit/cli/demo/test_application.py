@@ -47,6 +47,7 @@ def test_it_is_given_a_network_that_is_gone_afterwards(monkeypatch: pytest.Monke
     assert (done.exit_code, ended.pop()) == (0, "Hillside")
     assert "2 institutions start a network on this computer: Hillside and Linden." in done.stdout
     assert "Linden is here." in done.stdout
+    assert done.stdout.endswith("`consilium visit --help` has a command for each step.\n")
 
 
 @pytest.mark.parametrize("typed", [("nobody",), ("prescription", "--stop"), ("prescription", "--once")])

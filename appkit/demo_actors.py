@@ -1,0 +1,55 @@
+"""The invented people that application demos share, and temporary stores for the demos' institutions."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final, TypeVar
+
+from consilium.client.operations.records import records
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+
+PATIENT: Final = "Ada Example"
+SECOND_PATIENT: Final = "Ben Example"
+DOCTOR: Final = "Dr Lee"
+
+_Store = TypeVar("_Store")
+
+
+def acting_as(institution: Session, wallet: Wallet) -> Session:
+    """A session that signs with this wallet, and uses the institution's node and clock."""
+    return Session(institution.rpc, institution.genesis, wallet, clock_ms=lambda: institution.clock_ms)
+
+
+def visitor(institution: Session) -> Session:
+    """The session of a person who has no account, and reaches the institution's node from home."""
+    return acting_as(institution, Wallet.create("visitor"))
+
+
+async def patient(institution: Session, name: str = PATIENT) -> Session:
+    """Enrol a patient at the institution, open the patient's compartments, and return the patient's session."""
+    wallet = Wallet.create(name, "patient")
+    await records.enrol(institution, "patient", wallet)
+    own = acting_as(institution, wallet)
+    opened = await records.open_compartments(own, wallet, institution.identity, lambda _: None)
+    return acting_as(institution, opened)
+
+
+async def practitioner(institution: Session, name: str = DOCTOR) -> Wallet:
+    """Enrol a practitioner at the institution, and return the practitioner's wallet."""
+    wallet = Wallet.create(name, "practitioner")
+    await records.enrol(institution, "practitioner", wallet)
+    return wallet
+
+
+@asynccontextmanager
+async def temporary_stores(
+    open_store: Callable[[Path], AbstractAsyncContextManager[_Store]], count: int
+) -> AsyncIterator[list[_Store]]:
+    """Open `count` empty stores, each in its own file. Close and delete them afterwards."""
+    async with AsyncExitStack() as stack:
+        folder = Path(stack.enter_context(TemporaryDirectory()))
+        yield [await stack.enter_async_context(open_store(folder / f"{place}.db")) for place in range(count)]
