@@ -6,13 +6,13 @@ from __future__ import annotations
 import difflib
 from typing import Annotated
 
-import typer
-
 import consilium
 from consilium.appkit import plugins
-from consilium.appkit.cli import completion, options
+from consilium.appkit.cli import completion
 from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.output import Answer, example, reporting, table
+from consilium.appkit.cli.output import Answer, example, table
+from consilium.appkit.cli.parameters import argument
+from consilium.appkit.cli.runner import reported
 from consilium.cli.demo import command as demo
 from consilium.cli.doctor import command as doctor
 from consilium.cli.inspect import command as inspect
@@ -32,37 +32,32 @@ app.command("portal", epilog=portal.EPILOG)(portal.portal)
 
 
 @app.command("error", epilog=example("consilium error access.window_closed"))
+@reported
 def explain_error(
     code: Annotated[
-        str | None,
-        typer.Argument(help="The code; without it all are listed.", autocompletion=completion.codes),
+        str | None, argument("CODE", "The code; without it all are listed.", autocompletion=completion.codes)
     ] = None,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Say what an error code means and what to do."""
-    with reporting(as_json) as report:
-        for application in plugins.names():
-            plugins.refusals(application)  # they bring their own codes
-        if code is not None and code not in CATALOGUE:
-            near = difflib.get_close_matches(code, CATALOGUE, 3)
-            raise Refused(
-                "cli.unknown_code", f"{code[:80]!r}" + (f": did you mean {', '.join(near)}?" if near else "")
-            )
-        chosen = sorted(CATALOGUE) if code is None else [code]
-        values = [
-            {"code": one, "cause": CATALOGUE[one].cause, "remedy": CATALOGUE[one].remedy} for one in chosen
-        ]
-        if code is not None:
-            entry = CATALOGUE[code]
-            report.answer(Answer(values[0], f"{code}\ncause: {entry.cause}\nwhat to do: {entry.remedy}"))
-            return
-        rows = [(value["code"], value["cause"]) for value in values]
-        report.answer(Answer(values, table("Errors", ("code", "cause"), rows)))
+    for application in plugins.names():
+        plugins.refusals(application)  # they bring their own codes
+    if code is not None and code not in CATALOGUE:
+        near = difflib.get_close_matches(code, CATALOGUE, 3)
+        raise Refused(
+            "cli.unknown_code", f"{code[:80]!r}" + (f": did you mean {', '.join(near)}?" if near else "")
+        )
+    chosen = sorted(CATALOGUE) if code is None else [code]
+    values = [{"code": one, "cause": CATALOGUE[one].cause, "remedy": CATALOGUE[one].remedy} for one in chosen]
+    if code is not None:
+        entry = CATALOGUE[code]
+        return Answer(values[0], f"{code}\ncause: {entry.cause}\nwhat to do: {entry.remedy}")
+    rows = [(value["code"], value["cause"]) for value in values]
+    return Answer(values, table("Errors", ("code", "cause"), rows))
 
 
 @app.command("version", epilog=example("consilium version"))
-def show_version(as_json: options.Json = False) -> None:
+@reported
+def show_version() -> Answer:
     """Show the version of this program."""
-    with reporting(as_json) as report:
-        number = consilium.__version__
-        report.answer(Answer({"version": number}, f"consilium {number}"))
+    number = consilium.__version__
+    return Answer({"version": number}, f"consilium {number}")

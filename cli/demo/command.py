@@ -10,8 +10,9 @@ from typing import Annotated
 import typer
 
 from consilium.appkit import plugins
+from consilium.appkit.cli import options
 from consilium.appkit.cli.output import Report, example, reporting
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.ledger.errors import Refused
 
 EPILOG = example(
@@ -58,7 +59,7 @@ def demo(
     ] = None,
     seed: Annotated[int, option("--seed", "With --once: of the invented patients.")] = 1,
     as_json: Annotated[
-        bool, option("--json", "As --once, and end with one JSON value on standard output.")
+        bool, variant(options.Json, "As --once, and end with one JSON value on standard output.")
     ] = False,
 ) -> None:
     """See what this is for: four hospitals on this computer, and the records of an invented patient.

@@ -9,12 +9,12 @@ from typing import Annotated, Any, NamedTuple
 import typer
 
 from consilium.appkit import plugins
-from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import exact, hexadecimal, transaction_id, when
 from consilium.appkit.cli.naming import Whole
-from consilium.appkit.cli.output import Answer, example, reporting
+from consilium.appkit.cli.output import Answer, example, plural
 from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, unsigned
 from consilium.client.session import Session
 from consilium.client.user_files import write_over
@@ -163,6 +163,7 @@ def _kept(out: Path, raw: bytes, proved: Proved) -> Answer:
 
 
 @app.command("verify", epilog=example("consilium receipt verify decision.receipt --genesis genesis.json"))
+@reported
 def verify(
     file: Annotated[Path, argument("FILE", "The receipt.")],
     genesis_file: Annotated[Path, option("--genesis FILE", "The network's genesis.")],
@@ -175,24 +176,20 @@ def verify(
             show_default="genesis alone is trusted",
         ),
     ] = None,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Check a receipt with the genesis file alone, offline, and say what it proves. Status 1: it proves nothing."""
-    with reporting(as_json) as report:
-        genesis = ceremony.read_genesis(genesis_file)
-        raw = _bytes_of(file)
-        try:
-            proved = verify_receipt(raw, genesis, trusted)
-        except Refused as refusal:
-            if refusal.code.startswith("codec."):
-                raise Refused(
-                    "receipt.invalid", f"{file} is no receipt, or was changed ({refusal})"
-                ) from None
-            raise
-        words = _words(proved)
-        value = {"valid": True, "network": genesis.network, **_value(proved), "words": words}
-        said = [f"Proved for {genesis.network}: {_title(proved)}", _basis(proved), *words]
-        report.answer(Answer(value, Whole("\n".join(said))))
+    genesis = ceremony.read_genesis(genesis_file)
+    raw = _bytes_of(file)
+    try:
+        proved = verify_receipt(raw, genesis, trusted)
+    except Refused as refusal:
+        if refusal.code.startswith("codec."):
+            raise Refused("receipt.invalid", f"{file} is no receipt, or was changed ({refusal})") from None
+        raise
+    words = _words(proved)
+    value = {"valid": True, "network": genesis.network, **_value(proved), "words": words}
+    said = [f"Proved for {genesis.network}: {_title(proved)}", _basis(proved), *words]
+    return Answer(value, Whole("\n".join(said)))
 
 
 def _bytes_of(file: Path) -> bytes:
@@ -222,7 +219,7 @@ def _basis(proved: Proved) -> str:
     else:
         rests = f"It rests on the genesis file and on the trusted header at height {proved.trusted_height}"
     changes = proved.set_changes
-    crossed = f", over {changes} change{'s' if changes > 1 else ''} of the validators" if changes else ""
+    crossed = f", over {plural(changes, 'change')} of the validators" if changes else ""
     return f"{rests}{crossed}; its newest header is at height {proved.top_height}."
 
 

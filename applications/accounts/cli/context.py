@@ -10,11 +10,10 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Final
 
-import typer
-
 from consilium.appkit.cli.idempotency import Keep, Once, Retyped
 from consilium.appkit.cli.nodes import Node, folder_of
 from consilium.appkit.cli.output import Report
+from consilium.appkit.cli.parameters import option
 from consilium.client.rpc import Committed
 from consilium.client.session import Session
 from consilium.client.user_files import SECRET_MODE, private_folder, read_bounded, write_over
@@ -27,13 +26,7 @@ NOTES_BYTES_MAX: Final = 64 * 1024 * 1024
 NOTE_CHARS_MAX: Final = 200
 
 NoteOption = Annotated[
-    str | None,
-    typer.Option(
-        "--note",
-        metavar="TEXT",
-        show_default=False,
-        help="What it is for: shown in your own statements, and to nobody else.",
-    ),
+    str | None, option("--note TEXT", "What it is for: shown in your own statements, and to nobody else.")
 ]
 
 

@@ -11,12 +11,12 @@ from pathlib import Path
 from typing import Annotated, Final
 
 from consilium.appkit import plugins
-from consilium.appkit.cli import naming
+from consilium.appkit.cli import naming, options
 from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import hexadecimal, identity_id
+from consilium.appkit.cli.inputs import hexadecimal
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, example
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.signing import anybody, signed
 from consilium.applications.claims.cli import batches, parsers, printout, tables
 from consilium.applications.claims.cli.batches import Outcome
@@ -150,10 +150,10 @@ async def cover(
     ] = None,
     patient: Annotated[
         bytes | None,
-        option(
-            "--patient WHO",
+        variant(
+            options.Patient,
             "The patient's id on the network: the same for each of their insurers.",
-            parser=identity_id,
+            metavar="WHO",
             show_default="as before, or as the file says",
         ),
     ] = None,
@@ -173,7 +173,13 @@ async def cover(
     ] = None,
     last_day: Annotated[
         date | None,
-        option("--until DAY", "The last day.", parser=parsers.day, show_default="as before, or none"),
+        variant(
+            options.Until,
+            "The last day.",
+            metavar="DAY",
+            parser=parsers.day,
+            show_default="as before, or none",
+        ),
     ] = None,
     print_to: Annotated[
         Path | None,

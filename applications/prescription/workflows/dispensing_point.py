@@ -19,6 +19,7 @@ import typer
 from consilium.appkit.cli import options
 from consilium.appkit.cli.nodes import Node, folder_of
 from consilium.appkit.cli.output import Answer, Report
+from consilium.appkit.cli.parameters import option
 from consilium.appkit.cli.signing import Signer, anybody
 from consilium.appkit.cli.start_time import began_s
 from consilium.appkit.staff_actions import Desk
@@ -49,12 +50,7 @@ WHO: Final = {
 
 Slips = Annotated[
     Path | None,
-    typer.Option(
-        "--slips",
-        metavar="DIR",
-        show_default="`slips` in the node's folder, else here",
-        help="Where slips are kept.",
-    ),
+    option("--slips DIR", "Where slips are kept.", show_default="`slips` in the node's folder, else here"),
 ]
 
 
@@ -102,11 +98,10 @@ async def in_turn(session: Session, slip: View, perform: Callable[[Found], Await
 
 SlipOption = Annotated[
     str | None,
-    typer.Option(
-        "--slip",
-        metavar="CODE|FILE",
+    option(
+        "--slip CODE|FILE",
+        "The slip: its code, its link, a file with either, or the first letters of one that is kept.",
         show_default="you are asked: scan it, or type it",
-        help="The slip: its code, its link, a file with either, or the first letters of one that is kept.",
     ),
 ]
 

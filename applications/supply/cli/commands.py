@@ -10,7 +10,7 @@ from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import digits, identity_id, when
 from consilium.appkit.cli.nodes import Node
-from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.output import Answer, Report, example, plural
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Made, anybody, committed, signed, unsigned
 from consilium.applications.supply import client, contract
@@ -432,7 +432,7 @@ async def trace(
 
 def _written(out: Path, paper: dscsa.Paper) -> Answer:
     write_json(out, paper.value)
-    told = f"{out}: {output.counted(len(paper.value['transaction_information']), 'transaction')}"
+    told = f"{out}: {plural(len(paper.value['transaction_information']), 'transaction')}"
     if paper.missing:
         told += "\nThe law asks for more. Add to the table of --names:\n" + "\n".join(paper.missing)
     return Answer({"file": str(out), "missing": list(paper.missing), **paper.value}, told)
@@ -622,5 +622,5 @@ async def clear(session: Session, chosen: Node, *, book: BookOption = None) -> A
         lots = await inventory.clear(session, known)
     return Answer(
         {"lots": [one.hex() for one in lots]},
-        f"Out of the ledger's state: {output.counted(len(lots), 'lot')}",
+        f"Out of the ledger's state: {plural(len(lots), 'lot')}",
     )

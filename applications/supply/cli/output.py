@@ -10,7 +10,7 @@ from typing import Any, Final
 from rich.console import Group, RenderableType
 
 from consilium.appkit.cli import qr
-from consilium.appkit.cli.output import Answer, ExitStatus, sheet, table
+from consilium.appkit.cli.output import Answer, ExitStatus, plural, sheet, table
 from consilium.applications.supply import contract
 from consilium.applications.supply.contract.packs import Party
 from consilium.applications.supply.model import gs1_keys
@@ -124,12 +124,7 @@ def called(goods: typed_events.Named) -> str:
     """So many packs and cases."""
     cases = sum(not isinstance(one, gs1_keys.Pack) for one in goods.items)
     packs = len(goods.items) - cases + sum(one.count or 0 for one in goods.amounts)
-    return " and ".join(counted(n, thing) for n, thing in ((packs, "pack"), (cases, "case")) if n)
-
-
-def counted(count: int, thing: str) -> str:
-    """So many of a thing."""
-    return f"{count} {thing}{'s' * (count != 1)}"
+    return " and ".join(plural(n, thing) for n, thing in ((packs, "pack"), (cases, "case")) if n)
 
 
 def goods_value(goods: typed_events.Named) -> dict[str, Any]:
@@ -167,7 +162,7 @@ def mine(own: Sequence[Note], found: Sequence[tuple[Note, contract.Recalled]]) -
     ]
     if not found:
         return Answer(
-            {"packs": len(own), "recalled": []}, f"Not recalled: {counted(len(own), 'pack')} of yours"
+            {"packs": len(own), "recalled": []}, f"Not recalled: {plural(len(own), 'pack')} of yours"
         )
     rows = [
         (
@@ -180,7 +175,7 @@ def mine(own: Sequence[Note], found: Sequence[tuple[Note, contract.Recalled]]) -
         for one, recalled in found
     ]
     columns = ("pack", "you got it on", "recalled on", "what to do", "why")
-    told = f"Recalled: {len(found)} of {counted(len(own), 'pack')} of yours"
+    told = f"Recalled: {len(found)} of {plural(len(own), 'pack')} of yours"
     return Answer({"packs": len(own), "recalled": value}, table(told, columns, rows))
 
 
@@ -199,7 +194,7 @@ def stock(found: Sequence[Row]) -> Answer:
         for one in found
     ]
     columns = ("product", "lot", "last day", "here", "coming", "sent", "sold", "else")
-    return Answer(value, table(counted(len(found), "lot"), columns, rows))
+    return Answer(value, table(plural(len(found), "lot"), columns, rows))
 
 
 def incoming(found: Sequence[Coming]) -> Answer:
@@ -224,7 +219,7 @@ def incoming(found: Sequence[Coming]) -> Answer:
         for one in found
     ]
     columns = ("from", "what arrives", "packs in all", "returned")
-    return Answer(value, table(f"{counted(len(found), 'shipment')} on the way to here", columns, rows))
+    return Answer(value, table(f"{plural(len(found), 'shipment')} on the way to here", columns, rows))
 
 
 def captured(found: Mapping[Path, Sequence[Outcome]]) -> Answer:
@@ -248,7 +243,7 @@ def captured(found: Mapping[Path, Sequence[Outcome]]) -> Answer:
         if one.refusal is not None
     ]
     known = sum(one.is_known for outcomes in found.values() for one in outcomes)
-    told = f"{counted(len(value) - len(bad), 'event')} recorded" + (
+    told = f"{plural(len(value) - len(bad), 'event')} recorded" + (
         f", {known} of them known before" if known else ""
     )
     if not bad:
@@ -290,7 +285,7 @@ def recalls(found: Sequence[Found]) -> Answer:
     ]
     columns = ("product", "lot", "recalled on", "take off the shelf", "sold here", "reaches")
     return Answer(
-        value, table(f"Recalled, and here or sold here: {counted(len(found), 'lot')}", columns, rows)
+        value, table(f"Recalled, and here or sold here: {plural(len(found), 'lot')}", columns, rows)
     )
 
 

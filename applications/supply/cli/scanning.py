@@ -9,7 +9,7 @@ from typing import Any
 
 import typer
 
-from consilium.appkit.cli.output import Answer, ExitStatus, Report
+from consilium.appkit.cli.output import Answer, ExitStatus, Report, plural
 from consilium.applications.supply.cli import output
 from consilium.applications.supply.formats.codes import scanned
 from consilium.applications.supply.store.database import Book
@@ -43,7 +43,7 @@ async def many(session: Session, book: Book | None, report: Report, codes: Seque
             is_fine = answer.status is ExitStatus.OK
             report.console.print(answer.value["says"] if is_fine else answer.shown, markup=False)
     bad = sum(not value["may_be_handed_out"] for value in values)
-    told = f"{output.counted(len(values), 'pack')}, {bad or 'none'} of which must not be handed out"
+    told = f"{plural(len(values), 'pack')}, {bad or 'none'} of which must not be handed out"
     return Answer(values, told, _status(not bad))
 
 

@@ -12,8 +12,8 @@ from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import digits, duration, identifier, identity_id, when
 from consilium.appkit.cli.local_times import written
-from consilium.appkit.cli.output import Answer, Report, example
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.output import Answer, Report, example, plural
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.signing import Made, anybody, committed, signed
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.cli import output, parsers, patient
@@ -144,7 +144,7 @@ async def withdraw(
     told = (
         "the hours are free again"
         if not taken
-        else f"{output.counted(taken, 'visit')} booked already: cancel them, and say it again"
+        else f"{plural(taken, 'visit')} booked already: cancel them, and say it again"
     )
     return Answer({"offer": offer.hex(), "taken": taken, **committed(done)}, told)
 
@@ -233,7 +233,7 @@ async def settle(
             await client.settle(session, visit)
         return Answer({"visits": [visit.hex()]}, f"visit {visit.hex()} is settled")
     found = await client.tidy(session)
-    told = f"{output.counted(len(found), 'visit')} settled" if found else "there was nothing to settle"
+    told = f"{plural(len(found), 'visit')} settled" if found else "there was nothing to settle"
     return Answer({"visits": [one.id.hex() for one in found]}, told)
 
 
@@ -265,7 +265,7 @@ async def clear(session: Session) -> Answer:
 async def cancel(
     session: Session,
     visit: patient.Whose,
-    yes: Annotated[bool, option("--yes", "Do not ask, even where the fee is owed.")] = False,
+    yes: Annotated[bool, variant(options.Yes, "Do not ask, even where the fee is owed.")] = False,
 ) -> Answer:
     """Cancel a visit: as the clinic by its id, or as the patient with the slip.
 
@@ -308,4 +308,4 @@ async def show(session: Session, report: Report, visit: patient.Whose) -> Answer
         report.note("What the patient wrote is not here. They send it again: consilium visit book … --slip")
     prices = await plugins.offered("prices")(session)
     why = (await client.obstacles(session, [found])).get(found.id)
-    return output.sheet(found, letter, prices, await session.tip_ms(), why)
+    return output.details(found, letter, prices, await session.tip_ms(), why)

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from consilium.appkit.cli.listing import plain
 from consilium.appkit.cli.local_times import clock, day, written, zone_of
-from consilium.appkit.cli.output import SHEET, Answer, table
+from consilium.appkit.cli.output import Answer, plural, sheet, table
 from consilium.appkit.hooks import Priced
 from consilium.applications.visit import contract
 from consilium.applications.visit.model.booking_note import Letter
@@ -127,16 +127,11 @@ def visits(
         wrote = letters.get(one.id)
         rows.append((*when, *(("", "") if wrote is None else (wrote.name, wrote.contact)), *row))
         values.append({**value(one, time_ms, why), "letter": plain(wrote)})
-    head = f"{counted(len(found), 'visit')}, times in {_zones(one.visit.from_ms for one in found)}"
+    head = f"{plural(len(found), 'visit')}, times in {_zones(one.visit.from_ms for one in found)}"
     if letters is None:
         return Answer(values, table(head, ("day", "time", "visit", "state", "joined", "next"), rows))
     columns = ("day", "time", "name", "phone", "visit", "state", "joined", "next")
     return Answer(values, table(head, columns, rows))
-
-
-def counted(number: int, what: str) -> str:
-    """`1 visit`, `2 visits`."""
-    return f"{number} {what}{'' if number == 1 else 's'}"
 
 
 def value(found: Found, time_ms: int, obstacle: Refused | None) -> dict[str, Any]:
@@ -145,7 +140,7 @@ def value(found: Found, time_ms: int, obstacle: Refused | None) -> dict[str, Any
     return {"visit": found.id.hex(), "follows": found.follows(time_ms), "obstacle": why, **plain(found.visit)}
 
 
-def sheet(
+def details(
     found: Found,
     letter: Letter | None,
     prices: Mapping[bytes, Priced],
@@ -172,7 +167,7 @@ def sheet(
     if letter is not None:
         rows += [(name, str(text)) for name, text in plain(letter).items() if text]
         given["letter"] = plain(letter)
-    return Answer(given, table("", SHEET, rows))
+    return Answer(given, sheet("", rows))
 
 
 def _joined(visit: contract.Visit, both: str = "clinician and patient") -> str:
