@@ -11,12 +11,13 @@ from datetime import date
 from typing import Any, Final
 
 from consilium.formats import dates
+from consilium.formats.fhir import values
 
 CODED: Final = ("code", "medicationCodeableConcept", "vaccineCode", "medication", "type")
 """Members that say what a resource is about."""
 NOT_SO: Final = frozenset({"entered-in-error", "not-done", "refuted"})
 
-Resource = Mapping[str, Any]
+Resource = values.Resource
 
 
 def resources(payload: bytes) -> Iterator[Resource]:
@@ -25,13 +26,7 @@ def resources(payload: bytes) -> Iterator[Resource]:
         said = json.loads(payload)
     except (ValueError, RecursionError):
         return
-    if isinstance(said, dict):
-        inside = [one.get("resource") for one in said.get("entry") or () if isinstance(one, dict)]
-        yield from (
-            one
-            for one in (inside if said.get("resourceType") == "Bundle" else [said])
-            if isinstance(one, dict)
-        )
+    yield from values.resources(said)
 
 
 def codes(resource: Resource) -> list[str]:
@@ -39,21 +34,13 @@ def codes(resource: Resource) -> list[str]:
     concept: Mapping[str, Any] = next(
         (resource[name] for name in CODED if isinstance(resource.get(name), dict)), {}
     )
-    said = [
-        one.get(name)
-        for one in concept.get("coding") or ()
-        if isinstance(one, dict)
-        for name in ("code", "display")
-    ]
+    said = [one.get(name) for one in values.codings(concept) for name in ("code", "display")]
     return [str(one) for one in (*said, concept.get("text")) if one]
 
 
 def is_denied(resource: Resource) -> bool:
     """Whether it says that something is not so."""
-    said = [str(resource.get("status", ""))]
-    verification = resource.get("verificationStatus")
-    if isinstance(verification, dict):
-        said += [str(one.get("code")) for one in verification.get("coding") or () if isinstance(one, dict)]
+    said = {str(resource.get("status", "")), *values.code(resource.get("verificationStatus"))}
     return not NOT_SO.isdisjoint(said)
 
 

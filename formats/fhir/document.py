@@ -14,6 +14,7 @@ from typing import Any, Final
 import msgspec
 
 from consilium.formats.fhir.strict_json import read_json
+from consilium.formats.fhir.values import parts
 from consilium.formats.fhir.xml import json_of
 from consilium.ledger.errors import Refusal, Refused
 from consilium.runtime.encodings import as_utf8
@@ -131,11 +132,6 @@ def encoded(value: Any) -> bytes:
     return _json.encode(value)
 
 
-def items(value: Any) -> list[dict[str, Any]]:
-    """The objects of a list; some systems write one alone without the list."""
-    return [one for one in (value if isinstance(value, list) else [value]) if isinstance(one, dict)]
-
-
 def _entry(full_url: str | None, resource: dict[str, Any]) -> dict[str, Any]:
     return {"resource": resource} if full_url is None else {"fullUrl": full_url, "resource": resource}
 
@@ -166,7 +162,7 @@ def _found(value: Any, place: str, full_url: str | None = None) -> Iterator[Foun
     elif isinstance(value, dict) and isinstance(value.get("resourceType"), str):
         if value["resourceType"] == "Bundle":
             yield Found(value, place, full_url)
-            for position, entry in enumerate(items(value.get("entry"))):
+            for position, entry in enumerate(parts(value.get("entry"))):
                 url = entry.get("fullUrl")
                 inner = f"{_dotted(place)}entry[{position}].resource"
                 yield from _found(entry.get("resource"), inner, url if isinstance(url, str) else None)
@@ -175,13 +171,13 @@ def _found(value: Any, place: str, full_url: str | None = None) -> Iterator[Foun
             yield from _parameters(value.get("parameter"), f"{_dotted(place)}parameter")
             return
         yield Found(value, place, full_url)
-        for position, one in enumerate(items(value.get("contained"))):
+        for position, one in enumerate(parts(value.get("contained"))):
             if isinstance(one.get("resourceType"), str):
                 yield Found(one, f"{_dotted(place)}contained[{position}]", None, value)
 
 
 def _parameters(value: Any, place: str) -> Iterator[Found]:
-    for position, one in enumerate(items(value)):
+    for position, one in enumerate(parts(value)):
         here = f"{place}[{position}]"
         yield from _found(one.get("resource"), f"{here}.resource")
         yield from _parameters(one.get("part"), f"{here}.part")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import unicodedata
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from datetime import date, tzinfo
 from decimal import Decimal
 from typing import Any, Final
@@ -151,7 +151,26 @@ class Member:
                 name = in_a_line(said.get("value") or "") or in_a_line(said.get("code") or "")
                 if name:
                     found.append(f"{in_a_line(said.get('system') or '')}|{name}")
-        return tuple(dict.fromkeys(one for one in found if len(one) <= WORD_CHARS_MAX))[:NAMES_MAX]
+        return bounded(found)
+
+    def codes(self) -> tuple[str, ...]:
+        """Return `system|code` for each coding of a CodeableConcept, or `|text` if it has only a text."""
+        found = self.names()
+        text = "" if found else self["text"].text()
+        return (f"|{text}"[:WORD_CHARS_MAX],) if text else found
+
+    def extensions(self, *names: str) -> Iterator[Member]:
+        """Yield the extensions whose URL ends with one of the names."""
+        if isinstance(self.value, dict) and "extension" not in self.value:
+            return  # Most elements have none, and this test is faster than the loop.
+        for one in self["extension"]:
+            if one["url"].text().rpartition("/")[2] in names:
+                yield one
+
+
+def bounded(names: Iterable[str], names_max: int = NAMES_MAX) -> tuple[str, ...]:
+    """Return the first distinct names, without those that are too long."""
+    return tuple(dict.fromkeys(one for one in names if len(one) <= WORD_CHARS_MAX))[:names_max]
 
 
 def in_a_line(value: Any) -> str:

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
+from consilium.formats.fhir.values import codes, parts
 from consilium.gateway.charts.chart import Entry, OpenChart
-from consilium.gateway.core.elements import codes, parts
 from consilium.ingest.validation.periods import Interval, data_period
 
 LOINC: Final = "http://loinc.org"

@@ -5,13 +5,13 @@ Many servers can more than theirs says, and some have none: what it does not men
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, Final
 
 import msgspec
 
 from consilium.formats.fhir.definitions import resource_types
+from consilium.formats.fhir.values import parts
 from consilium.gateway.connector.http_client import GONE, Answer, Asking
 from consilium.gateway.connector.versions import PATIENT, is_own
 from consilium.ledger.errors import Refused
@@ -46,15 +46,15 @@ async def served(asking: Asking) -> Served:
     if isinstance(release, str) and not release.startswith(_RELEASES):
         raise Refused("following.unsuited", f"it speaks FHIR {release[:20]}, and not {RELEASE}")
     every = sorted(one for one in resource_types() if is_own(one))
-    rest = next((one for one in _dicts(said.get("rest")) if one.get("mode", "server") == "server"), None)
+    rest = next((one for one in parts(said.get("rest")) if one.get("mode", "server") == "server"), None)
     if rest is None:
         return Served(_ordered(every, asking.source.types))
-    resources = {one.get("type"): one for one in _dicts(rest.get("resource"))}
+    resources = {one.get("type"): one for one in parts(rest.get("resource"))}
     searched = [one for one in every if "search-type" in _codes(resources.get(one, {}))]
     operations = [
         str(one.get("name", "")).removeprefix("$")
         for where in (rest, *resources.values())
-        for one in _dicts(where.get("operation"))
+        for one in parts(where.get("operation"))
     ]
     return Served(
         _ordered(searched, asking.source.types),
@@ -82,8 +82,4 @@ def _ordered(types: list[str], wanted: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def _codes(where: dict[str, Any]) -> set[Any]:
-    return {one.get("code") for one in _dicts(where.get("interaction"))}
-
-
-def _dicts(found: Any) -> Iterator[dict[str, Any]]:
-    return (one for one in (found if isinstance(found, list) else []) if isinstance(one, dict))
+    return {one.get("code") for one in parts(where.get("interaction"))}

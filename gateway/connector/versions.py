@@ -12,6 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
+from consilium.formats.fhir import values
 from consilium.ingest.readers import reference_names
 from consilium.ingest.readers.shared_resources import is_somebodys
 from consilium.ingest.validation.bundle import RESOURCE_BYTES_MAX
@@ -56,7 +57,7 @@ class Version:
     @property
     def is_error(self) -> bool:
         """Whether it says of itself that it never was true."""
-        return any(_says_error(self.value.get(name)) for name in _STATUS)
+        return any(IN_ERROR in values.code(self.value.get(name)) for name in _STATUS)
 
     @cached_property
     def links(self) -> tuple[str, ...]:
@@ -126,12 +127,6 @@ def _meta(value: Mapping[str, Any], name: str) -> str:
     meta = value.get("meta")
     said = meta.get(name) if isinstance(meta, dict) else None
     return said if isinstance(said, str) else ""
-
-
-def _says_error(status: Any) -> bool:
-    codings = status.get("coding") if isinstance(status, dict) else None
-    codes = [one.get("code") for one in codings if isinstance(one, dict)] if isinstance(codings, list) else []
-    return status == IN_ERROR or IN_ERROR in codes
 
 
 def is_own(kind: str) -> bool:

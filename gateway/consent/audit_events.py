@@ -35,6 +35,7 @@ from consilium.contracts.access.accounting import (
 )
 from consilium.contracts.access.emergency import EMERGENCY_PURPOSE
 from consilium.contracts.words import BASES
+from consilium.formats.fhir.builders import coded, coding
 
 PROFILES: Final = "https://profiles.ihe.net/ITI/BALP/StructureDefinition/"
 _DCM: Final = "http://dicom.nema.org/resources/ontology/DCM"
@@ -71,8 +72,8 @@ def audit_event(entry: Entry, line: Line, found: Accounting, names: Names = NO_N
             event = _query(content, found, names)
     patient = {
         "what": _who(found.patient, "Patient", names),
-        "type": _coding(_TERMS + "audit-entity-type", "1", "Person"),
-        "role": _coding(_TERMS + "object-role", "1", "Patient"),
+        "type": coding(_TERMS + "audit-entity-type", "1", "Person"),
+        "role": coding(_TERMS + "object-role", "1", "Patient"),
         "detail": [
             {"type": name, "valueString": text} for name, text in _details(entry, line, found) if text
         ],
@@ -124,7 +125,7 @@ def _details(entry: Entry, line: Line, found: Accounting) -> list[tuple[str, str
 
 
 def _decision(content: Decided, found: Accounting, names: Names) -> dict[str, Any]:
-    purpose = {"coding": [_coding(_TERMS + "v3-ActReason", content.purpose)]}
+    purpose = coded(_TERMS + "v3-ActReason", content.purpose)
     client = (
         _who(content.application, "Device", names)
         if content.application is not None
@@ -137,8 +138,8 @@ def _decision(content: Decided, found: Accounting, names: Names) -> dict[str, An
     )
     event: dict[str, Any] = {
         "meta": {"profile": [PROFILES + "IHE.BasicAudit.AuthZconsent"]},
-        "type": _coding(_DCM, "110113", "Security Alert"),
-        "subtype": [_coding("https://profiles.ihe.net/ITI/BALP/CodeSystem/AuthZsubType", "AuthZ-Consent")],
+        "type": coding(_DCM, "110113", "Security Alert"),
+        "subtype": [coding("https://profiles.ihe.net/ITI/BALP/CodeSystem/AuthZsubType", "AuthZ-Consent")],
         "action": "E",
         "outcome": "0" if content.allow else "8",
         "outcomeDesc": BASES.get(content.basis, content.basis),
@@ -172,7 +173,7 @@ def _decision(content: Decided, found: Accounting, names: Names) -> dict[str, An
         else {"identifier": {"system": "urn:consilium:ground", "value": content.ground.hex()}}
     )
     event["entity"] = [
-        {"what": ground, "type": _coding("http://hl7.org/fhir/resource-types", "Consent", "Consent")}
+        {"what": ground, "type": coding("http://hl7.org/fhir/resource-types", "Consent", "Consent")}
     ]
     return event
 
@@ -193,7 +194,7 @@ def _opening(content: Opened, found: Accounting, names: Names) -> dict[str, Any]
     event = _export(institution, opener, content.opened_ms, what, found, names)
     second = _who(content.second, None, names)
     event["agent"].append(_agent(_TERMS + "v3-ParticipationType", "WIT", "witness", second, requestor=False))
-    purpose = {"coding": [_coding(_TERMS + "v3-ActReason", EMERGENCY_PURPOSE)]}
+    purpose = coded(_TERMS + "v3-ActReason", EMERGENCY_PURPOSE)
     return {**event, "purposeOfEvent": [purpose]}
 
 
@@ -210,8 +211,8 @@ def _export(
     network = _network(found)
     return {
         "meta": {"profile": [PROFILES + "IHE.BasicAudit.PrivacyDisclosure.Source"]},
-        "type": _coding(_DCM, "110106", "Export"),
-        "subtype": [_coding(_TERMS + "iso-21089-lifecycle", "disclose", "Disclose Record Lifecycle Event")],
+        "type": coding(_DCM, "110106", "Export"),
+        "subtype": [coding(_TERMS + "iso-21089-lifecycle", "disclose", "Disclose Record Lifecycle Event")],
         "action": "R",
         "period": {"end": instant(at_ms)},
         "outcome": "0",
@@ -231,8 +232,8 @@ def _export(
         "entity": [
             {
                 "what": what,
-                "type": _coding(_TERMS + "audit-entity-type", "2", "System Object"),
-                "role": _coding(_TERMS + "object-role", "3", "Report"),
+                "type": coding(_TERMS + "audit-entity-type", "2", "System Object"),
+                "role": coding(_TERMS + "object-role", "3", "Report"),
             }
         ],
     }
@@ -245,8 +246,8 @@ def _query(content: Consulted, found: Accounting, names: Names) -> dict[str, Any
     profile = {"meta": {"profile": [PROFILES + "IHE.BasicAudit.PatientQuery"]}} if content.allow else {}
     return {
         **profile,
-        "type": _coding(_TERMS + "audit-event-type", "rest", "Restful Operation"),
-        "subtype": [_coding("http://hl7.org/fhir/restful-interaction", "search-type", "search-type")],
+        "type": coding(_TERMS + "audit-event-type", "rest", "Restful Operation"),
+        "subtype": [coding("http://hl7.org/fhir/restful-interaction", "search-type", "search-type")],
         "action": "E",
         "outcome": "0" if content.allow else "8",
         "agent": [
@@ -257,16 +258,12 @@ def _query(content: Consulted, found: Accounting, names: Names) -> dict[str, Any
         "source": _source(_ledger(found)),
         "entity": [
             {
-                "type": _coding(_TERMS + "audit-entity-type", "2", "System Object"),
-                "role": _coding(_TERMS + "object-role", "24", "Query"),
+                "type": coding(_TERMS + "audit-entity-type", "2", "System Object"),
+                "role": coding(_TERMS + "object-role", "24", "Query"),
                 "query": asked,
             }
         ],
     }
-
-
-def _coding(system: str, code: str, display: str | None = None) -> dict[str, str]:
-    return {"system": system, "code": code, **({} if display is None else {"display": display})}
 
 
 def _who(identity: bytes, kind: str | None, names: Names) -> dict[str, Any]:
@@ -289,7 +286,7 @@ def _network(found: Accounting) -> dict[str, str]:
 def _source(observer: dict[str, Any]) -> dict[str, Any]:
     return {
         "observer": observer,
-        "type": [_coding(_TERMS + "security-source-type", "4", "Application Server")],
+        "type": [coding(_TERMS + "security-source-type", "4", "Application Server")],
     }
 
 
@@ -303,7 +300,7 @@ def _agent(
     network: dict[str, str] | None = None,
 ) -> dict[str, Any]:
     agent: dict[str, Any] = {
-        "type": {"coding": [_coding(system, code, display)]},
+        "type": coded(system, code, display=display),
         "who": who,
         "requestor": requestor,
     }

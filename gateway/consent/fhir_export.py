@@ -19,6 +19,7 @@ from consilium.contracts.kernel.conditions import (
     CONFIDENTIALITY,
     Condition,
 )
+from consilium.formats.fhir.builders import coded
 from consilium.gateway.consent.fhir_import import Draft, Known, read_consent
 from consilium.gateway.consent.terminology import (
     ACT_REASON,
@@ -36,7 +37,7 @@ from consilium.gateway.consent.terminology import (
 )
 from consilium.ingest.classification.table import Table, network_table
 
-CATEGORY: Final = {"coding": [{"system": "http://loinc.org", "code": "59284-0"}]}
+CATEGORY: Final = coded("http://loinc.org", "59284-0")
 PATH: Final = "Consent.provision"
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -67,7 +68,7 @@ def write_consent(draft: Draft, known: Known, time_ms: int, table: Table | None 
     resource = {
         "resourceType": "Consent",
         "status": "active",
-        "scope": {"coding": [{"system": SCOPE, "code": "patient-privacy"}]},
+        "scope": coded(SCOPE, "patient-privacy"),
         "category": [CATEGORY],
         "patient": {"reference": patient},
         "dateTime": _instant(time_ms),
@@ -90,7 +91,7 @@ def _policy(known: Known, root: Provision) -> _Json:
     if known.policies:
         return {"policy": [{"uri": min(known.policies)}]}
     code = next(code for code, effect in BASE_RULES.items() if effect == root.effect)
-    return {"policyRule": {"coding": [{"system": POLICY_RULE, "code": code}]}}
+    return {"policyRule": coded(POLICY_RULE, code)}
 
 
 def _written(provision: Provision, condition: Condition | None, known: Known, table: Table) -> _Json:
@@ -99,7 +100,7 @@ def _written(provision: Provision, condition: Condition | None, known: Known, ta
         period["end"] = _last(provision.not_after)
     value: _Json = {"type": provision.effect, "period": period}
     if provision.actors is not None:
-        role = {"coding": [{"system": PARTICIPATION, "code": "IRCP"}]}
+        role = coded(PARTICIPATION, "IRCP")
         value["actor"] = [
             {"role": role, "reference": {"reference": _name(known.parties, actor, f"{PATH}.actor")}}
             for actor in provision.actors

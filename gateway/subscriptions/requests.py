@@ -14,7 +14,7 @@ from urllib.parse import parse_qsl
 
 import msgspec
 
-from consilium.gateway.core.elements import parts, text
+from consilium.formats.fhir.values import parts, text
 from consilium.gateway.search.query import Query, parse, patients_of
 from consilium.gateway.subscriptions.topics import TOPICS, Topic
 from consilium.ingest.validation.periods import moment

@@ -10,11 +10,11 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, Protocol
 
+from consilium.formats.fhir.values import parts, text
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
 from consilium.gateway.consent.accounting import FRESH_S, Accountings
 from consilium.gateway.consent.consents import Consents
 from consilium.gateway.consent.drafts import PREFIX
-from consilium.gateway.core.elements import parts, text
 from consilium.gateway.core.requester import Asker
 from consilium.gateway.search.index import index_of
 from consilium.gateway.search.matching import places

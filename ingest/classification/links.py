@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from consilium.contracts.kernel.classes import GENERAL
+from consilium.formats.fhir.values import parts
 from consilium.ingest.classification.table import Table
 
 _NAMED: Final = re.compile(r"(?:^|/)([A-Z][A-Za-z]+/[A-Za-z0-9.-]+)(?:/_history/[^/]+)?$")
@@ -96,6 +97,6 @@ def _identifiers(value: Any) -> list[str]:
     """Names of a resource that is known by its business identifiers."""
     return [
         f"{one['system']}|{one['value']}"
-        for one in (value if isinstance(value, list) else [value])
-        if isinstance(one, dict) and isinstance(one.get("system"), str) and isinstance(one.get("value"), str)
+        for one in parts(value)
+        if isinstance(one.get("system"), str) and isinstance(one.get("value"), str)
     ]

@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from datetime import timedelta
 from typing import Any, Final, NamedTuple
 
+from consilium.formats.fhir.builders import coded
 from consilium.testkit.synthetic.layout import LAYOUTS, written
 from consilium.testkit.synthetic.patients import FIRST_VISIT, Numbers
 from consilium.testkit.synthetic.terms import (
@@ -123,14 +124,14 @@ class _Story:
         visit = self._new("Encounter") | {
             "status": "finished",
             "class": {"system": SENSITIVITY, "code": "AMB"},
-            "reasonCode": [_concept(SNOMED, "35489007")],
+            "reasonCode": [coded(SNOMED, "35489007")],
             "subject": self._subject(),
             "period": {"start": self._time(), "end": self._time(45)},
         }
         pulse = self._observation("8867-4") | {"encounter": {"reference": f"urn:uuid:{visit['id']}"}}
         report = self._new("DiagnosticReport") | {
             "status": "final",
-            "code": _concept(LOINC, "51990-0"),
+            "code": coded(LOINC, "51990-0"),
             "subject": self._subject(),
             "effectiveDateTime": self._time(50),
             "result": [{"reference": f"urn:uuid:{pulse['id']}"}],
@@ -139,7 +140,7 @@ class _Story:
         return [(visit, {"psychiatry"}), (pulse, {"general"}), (report, {"general"}), (note, {"psychiatry"})]
 
     def _texts(self) -> list[tuple[_Resource, set[str]]]:
-        letter = self._note() | {"type": _concept(LOINC, "11502-2")}
+        letter = self._note() | {"type": coded(LOINC, "11502-2")}
         uncoded = self._condition(SNOMED, "0") | {"code": {"text": "see the letter"}}
         return [
             (self._note(), {"restricted"}),
@@ -190,7 +191,7 @@ class _Story:
     def _observation(self, code: str, *label: str) -> _Resource:
         return self._new("Observation", label) | {
             "status": "final",
-            "code": _concept(LOINC, code),
+            "code": coded(LOINC, code),
             "subject": self._subject(),
             "effectiveDateTime": self._time(),
             "valueInteger": 50 + self._numbers.below(50),
@@ -198,8 +199,8 @@ class _Story:
 
     def _condition(self, system: str, code: str) -> _Resource:
         return self._new("Condition") | {
-            "clinicalStatus": _concept(f"{TERMINOLOGY}/condition-clinical", "active"),
-            "code": _concept(system, code),
+            "clinicalStatus": coded(f"{TERMINOLOGY}/condition-clinical", "active"),
+            "code": coded(system, code),
             "subject": self._subject(),
             "onsetDateTime": self._time(),
         }
@@ -208,7 +209,7 @@ class _Story:
         return self._new("MedicationRequest") | {
             "status": "active",
             "intent": "order",
-            "medicationCodeableConcept": _concept(RXNORM, code),
+            "medicationCodeableConcept": coded(RXNORM, code),
             "subject": self._subject(),
             "authoredOn": self._time(),
         }
@@ -217,12 +218,8 @@ class _Story:
         title, _ = self._numbers.one_of(DOCUMENTS)
         return self._new("DocumentReference", label) | {
             "status": "current",
-            "type": _concept(LOINC, "34108-1"),
+            "type": coded(LOINC, "34108-1"),
             "subject": self._subject(),
             "date": self._time(),
             "content": [{"attachment": {"contentType": "text/plain", "data": "4oCm", "title": title}}],
         }
-
-
-def _concept(system: str, code: str) -> _Resource:
-    return {"coding": [{"system": system, "code": code}]}

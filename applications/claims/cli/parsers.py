@@ -15,7 +15,6 @@ from consilium.applications.claims.contract import Use
 from consilium.applications.claims.errors import NOTHING_ASKED
 from consilium.applications.claims.formats import fhir_builders as write
 from consilium.applications.claims.formats.fhir import read_bills, read_covers
-from consilium.applications.claims.formats.fhir_builders import Json, lean
 from consilium.applications.claims.formats.fhir_explanation import original
 from consilium.applications.claims.formats.fhir_patients import patient_of
 from consilium.applications.claims.model.adjudication import Plan, listed_price
@@ -32,7 +31,9 @@ from consilium.applications.claims.store import KnownClaim, KnownCover
 from consilium.applications.claims.workflows.eligibility import Question, read_questions
 from consilium.contracts.network.documents import NAME_CHARS_MAX
 from consilium.formats import money, typed_dates
-from consilium.formats.fhir.document import encoded, items
+from consilium.formats.fhir.builders import Json, lean
+from consilium.formats.fhir.document import encoded
+from consilium.formats.fhir.values import parts
 from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused
 
@@ -164,7 +165,7 @@ def onwards(before: KnownClaim, cover: KnownCover, today: date, number: str | No
     said = original(before.text.bill)
     if not said or before.reply is None:
         raise NOTHING_ASKED("the payer before this one has not answered")
-    earlier = [{**one, "focal": False} for one in items(said.get("insurance"))]
+    earlier = [{**one, "focal": False} for one in parts(said.get("insurance"))]
     for one in earlier:
         one.setdefault("claimResponse", write.reference(before.reply.reply.names))
     last = {"sequence": len(earlier) + 1, "focal": True, "coverage": write.reference(cover.text.cover.names)}

@@ -1,19 +1,17 @@
-"""Values of FHIR R4 as this application writes them: references, sums, reasons, and what an answer says of a line.
-
-What is nothing is left out: `lean` drops empty members of an object, wherever they stand.
-"""
+"""Values of FHIR R4 as this application writes them: references, sums, reasons, and what an answer says of a line."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from datetime import date
 from decimal import Decimal
-from typing import Any, Final
+from typing import Final
 
 from consilium.applications.claims.model.documents import Decided, Names, Reply
 from consilium.applications.claims.model.reasons import REASONS, SYSTEM
 from consilium.formats import money
-from consilium.formats.fhir.definitions import resource_types
+from consilium.formats.fhir import builders
+from consilium.formats.fhir.builders import Json, coded, concept
 
 HL7: Final = "http://terminology.hl7.org/CodeSystem/"
 CARIN: Final = "http://hl7.org/fhir/us/carin-bb/"
@@ -31,40 +29,16 @@ UNITS: Final = (f"{CARIN}CodeSystem/C4BBAdjudicationDiscriminator", "allowedunit
 OUTCOMES: Final = {"failed": "error", "pended": "queued"}
 """In the words of FHIR, for which all others are complete."""
 
-Json = dict[str, Any]
-
-
-def lean(value: Any) -> Any:
-    """A value without members that are nothing."""
-    if isinstance(value, dict):
-        kept = {name: lean(one) for name, one in value.items()}
-        return {name: one for name, one in kept.items() if one not in (None, "", [], {})}
-    # A null in a list holds the place of a member beside it.
-    return [one for one in map(lean, value) if one not in ("", [], {})] if isinstance(value, list) else value
-
-
-def coded(system: str, code: str, text: str = "") -> Json:
-    """A CodeableConcept."""
-    return {"coding": [{"system": system, "code": code}], "text": text}
-
-
-def concept(name: str, text: str = "") -> Json:
-    """A CodeableConcept of a name: `system|code`, or `|text`."""
-    system, _, code = name.rpartition("|")
-    return coded(system, code, text) if system else {"text": text or code}
-
 
 def service(names: Names, called: str) -> Json:
     """A service that goes by several codes, as a CodeableConcept."""
-    codings = [one for name in names for one in concept(name).get("coding", ())]
-    texts = [called, *(name.removeprefix("|") for name in names if name.startswith("|"))]
-    return {"coding": codings, "text": next(filter(None, texts), "" if codings else "not stated")}
+    return concept(names, called) or {"text": "not stated"}
 
 
 def reason(name: str) -> Json:
     """A reason, with its sentence where it is one of ours."""
     known = REASONS.get(name)
-    return concept(name, "" if known is None else known.says)
+    return concept([name], "" if known is None else known.says)
 
 
 def amount(units: int | None, currency: str) -> Json | None:
@@ -76,28 +50,7 @@ def amount(units: int | None, currency: str) -> Json | None:
 
 def reference(names: Names) -> Json:
     """A Reference to what has these names: by its address or its type and id, and by a number."""
-    found: Json = {}
-    for name in names:
-        kind, bar, value = name.partition("|")
-        if not bar:
-            found["reference"] = name
-        elif kind in resource_types():
-            if not value.startswith("#"):
-                found.setdefault("reference", f"{kind}/{value}")
-        else:
-            found.setdefault("identifier", {"system": kind, "value": value})
-    return found or {"display": "not stated"}
-
-
-def identity(kind: str, names: Names) -> Json:
-    """Id and identifiers of a resource that has these names."""
-    numbers = [name.partition("|") for name in names if "|" in name]
-    own = [value for system, _, value in numbers if system == kind]
-    others = [(system, value) for system, _, value in numbers if system not in resource_types()]
-    return {
-        "id": own[0] if own else None,
-        "identifier": [{"system": system, "value": value} for system, value in others],
-    }
+    return builders.reference(names) or {"display": "not stated"}
 
 
 def moment(member: str, day: date | None) -> Json:

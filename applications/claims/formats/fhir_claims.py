@@ -7,9 +7,9 @@ from typing import Final
 
 from consilium.applications.claims.contract import How, Use
 from consilium.applications.claims.formats.fhir_lines import SEQUENCE_MAX, lines_of, require_few
-from consilium.applications.claims.formats.fhir_resource import Resource, bounded, day_in, extensions, words
+from consilium.applications.claims.formats.fhir_resource import Resource, day_in, words
 from consilium.applications.claims.model.documents import NAMES_MAX, Bill, Insurance, Names, Related
-from consilium.formats.fhir.elements import Member
+from consilium.formats.fhir.elements import Member, bounded
 
 USES: Final = frozenset({"", "claim", "predetermination", "preauthorization"})
 URGENT: Final = frozenset({"stat"})
@@ -62,7 +62,7 @@ def _insurance(resource: Resource) -> tuple[Insurance, ...]:
     items = [
         one.text()
         for item in resource.said["item"]
-        for number in extensions(item, "extension-authorizationNumber")
+        for number in item.extensions("extension-authorizationNumber")
         for one in [number["valueString"]]
         if one
     ]

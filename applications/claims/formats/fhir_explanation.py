@@ -14,13 +14,15 @@ from typing import Any, Final
 
 from consilium.applications.claims.errors import BAD_MEMBER
 from consilium.applications.claims.formats import fhir_builders as write
-from consilium.applications.claims.formats.fhir_builders import CARIN, Json, coded, lean
+from consilium.applications.claims.formats.fhir_builders import CARIN
 from consilium.applications.claims.formats.fhir_resource import Source, words
 from consilium.applications.claims.model.adjudication import day_of
 from consilium.applications.claims.model.documents import Bill, Decided, Line, Reply, same
+from consilium.formats.fhir.builders import Json, coded, concept, identity, lean
 from consilium.formats.fhir.definitions import types
-from consilium.formats.fhir.document import encoded, items
+from consilium.formats.fhir.document import encoded
 from consilium.formats.fhir.elements import Member
+from consilium.formats.fhir.values import parts
 from consilium.ledger.errors import Refused
 
 PROFILES: Final = {
@@ -49,10 +51,10 @@ def write_explanation(bill: Bill, reply: Reply) -> bytes:
         return reply.document
     claim = original(bill)
     known = _taken_over(claim, "Claim", "ExplanationOfBenefit")
-    said = {_number(one, place): one for place, one in enumerate(items(known.get("item")), 1)}
+    said = {_number(one, place): one for place, one in enumerate(parts(known.get("item")), 1)}
     answers, payer = {one.number: one for one in reply.lines}, reply.payer or bill.payer
-    named = write.identity("ExplanationOfBenefit", reply.names)
-    numbers = named["identifier"] or write.identity("Claim", bill.numbers)["identifier"]
+    named = identity("ExplanationOfBenefit", reply.names)
+    numbers = named["identifier"] or identity("Claim", bill.numbers)["identifier"]
     unique = coded(f"{CARIN}CodeSystem/C4BBIdentifierType", "uc")
     statement = {
         **known,
@@ -119,7 +121,7 @@ def _taken_over(value: Mapping[str, Any], theirs: str, ours: str) -> Json:
         if kind == other:
             taken[name] = one
         elif "." in kind and "." in other:
-            inner = [_taken_over(item, kind, other) for item in items(one)]
+            inner = [_taken_over(item, kind, other) for item in parts(one)]
             taken[name] = inner if known[name].many else inner[0]
     return taken
 
@@ -164,7 +166,7 @@ def _line(line: Line) -> Json:
     return {
         "sequence": line.number,
         "productOrService": write.service(line.service, line.called),
-        "modifier": [write.concept(one) for one in line.modifiers],
+        "modifier": [concept([one]) for one in line.modifiers],
         "servicedPeriod": write.period(line.first_day, line.last_day),
         "quantity": {"value": line.units},
     }
@@ -175,7 +177,7 @@ def _answered(item: Json, answer: Decided | None, currency: str, inner: str = "d
     answers = {} if answer is None else {one.number: one for one in answer.details}
     details = [
         _answered(one, answers.get(_number(one, place)), currency, "subDetail")
-        for place, one in enumerate(items(item.get(inner)), 1)
+        for place, one in enumerate(parts(item.get(inner)), 1)
     ]
     return {
         **item,

@@ -16,10 +16,11 @@ from __future__ import annotations
 from typing import Any, Final
 
 from consilium.applications.claims.formats import fhir_builders as write
-from consilium.applications.claims.formats.fhir_builders import HL7, Json, coded, lean
+from consilium.applications.claims.formats.fhir_builders import HL7
 from consilium.applications.claims.formats.fhir_explanation import came_as, original, write_explanation
 from consilium.applications.claims.model import reasons
 from consilium.applications.claims.model.documents import Bill, Cover, Decided, Paid, Remittance, Reply
+from consilium.formats.fhir.builders import Json, coded, identity, lean
 from consilium.formats.fhir.document import encoded
 
 __all__ = ["write_cover", "write_explanation", "write_remittance", "write_reply"]
@@ -39,7 +40,7 @@ def write_reply(bill: Bill, reply: Reply) -> bytes:
     has_failed = reply.outcome == "failed"
     response = {
         "resourceType": "ClaimResponse",
-        **write.identity("ClaimResponse", reply.names),
+        **identity("ClaimResponse", reply.names),
         "status": "cancelled" if reply.cancelled else "active",
         "type": original(bill).get("type") or {"text": "not stated"},
         "use": "preauthorization" if is_request else "claim",
@@ -67,7 +68,7 @@ def write_remittance(remittance: Remittance) -> bytes:
         return remittance.document
     payment = {
         "resourceType": "PaymentReconciliation",
-        **write.identity("PaymentReconciliation", remittance.names),
+        **identity("PaymentReconciliation", remittance.names),
         "status": "cancelled" if remittance.cancelled else "active",
         **write.moment("created", remittance.day),
         "paymentIssuer": write.reference(remittance.payer),
@@ -85,7 +86,7 @@ def write_cover(cover: Cover) -> bytes:
     plan = coded(f"{HL7}coverage-class", "plan")
     coverage = {
         "resourceType": "Coverage",
-        **write.identity("Coverage", cover.names),
+        **identity("Coverage", cover.names),
         "status": "cancelled" if cover.cancelled else "active",
         "beneficiary": write.reference(cover.patient),
         "payor": [write.reference(cover.payer)],

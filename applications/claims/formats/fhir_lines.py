@@ -15,9 +15,9 @@ from msgspec.structs import replace
 
 from consilium.applications.claims.contract import LINES_MAX
 from consilium.applications.claims.errors import TOO_MANY_LINES
-from consilium.applications.claims.formats.fhir_resource import Resource, bounded, codes, day_in
+from consilium.applications.claims.formats.fhir_resource import Resource, day_in
 from consilium.applications.claims.model.documents import Line, Names
-from consilium.formats.fhir.elements import Member
+from consilium.formats.fhir.elements import Member, bounded
 from consilium.formats.money import digits_of
 from consilium.ledger.codec import UINT_MAX
 from consilium.ledger.errors import Refused
@@ -80,9 +80,9 @@ def _line(resource: Resource, item: Member, place: int, period: Days | None) -> 
     net = resource.sum(item["net"], may_be_negative=period is None)
     days = _days(item, "serviced")
     days = (period or NO_DAYS) if days == NO_DAYS else days
-    service = codes(item["productOrService"])
+    service = item["productOrService"].codes()
     if not service or all(name.startswith(ABSENT) for name in service):
-        service = codes(item["revenue"]) or service
+        service = item["revenue"].codes() or service
     return Line(
         number=item["sequence"].whole(SEQUENCE_MAX) or place,
         service=service,
@@ -131,4 +131,4 @@ def _called(concept: Member) -> str:
 
 
 def _all(concepts: Member) -> Names:
-    return bounded(name for one in concepts for name in codes(one))
+    return bounded(name for one in concepts for name in one.codes())

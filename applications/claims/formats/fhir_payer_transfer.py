@@ -19,10 +19,11 @@ import msgspec
 from msgspec.structs import replace
 
 from consilium.applications.claims.formats import fhir, fhir_builders as write
-from consilium.applications.claims.formats.fhir_builders import HL7, Json, coded, lean
+from consilium.applications.claims.formats.fhir_builders import HL7
 from consilium.applications.claims.formats.fhir_export import write_cover, write_reply
 from consilium.applications.claims.formats.fhir_resource import ABOUT_CLAIMS, Source
 from consilium.applications.claims.model.documents import Bill, Cover, Decided, Line, Reply, same
+from consilium.formats.fhir.builders import Json, coded, concept, identity, lean
 from consilium.formats.fhir.document import Found, encoded
 from consilium.ledger.errors import Refused
 
@@ -73,7 +74,7 @@ def _claim(bill: Bill, cover: str) -> Json:
     """The claim as its provider wrote it, for this coverage alone."""
     plain = {
         "resourceType": "Claim",
-        **write.identity("Claim", (*bill.names, *bill.numbers)),
+        **identity("Claim", (*bill.names, *bill.numbers)),
         "status": "active",
         "type": {"text": "not stated"},
         "use": "claim" if bill.use == "claim" else "preauthorization",
@@ -95,7 +96,7 @@ def _item(line: Line, currency: str) -> Json:
     return {
         "sequence": line.number,
         "productOrService": write.service(line.service, line.called),
-        "modifier": [write.concept(one) for one in line.modifiers],
+        "modifier": [concept([one]) for one in line.modifiers],
         "servicedPeriod": write.period(line.first_day, line.last_day),
         "quantity": {"value": line.units},
         "net": write.amount(line.net, currency),

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from consilium.applications.claims.errors import TOO_MANY_LINES
-from consilium.applications.claims.formats.fhir_resource import ABOUT_CLAIMS, Resource, bounded, day_in
+from consilium.applications.claims.formats.fhir_resource import ABOUT_CLAIMS, Resource, day_in
 from consilium.applications.claims.model.documents import (
     PARTS_MAX,
     TRANSFER_BYTES_MAX,
@@ -16,7 +16,7 @@ from consilium.applications.claims.model.documents import (
     Paid,
     Remittance,
 )
-from consilium.formats.fhir.elements import Member
+from consilium.formats.fhir.elements import Member, bounded
 
 
 def remittance_of(resource: Resource, notices: Sequence[Resource] = ()) -> Remittance:

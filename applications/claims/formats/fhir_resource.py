@@ -5,17 +5,17 @@ from __future__ import annotations
 import hashlib
 import re
 import unicodedata
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterator
 from datetime import date
 from decimal import Decimal
 from functools import cached_property
 from typing import Any, Final
 
 from consilium.applications.claims.errors import BAD_DOCUMENT, BAD_MEMBER, OTHER_CURRENCY, TOO_LONG
-from consilium.applications.claims.model.documents import DOCUMENT_BYTES_MAX, NAMES_MAX, WORD_CHARS_MAX, Names
+from consilium.applications.claims.model.documents import DOCUMENT_BYTES_MAX, Names
 from consilium.formats import typed_dates
 from consilium.formats.fhir.document import Document, Found
-from consilium.formats.fhir.elements import YEARS, Member
+from consilium.formats.fhir.elements import YEARS, Member, bounded
 from consilium.formats.money import currency_code, digits_of, minor_units
 from consilium.ledger.errors import Refused
 
@@ -206,30 +206,9 @@ def day_in(member: Member, *, last: bool = False, years: range = YEARS) -> date 
     return member.day(last=last, years=years)
 
 
-def extensions(member: Member, name: str) -> Iterator[Member]:
-    """The extensions whose address ends with a name."""
-    if isinstance(member.value, dict) and "extension" not in member.value:
-        return  # most have none
-    for one in member["extension"]:
-        if one["url"].text().rpartition("/")[2] == name:
-            yield one
-
-
-def codes(concept: Member) -> Names:
-    """What a CodeableConcept says: `system|code` of each coding, or its text alone as `|text`."""
-    found = concept.names()
-    text = "" if found or not concept else concept["text"].text()
-    return (f"|{text}"[:WORD_CHARS_MAX],) if text else found
-
-
 def words(concept: Member) -> frozenset[str]:
     """The codes of a CodeableConcept without their systems, or its text."""
-    return frozenset(name.rpartition("|")[2].casefold() for name in codes(concept))
-
-
-def bounded(names: Iterable[str]) -> Names:
-    """As many names as a thing may have, each once."""
-    return tuple(dict.fromkeys(one for one in names if len(one) <= WORD_CHARS_MAX))[:NAMES_MAX]
+    return frozenset(name.rpartition("|")[2].casefold() for name in concept.codes())
 
 
 def _currencies(value: Any) -> Iterator[str]:

@@ -15,16 +15,9 @@ from consilium.applications.claims.contract import LINES_MAX
 from consilium.applications.claims.errors import TOO_MANY_LINES
 from consilium.applications.claims.formats.fhir_claims import use_of
 from consilium.applications.claims.formats.fhir_lines import SEQUENCE_MAX
-from consilium.applications.claims.formats.fhir_resource import (
-    Resource,
-    bounded,
-    codes,
-    day_in,
-    extensions,
-    words,
-)
+from consilium.applications.claims.formats.fhir_resource import Resource, day_in, words
 from consilium.applications.claims.model.documents import Decided, Names, Reply
-from consilium.formats.fhir.elements import Member
+from consilium.formats.fhir.elements import Member, bounded
 from consilium.ledger.codec import UINT_MAX
 from consilium.ledger.errors import Refused
 
@@ -169,7 +162,7 @@ def _adjustment(resource: Resource, paid: int | None, payment: int | None) -> in
 
 def _errors(said: Member) -> list[str]:
     """Why a claim could not be processed."""
-    found = [name for one in said["error"] for name in codes(one["code"])]
+    found = [name for one in said["error"] for name in one["code"].codes()]
     is_unsaid = not found and said["outcome"].text() == "error" and said["disposition"]
     return [said["disposition"].text()] if is_unsaid else found
 
@@ -210,7 +203,7 @@ def _answer(
     said.is_moved = moved is not None and str(number) in moved
     denied = said.decision == "denied" if moved is None else said.is_denied() and not said.is_moved
     noted = [notes.get(one.text(), "") for one in item["noteNumber"]] if denied and not said.reasons else []
-    period = next((one for name in PERIODS for one in extensions(item, name)), item)["valuePeriod"]
+    period = next((one for name in PERIODS for one in item.extensions(name)), item)["valuePeriod"]
     return said, Decided(
         number=number,
         submitted=_in_all(said, details, "submitted"),
@@ -245,7 +238,7 @@ def _said(resource: Resource, adjudications: Member) -> _Said:
             found.decision = "denied"
         if _UNITS & category:
             found.units = one["value"].number()
-        for reason in codes(one["reason"]):
+        for reason in one["reason"].codes():
             if STATUS not in reason:
                 found.reasons.append(reason)
             elif reason.endswith("|denied"):
@@ -256,7 +249,7 @@ def _said(resource: Resource, adjudications: Member) -> _Said:
 
 def _review(found: _Said, member: Member) -> None:
     """What a reviewer decided, in the extension of Da Vinci PAS."""
-    for review in extensions(member, "extension-reviewAction"):
+    for review in member.extensions("extension-reviewAction"):
         for one in review["extension"]:
             match one["url"].text().rpartition("/")[2]:
                 case "code" | "extension-reviewActionCode":
@@ -267,13 +260,13 @@ def _review(found: _Said, member: Member) -> None:
                 case "number":
                     found.number = one["valueString"].text()
                 case "reasonCode":
-                    found.reasons += codes(one["valueCodeableConcept"])
+                    found.reasons += one["valueCodeableConcept"].codes()
 
 
 def _units(item: Member) -> Decimal | None:
     """How much is authorised where that is not what was asked for."""
-    for detail in extensions(item, "extension-itemAuthorizedDetail"):
-        for one in extensions(detail, "quantity"):
+    for detail in item.extensions("extension-itemAuthorizedDetail"):
+        for one in detail.extensions("quantity"):
             return one["valueQuantity"]["value"].number()
     return None
 
@@ -281,5 +274,5 @@ def _units(item: Member) -> Decimal | None:
 def _numbers(item: Member) -> Iterator[str]:
     """The numbers of an authorisation, or of a request that waits."""
     for name in ("extension-authorizationNumber", "extension-administrationReferenceNumber"):
-        for one in extensions(item, name):
+        for one in item.extensions(name):
             yield one["valueString"].text()

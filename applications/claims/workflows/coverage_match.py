@@ -12,10 +12,10 @@ from datetime import date
 from msgspec.structs import replace
 
 from consilium.applications.claims.errors import NOT_COVERED, UNKNOWN_CARD
-from consilium.applications.claims.formats.fhir_resource import bounded
 from consilium.applications.claims.model.adjudication import covers
 from consilium.applications.claims.model.documents import Bill, Names, differ, same
 from consilium.applications.claims.store import KnownCover
+from consilium.formats.fhir.elements import bounded
 
 
 def meant(found: Sequence[KnownCover], linked: Collection[bytes], bill: Bill) -> KnownCover:

@@ -23,13 +23,14 @@ from msgspec.structs import replace
 
 from consilium.applications.claims.contract import LINES_MAX
 from consilium.applications.claims.formats import fhir_builders as write
-from consilium.applications.claims.formats.fhir_builders import HL7, Json, coded, lean
+from consilium.applications.claims.formats.fhir_builders import HL7
 from consilium.applications.claims.formats.fhir_claims import bill_of
-from consilium.applications.claims.formats.fhir_resource import Resource, Source, codes, day_in, words
+from consilium.applications.claims.formats.fhir_resource import Resource, Source, day_in, words
 from consilium.applications.claims.model.adjudication import Plan, Spent, Used, covers, decide, listed_price
 from consilium.applications.claims.model.documents import Bill, Cover, Currency, Line, Names, Sum, Word, same
 from consilium.applications.claims.model.explanations import day_in_words, explained
 from consilium.applications.claims.model.reasons import NOT_NEEDED, SYSTEM
+from consilium.formats.fhir.builders import Json, coded, concept, lean
 from consilium.formats.fhir.document import encoded
 from consilium.formats.fhir.elements import Member
 from consilium.ledger import codec
@@ -156,7 +157,7 @@ def write_answer(question: Question, answer: Eligibility) -> bytes:
                 "item": [*items, *_in_a_year(answer)],
             }
         ],
-        "error": [{"code": write.concept(one)} for one in answer.errors],
+        "error": [{"code": concept([one])} for one in answer.errors],
     }
     return encoded(lean(response))
 
@@ -194,7 +195,7 @@ def _question(resource: Resource) -> Question:
     day, period = said["servicedDate"], said["servicedPeriod"]
     # Some ask for kinds of services: dental care, say.
     lines = [
-        replace(line, service=line.service or codes(item["category"]))
+        replace(line, service=line.service or item["category"].codes())
         for line, item in zip(bill.lines, said["item"], strict=True)
     ]
     return Question(
@@ -280,7 +281,7 @@ def _answer(resource: Resource) -> Eligibility:
         services=tuple(_offered(one, found) for one, found in items if _service(one)),
         deductible=_both(limits.get(_DEDUCTIBLE[1])),
         most=_both(limits.get(_MOST[1])),
-        errors=tuple(name for one in said["error"] for name in codes(one["code"])),
+        errors=tuple(name for one in said["error"] for name in one["code"].codes()),
         currency=resource.currency,
     )
 
@@ -299,7 +300,7 @@ def _offered(item: Member, benefits: Mapping[str, tuple[int | None, int | None]]
 
 
 def _service(item: Member) -> Names:
-    return codes(item["productOrService"]) or codes(item["category"])
+    return item["productOrService"].codes() or item["category"].codes()
 
 
 def _benefits(resource: Resource, item: Member) -> dict[str, tuple[int | None, int | None]]:

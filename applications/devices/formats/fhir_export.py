@@ -8,15 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import UTC, tzinfo
-from typing import Any, Final
+from typing import Final
 
 from consilium.applications.devices.formats.fhir_observation import NUMBER_SYSTEM, TRIAL
 from consilium.applications.devices.model import measurements
 from consilium.applications.devices.model.measurements import IEEE, LOINC, kind_of
-from consilium.applications.devices.model.readings import Device, Names, Reading, Value
+from consilium.applications.devices.model.readings import Device, Reading, Value
 from consilium.applications.devices.model.timestamps import written
 from consilium.applications.devices.model.units import UNITS, shown
-from consilium.formats.fhir.definitions import resource_types
+from consilium.formats.fhir.builders import Json, coded, concept, identity, lean, reference
 from consilium.formats.fhir.document import encoded
 from consilium.formats.fhir.primitives import REASON
 
@@ -35,8 +35,6 @@ VITAL_SIGNS: Final = (
 )
 BLOOD_PRESSURE: Final = (f"{LOINC}|85354-9", f"{IEEE}|150020")
 
-Json = dict[str, Any]
-
 
 def write_observation(reading: Reading, zone: tzinfo = UTC) -> bytes:
     """An Observation; its times are told in `zone`."""
@@ -48,23 +46,23 @@ def write_observation(reading: Reading, zone: tzinfo = UTC) -> bytes:
     else:
         is_pressure = measurements.SYSTOLIC in found and measurements.DIASTOLIC in found
         names = BLOOD_PRESSURE if is_pressure else ("|several values",)
-        what = {"code": _concept(names), "component": parts}
+        what = {"code": concept(names), "component": parts}
     numbered = [f"{NUMBER_SYSTEM}|{reading.run}/{reading.number}"] * (reading.number is not None)
     is_trial = reading.status == "trial"
-    vital = {"coding": [{"system": f"{HL7}observation-category", "code": "vital-signs"}]}
+    vital = coded(f"{HL7}observation-category", "vital-signs")
     return _written(
         {
             "resourceType": "Observation",
             **_identity("Observation", (*reading.names, *numbered)),
             "meta": {"security": [{"system": f"{HL7}v3-ActReason", "code": TRIAL}] * is_trial},
-            "extension": [{"url": GATEWAY, "valueReference": _reference(reading.gateway)}]
+            "extension": [{"url": GATEWAY, "valueReference": reference(reading.gateway)}]
             * bool(reading.gateway),
             "status": "final" if is_trial else reading.status,
             "category": [vital] * any(one in VITAL_SIGNS for one in found),
-            "subject": _reference(reading.person),
+            "subject": reference(reading.person),
             **_time(reading, zone),
             "issued": None if reading.arrived_ms is None else written(reading.arrived_ms, zone),
-            "device": _reference(reading.device),
+            "device": reference(reading.device),
             **what,
         }
     )
@@ -79,7 +77,7 @@ def write_device(device: Device) -> bytes:
             "manufacturer": device.maker,
             "serialNumber": device.serial,
             "modelNumber": device.model,
-            "type": _concept(device.types),
+            "type": concept(device.types),
         }
     )
 
@@ -88,15 +86,7 @@ def write_device(device: Device) -> bytes:
 
 
 def _written(resource: Json) -> bytes:
-    return encoded(_lean(resource))
-
-
-def _lean(value: Any) -> Any:
-    """Without members that are nothing."""
-    if isinstance(value, dict):
-        kept = {name: _lean(one) for name, one in value.items()}
-        return {name: one for name, one in kept.items() if one not in (None, "", [], {})}
-    return [_lean(one) for one in value] if isinstance(value, list) else value
+    return encoded(lean(resource))
 
 
 def _time(reading: Reading, zone: tzinfo) -> Json:
@@ -115,11 +105,12 @@ def _component(value: Value) -> Json:
     names = value.kind
     if kind is not None and not any(one.startswith(LOINC) for one in names):
         names = (*kind.names(value.unit), *names)  # what others look for
-    found: Json = {"code": _concept(names)}
+    found: Json = {"code": concept(names)}
     if value.number is None:
-        found["dataAbsentReason"] = {"coding": [{"system": f"{HL7}data-absent-reason", "code": "unknown"}]}
-        off_scale = {"system": f"{HL7}v3-ObservationInterpretation", "code": value.bound}
-        found["interpretation"] = [{"coding": [off_scale]}] * bool(value.bound)
+        found["dataAbsentReason"] = coded(f"{HL7}data-absent-reason", "unknown")
+        found["interpretation"] = [coded(f"{HL7}v3-ObservationInterpretation", value.bound)] * bool(
+            value.bound
+        )
         return found
     is_known = value.unit in UNITS
     found["valueQuantity"] = {
@@ -132,33 +123,7 @@ def _component(value: Value) -> Json:
     return found
 
 
-def _concept(names: Names) -> Json:
-    """A CodeableConcept of names: `system|code`, or `|text`."""
-    parts = [name.rpartition("|") for name in names]
-    codings = [{"system": system, "code": code} for system, _, code in parts if system]
-    return {"coding": codings, "text": next((code for system, _, code in parts if not system), "")}
-
-
-def _reference(names: Names) -> Json:
-    """To what has these names: by its type and id, and by a number."""
-    found: Json = {}
-    for system, bar, value in (name.partition("|") for name in names):
-        if not bar:
-            found.setdefault("reference", system)
-        elif system in resource_types():
-            found.setdefault("reference", f"{system}/{value}")
-        else:
-            found.setdefault("identifier", {"system": system, "value": value})
-    return found
-
-
 def _identity(kind: str, names: Sequence[str]) -> Json:
-    """Id and identifiers of a resource that has these names."""
-    parts = [name.partition("|") for name in names if "|" in name]
-    own = [value for system, _, value in parts if system == kind and REASON["id"](value) is None]
-    return {
-        "id": own[0] if own else None,
-        "identifier": [
-            {"system": one, "value": value} for one, _, value in parts if one not in resource_types()
-        ],
-    }
+    """Build `id` and `identifier`, but omit an id that FHIR does not allow."""
+    found = identity(kind, names)
+    return found if REASON["id"](found["id"]) is None else {**found, "id": None}

@@ -78,7 +78,7 @@ class Observation:
     @cached_property
     def gateway(self) -> Names:
         """What brought it."""
-        for one in fhir_references.extensions(self.said, "observation-gatewayDevice", "device-gateway"):
+        for one in self.said.extensions("observation-gatewayDevice", "device-gateway"):
             return self._referred(one["valueReference"] or one["valueCodeableReference"]["reference"])
         return ()
 
@@ -108,7 +108,7 @@ class Observation:
     @cached_property
     def _clock_notes(self) -> list[Member]:
         """References to the clock note that its gateway made."""
-        wanted = fhir_references.extensions(self.said, "CoincidentTimeStampReference")
+        wanted = self.said.extensions("CoincidentTimeStampReference")
         return [one["valueReference"] for one in wanted]
 
     def _clock_known(self) -> bool:

@@ -7,11 +7,12 @@ a name only where nothing else is known.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from typing import Final
 
 from consilium.applications.devices.errors import BAD_MEMBER
-from consilium.applications.devices.model.readings import NAMES_MAX, WORD_CHARS_MAX, Names
+from consilium.applications.devices.model.readings import NAMES_MAX, Names
+from consilium.formats.fhir import elements
 from consilium.formats.fhir.document import Document, Found
 from consilium.formats.fhir.elements import Member
 
@@ -33,8 +34,7 @@ def names(found: Found) -> Names:
 
 def codes(concept: Member) -> Names:
     """What a CodeableConcept says: its codings, or its text alone as `|text`."""
-    text = concept["text"].text() if concept else ""
-    return bounded(concept.names() or [f"|{text}"] * bool(text))
+    return bounded(concept.codes())
 
 
 def referred(document: Document, source: Found, reference: Member) -> Names:
@@ -60,14 +60,6 @@ def means(document: Document, source: Found, reference: Member, kind: str) -> bo
     return kind in (reference["type"].text(), typed and typed[1])
 
 
-def extensions(said: Member, *called: str) -> Iterator[Member]:
-    """Those whose address ends with one of some names."""
-    if isinstance(said.value, dict) and "extension" in said.value:
-        for one in said["extension"]:
-            if one["url"].text().rpartition("/")[2] in called:
-                yield one
-
-
 def bounded(found: Iterable[str]) -> Names:
     """As many names as a thing may have, each once."""
-    return tuple(dict.fromkeys(one for one in found if len(one) <= WORD_CHARS_MAX))[:NAMES_MAX]
+    return elements.bounded(found, NAMES_MAX)

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from consilium.client.user_files import read_given
-from consilium.formats.fhir.document import items
+from consilium.formats.fhir import values
 from consilium.ledger.errors import Refused
 
 FILE_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -31,7 +30,7 @@ class Charted(NamedTuple):
 def medicines(path: Path) -> list[Charted]:
     """Of a file or a folder. Raises Refused `cli.bad_value`, `cli.unreadable`."""
     files = sorted(path.glob("*.json"))[:FILES_MAX] if path.is_dir() else [path]
-    resources = [one for file in files for one in _resources(_read(file))]
+    resources = [one for file in files for one in values.resources(_read(file))]
     named = {
         f"Medication/{one.get('id')}": one for one in resources if one.get("resourceType") == "Medication"
     }
@@ -45,18 +44,6 @@ def _read(path: Path) -> Any:
         raise Refused("cli.bad_value", f"{path}: {error}") from None
 
 
-def _resources(value: Any) -> Iterator[dict[str, Any]]:
-    """A resource, or those of a Bundle."""
-    if not isinstance(value, dict):
-        return  # the list of files that comes with an exported chart
-    if value.get("resourceType") != "Bundle":
-        yield value
-        return
-    for entry in items(value.get("entry")):
-        if isinstance(entry.get("resource"), dict):
-            yield entry["resource"]
-
-
 def _charted(resource: dict[str, Any], named: dict[str, dict[str, Any]]) -> Charted:
     concept = resource.get("medicationCodeableConcept")
     reference = resource.get("medicationReference")
@@ -64,12 +51,12 @@ def _charted(resource: dict[str, Any], named: dict[str, dict[str, Any]]) -> Char
     if not isinstance(concept, dict):
         pointer = str(reference.get("reference", "")) if isinstance(reference, dict) else ""
         told = str(reference.get("display", "")) if isinstance(reference, dict) else ""
-        contained = items(resource.get("contained"))
+        contained = values.parts(resource.get("contained"))
         inside = next((one for one in contained if f"#{one.get('id')}" == pointer), None)
         found = inside or named.get("/".join(pointer.split("/")[-2:])) or {}
         concept = found.get("code")
     concept = concept if isinstance(concept, dict) else {}
-    codings = items(concept.get("coding"))
+    codings = values.parts(concept.get("coding"))
     displays = [str(one["display"]) for one in codings if one.get("display")]
     codes = tuple(f"{one.get('system', '')}|{one['code']}" for one in codings if one.get("code"))
     name = concept.get("text") or told or next(iter((*displays, *codes)), "a medicine without a name")

@@ -6,7 +6,7 @@ from typing import Any
 
 from consilium.applications.prescription.formats.fhir_values import document_of
 from consilium.applications.prescription.model.document import WORD_CHARS_MAX, Prescription
-from consilium.formats.fhir.document import items
+from consilium.formats.fhir import values
 from consilium.ledger.errors import Refused
 
 
@@ -19,8 +19,10 @@ def patient_of(prescription: Prescription) -> str:
     for request in document.of("MedicationRequest"):
         subject = request.value.get("subject")
         target = document.follow(subject, request)
-        named = [] if target is None else items(target.value.get("name"))
-        told = [_human(one) for one in named] + [str(one.get("display") or "") for one in items(subject)]
+        named = [] if target is None else values.parts(target.value.get("name"))
+        told = [_human(one) for one in named] + [
+            str(one.get("display") or "") for one in values.parts(subject)
+        ]
         return next(filter(None, told), "")[:WORD_CHARS_MAX]
     return ""
 
@@ -33,7 +35,9 @@ def directions_of(prescription: Prescription) -> str:
         return ""
     asked = [one.value for one in document.of("MedicationRequest")]
     said = [one for one in asked if one.get("id") == prescription.request]
-    texts = [str(dosage.get("text") or "") for one in said for dosage in items(one.get("dosageInstruction"))]
+    texts = [
+        str(dosage.get("text") or "") for one in said for dosage in values.parts(one.get("dosageInstruction"))
+    ]
     if any(texts) and not all(texts):
         texts.append("(The prescription has further dosage instructions that are not shown here.)")
     return " ".join(filter(None, texts))

@@ -36,7 +36,8 @@ from consilium.applications.prescription.model.document import (
 )
 from consilium.applications.prescription.rules import form
 from consilium.applications.prescription.rules.form import Rules
-from consilium.formats.fhir.document import Document, Found, items
+from consilium.formats.fhir import values
+from consilium.formats.fhir.document import Document, Found
 from consilium.formats.fhir.elements import Member
 from consilium.ledger.errors import Refused
 
@@ -151,7 +152,7 @@ def _reason_not_to_dispense(request: Member) -> str | None:
 
 def _modifier_extensions(element: Any) -> Iterator[str]:
     """Yield the path of each modifier extension in an element, except in contained resources."""
-    for item in items(element):
+    for item in values.parts(element):
         for name, value in item.items():
             if name == "modifierExtension" and value:
                 yield name

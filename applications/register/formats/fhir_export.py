@@ -11,6 +11,7 @@ from consilium.applications.register.formats.fhir import KIND, OUTCOMES, PHASES,
 from consilium.applications.register.formats.registry_codes import text
 from consilium.applications.register.model.registration import ACTUAL, Registration, lean
 from consilium.applications.register.model.registry_numbers import registry_of
+from consilium.formats.fhir.builders import coded
 
 HL7: Final = "http://terminology.hl7.org/CodeSystem/"
 STATES: Final = "http://hl7.org/fhir/research-study-status"
@@ -126,7 +127,7 @@ def _identifier(number: str) -> Json:
 
 
 def _coded(system: str, code: str) -> Json:
-    return {"coding": [{"system": system, "code": code}]} if code else {}
+    return coded(system, code) if code else {}
 
 
 def _type(found: Registration) -> Json:

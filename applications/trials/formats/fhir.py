@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from consilium.applications.trials.errors import BAD_FILE
+from consilium.formats.fhir.values import codings, parts
 
 ENROLLED: Final = frozenset(
     {"follow-up", "off-study", "on-study", "on-study-intervention", "on-study-observation"}
@@ -70,14 +71,12 @@ def _reference(value: Any) -> str:
 
 
 def _identifier(resource: dict[str, Any]) -> str:
-    named = [one for one in resource.get("identifier") or () if isinstance(one, dict) and one.get("value")]
+    named = [one for one in parts(resource.get("identifier")) if one.get("value")]
     return str(named[0]["value"]) if named else str(resource.get("id", ""))
 
 
 def _codes(resource: dict[str, Any], name: str) -> list[str]:
     """Of a member of R5's `progress`, in the order in which they stand."""
     return [
-        str(coding.get("code"))
-        for one in resource.get("progress") or ()
-        for coding in (one.get(name) or {}).get("coding") or ()
+        str(one.get("code")) for one in codings([step.get(name) for step in parts(resource.get("progress"))])
     ]

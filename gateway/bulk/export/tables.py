@@ -16,8 +16,8 @@ from typing import Any, BinaryIO, Final, Protocol
 import msgspec
 
 from consilium.client.operations.charts.accounting_export import instant
+from consilium.formats.fhir.values import parts, text
 from consilium.gateway.bulk.export.copies import Copy
-from consilium.gateway.core.elements import parts, text
 from consilium.gateway.rest.bundles import raw
 from consilium.gateway.rest.responses import decode, encode
 from consilium.ingest.validation.periods import data_period

@@ -14,8 +14,8 @@ from typing import Any, Final, NamedTuple
 from consilium.client.operations.identity import patients
 from consilium.client.operations.identity.patients import Member, Shown
 from consilium.client.session import Session
+from consilium.formats.fhir.values import parts, text
 from consilium.formats.national_identifiers import number_of_identifier
-from consilium.gateway.core.elements import parts, text
 from consilium.ledger.errors import Refused
 
 CARD_SYSTEM: Final = "urn:consilium:card"

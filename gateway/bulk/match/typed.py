@@ -10,9 +10,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from consilium.client.wallet import cards
+from consilium.formats.fhir.values import parts, text
 from consilium.formats.national_identifiers import SYSTEMS
 from consilium.gateway.bulk.match.others import CARD_SYSTEM, KEY_SYSTEM
-from consilium.gateway.core.elements import parts, text
 from consilium.ledger.errors import Refused
 
 _SYSTEM_OF: Final = {scheme: system for system, scheme in reversed(SYSTEMS.items())}

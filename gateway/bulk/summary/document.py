@@ -15,12 +15,13 @@ from typing import Any, Final
 from uuid import UUID
 
 from consilium.client.operations.charts.accounting_export import NO_NAMES, Names, instant
+from consilium.formats.fhir.builders import coded
+from consilium.formats.fhir.values import references
 from consilium.gateway.bulk.summary.sections import Filled, fill
 from consilium.gateway.bulk.summary.words import what, when, who
 from consilium.gateway.charts.assembly import nameless
 from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.core import partial_results
-from consilium.gateway.core.elements import references
 from consilium.gateway.rest.bundles import raw
 
 PROFILES: Final = "http://hl7.org/fhir/uv/ips/StructureDefinition/"
@@ -62,7 +63,7 @@ def summarize(
         "meta": {"profile": [f"{PROFILES}Composition-uv-ips"]},
         "text": _narrative("additional", f"<p>{_escaped(_SILENCE)}</p>"),
         "status": "final",
-        "type": _coded(_LOINC, "60591-5", "Patient summary Document"),
+        "type": coded(_LOINC, "60591-5", display="Patient summary Document"),
         "subject": {"reference": about},
         "date": instant(made_ms),
         "author": [{"type": "Device", "display": "Consilium, from the records that the reader may read"}],
@@ -105,7 +106,7 @@ def _patient(chart: OpenChart) -> dict[str, Any]:
 
 def _section(filled: Filled, chart: OpenChart, base: str, names: Names) -> dict[str, Any]:
     section = filled.section
-    found = {"title": section.title, "code": _coded(_LOINC, section.code, section.title)}
+    found = {"title": section.title, "code": coded(_LOINC, section.code, display=section.title)}
     if not filled.entries:
         said = _narrative("generated", f"<p>{_escaped(partial_results.NO_INFORMATION['text'])}</p>")
         return {**found, "text": said, "emptyReason": partial_results.NO_INFORMATION}
@@ -115,14 +116,14 @@ def _section(filled: Filled, chart: OpenChart, base: str, names: Names) -> dict[
 def _apart(filled: Filled, chart: OpenChart, base: str, names: Names) -> dict[str, Any]:
     return {
         "title": filled.section.title,
-        "code": _coded(SECTION_SYSTEM, filled.section.code, filled.section.title),
+        "code": coded(SECTION_SYSTEM, filled.section.code, display=filled.section.title),
         **_listed(filled, chart, base, names, f"<p>{_UNCONFIRMED}</p>"),
     }
 
 
 def _said(code: str, title: str, text: str) -> dict[str, Any]:
     narrative = _narrative("generated", f"<p>{_escaped(text)}</p>")
-    return {"title": title, "code": _coded(SECTION_SYSTEM, code, title), "text": narrative}
+    return {"title": title, "code": coded(SECTION_SYSTEM, code, display=title), "text": narrative}
 
 
 def _listed(filled: Filled, chart: OpenChart, base: str, names: Names, before: str = "") -> dict[str, Any]:
@@ -158,10 +159,6 @@ def _uuid(patient: bytes, made_ms: int, shown: Iterable[Entry]) -> str:
     for one in shown:
         digest.update(one.record)
     return f"urn:uuid:{UUID(bytes=digest.digest(), version=4)}"
-
-
-def _coded(system: str, code: str, display: str) -> dict[str, Any]:
-    return {"coding": [{"system": system, "code": code, "display": display}]}
 
 
 def _narrative(status: str, inner: str) -> dict[str, str]:

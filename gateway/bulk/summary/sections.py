@@ -13,9 +13,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from consilium.formats.fhir.values import Resource, code, codes, text
 from consilium.gateway.bulk.summary.words import kind, time_ms
 from consilium.gateway.charts.chart import Entry, OpenChart
-from consilium.gateway.core.elements import Resource, code, codes, text
 
 SHOWN_MAX: Final = 100
 """Of a section where the newest are enough. Allergies, medicines and problems are all there."""

@@ -7,8 +7,8 @@ from decimal import Decimal
 from typing import Any, Final
 
 from consilium.client.operations.charts.accounting_export import NO_NAMES, Names, instant
+from consilium.formats.fhir.values import Resource, code, parts, text
 from consilium.gateway.charts.chart import Entry, OpenChart
-from consilium.gateway.core.elements import Resource, code, parts, text
 from consilium.ingest.validation.periods import data_period
 
 WORDS_CHARS_MAX: Final = 400

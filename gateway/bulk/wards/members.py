@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, Protocol
 
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
-from consilium.gateway.core.elements import parts, text
+from consilium.formats.fhir.values import parts, text
 from consilium.ingest.validation.demographics import Traits
 from consilium.ingest.validation.patient_identifiers import PatientKey, says_who
 from consilium.ingest.validation.periods import interval

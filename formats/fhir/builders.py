@@ -1,0 +1,66 @@
+"""Build elements of FHIR R4 JSON.
+
+A name is a string in the form of a FHIR search token: `system|code`, `Type|id`, `|text`, or a URL without a bar.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from consilium.formats.fhir.definitions import resource_types
+
+Json = dict[str, Any]
+
+
+def lean(value: Any) -> Any:
+    """Remove empty elements at every depth, because FHIR forbids them."""
+    if isinstance(value, dict):
+        kept = {name: lean(one) for name, one in value.items()}
+        return {name: one for name, one in kept.items() if one not in (None, "", [], {})}
+    # A null in a list stays: it aligns the list with the extensions of its primitives.
+    return [one for one in map(lean, value) if one not in ("", [], {})] if isinstance(value, list) else value
+
+
+def coding(system: str, code: str, display: str | None = None) -> Json:
+    """Build a Coding."""
+    return {"system": system, "code": code} | ({"display": display} if display else {})
+
+
+def coded(system: str, code: str, text: str = "", *, display: str | None = None) -> Json:
+    """Build a CodeableConcept with one coding."""
+    return {"coding": [coding(system, code, display)]} | ({"text": text} if text else {})
+
+
+def concept(names: Iterable[str], text: str = "") -> Json:
+    """Build a CodeableConcept from names. Its text is `text`, or else the first name without a system."""
+    split = [name.rpartition("|") for name in names]
+    text = text or next((code for system, _, code in split if not system), "")
+    built: Json = lean(
+        {"coding": [coding(system, code) for system, _, code in split if system], "text": text}
+    )
+    return built
+
+
+def reference(names: Iterable[str]) -> Json:
+    """Build a Reference from names: by URL or else by type and id, and by the first identifier."""
+    built: Json = {}
+    for system, bar, value in (name.partition("|") for name in names):
+        if not bar:
+            built["reference"] = system
+        elif system not in resource_types():
+            built.setdefault("identifier", {"system": system, "value": value})
+        elif not value.startswith("#"):  # The id of a contained resource has no meaning in another file.
+            built.setdefault("reference", f"{system}/{value}")
+    return built
+
+
+def identity(resource_type: str, names: Iterable[str]) -> Json:
+    """Build the `id` and `identifier` of a resource from its names."""
+    split = [name.partition("|") for name in names if "|" in name]
+    return {
+        "id": next((value for system, _, value in split if system == resource_type), None),
+        "identifier": [
+            {"system": system, "value": value} for system, _, value in split if system not in resource_types()
+        ],
+    }

@@ -1,0 +1,59 @@
+"""Read elements of FHIR JSON leniently: a value of the wrong type counts as absent.
+
+Use `elements.Member` instead if a malformed element must be refused.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+Resource = Mapping[str, Any]
+
+
+def parts(value: Any) -> list[dict[str, Any]]:
+    """Return the objects in a list. Some systems write a single object without its list."""
+    return [one for one in (value if isinstance(value, list) else [value]) if isinstance(one, dict)]
+
+
+def resources(value: Any) -> list[dict[str, Any]]:
+    """Return the resources in a Bundle, or the value itself if it is another resource."""
+    if not isinstance(value, dict):
+        return []
+    if value.get("resourceType") != "Bundle":
+        return [value]
+    return [resource for entry in parts(value.get("entry")) for resource in parts(entry.get("resource"))]
+
+
+def text(value: Any) -> str:
+    """Return a string, or an empty string for any other value."""
+    return value if isinstance(value, str) else ""
+
+
+def codings(concepts: Any) -> list[dict[str, Any]]:
+    """Return the codings of a CodeableConcept, or of a list of them."""
+    return [coding for concept in parts(concepts) for coding in parts(concept.get("coding"))]
+
+
+def codes(value: Any) -> set[tuple[str, str]]:
+    """Return the system and code of each coding."""
+    return {(text(coding.get("system")), text(coding.get("code"))) for coding in codings(value)}
+
+
+def code(value: Any) -> set[str]:
+    """Return the codes of a status, which is either a code or a CodeableConcept."""
+    return {value} if isinstance(value, str) else {one for _, one in codes(value)}
+
+
+def references(resource: Resource) -> Iterator[tuple[str, str]]:
+    """Yield the type and id of each resource to which this one refers."""
+    waiting: list[Any] = [resource]
+    while waiting:
+        one = waiting.pop()
+        if isinstance(one, Mapping):
+            resource_type, slash, identifier = text(one.get("reference")).partition("/")
+            if slash:
+                yield resource_type, identifier
+            waiting += one.values()
+        elif isinstance(one, list):
+            waiting += one
