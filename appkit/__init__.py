@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from consilium.appkit.cli.listing import listing
     from consilium.appkit.cli.output import Answer, example, table
     from consilium.appkit.cli.signing import committed, institution, signed, unsigned
+    from consilium.appkit.cli.timestamps import when
     from consilium.appkit.manifest import Application, Store
 else:
     __getattr__ = lazy_exports(__name__)
@@ -32,6 +33,7 @@ __all__ = [
     "signed",
     "table",
     "unsigned",
+    "when",
 ]
 
 MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {

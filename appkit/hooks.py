@@ -1,7 +1,7 @@
 """What applications do beside each other's acts, in one transaction, without knowing each other.
 
-An application that has something to offer has a file `offers.py`, with a function named by a word of this page. Whoever
-wants it asks `applications.offered`, and does both by `client.transactions.atomic`.
+An application implements a hook as a function with the hook's name, in the module that its manifest names as `hooks`.
+A caller finds it with `plugins.offered`, and combines both operations with `client.transactions.atomic`.
 """
 
 from __future__ import annotations

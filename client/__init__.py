@@ -14,10 +14,11 @@ if TYPE_CHECKING:
     from consilium.client.session import Session
     from consilium.client.signaling import Room
     from consilium.client.transactions.dry_run import rehearse
+    from consilium.client.user_files import read_given
 else:
     __getattr__ = lazy_exports(__name__)
 
-__all__ = ["CertifiedState", "Committed", "Room", "Session", "check_of", "rehearse"]
+__all__ = ["CertifiedState", "Committed", "Room", "Session", "check_of", "read_given", "rehearse"]
 
 MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {}
 """The names that applications may use in each exported module. An unlisted module is exported whole."""

@@ -34,6 +34,6 @@ __all__ = [
 ]
 
 MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
-    "identity": ("require", "require_institution", "require_role"),
+    "identity": ("require", "require_role"),
 }
 """The names that applications may use in each exported module. An unlisted module is exported whole."""

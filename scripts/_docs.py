@@ -26,6 +26,7 @@ sys.path.insert(0, str(ROOT))
 
 from consilium.appkit import plugins  # noqa: E402
 from scripts.tables import (  # noqa: E402
+    application_api,
     browser,
     commands,
     configuration,
@@ -42,6 +43,7 @@ from scripts.tables import (  # noqa: E402
 
 TABLES: Final[dict[str, Callable[[], str]]] = {
     "applications": contracts.application_names,
+    "application API": application_api.page,
     "application modules": sdk.imports,
     "changes by vote": contracts.changes,
     "classes": contracts.class_names,

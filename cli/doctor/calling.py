@@ -40,7 +40,7 @@ class Answer:
     event: str = ""
     said: dict[str, Any] = field(default_factory=dict)
     about: str = ""
-    """Which rules its program has (`applications.about`)."""
+    """Which rules its program has (`contract_digests.about`)."""
     ahead_ms: int | None = None
     """How far this machine's clock is ahead of the peer's."""
 

@@ -16,6 +16,9 @@ from functools import cache
 from importlib import resources
 from typing import Any, TypeAlias
 
+from consilium.appkit import plugins
+from consilium.ledger.errors import Refused
+
 Shape: TypeAlias = str | list[Any]
 
 
@@ -38,5 +41,29 @@ class Shapes:
 
 @cache
 def shapes() -> Shapes:
-    """The table."""
-    return Shapes(**json.loads(resources.files(__package__).joinpath("shapes.json").read_bytes()))
+    """Return the generated table, extended by the types of installed applications that it does not cover."""
+    table = json.loads(resources.files(__package__).joinpath("shapes.json").read_bytes())
+    covered = {operation.partition(".")[0] for operation in table["operations"]}
+    for name in plugins.names():
+        if name not in covered:
+            for section, rows in _application_shapes(name).items():
+                table[section] |= rows
+    return Shapes(**table)
+
+
+def _application_shapes(name: str) -> dict[str, Mapping[str, Any]]:
+    from consilium.cli.inspect.shape_builder import ShapeBuilder
+
+    found = ShapeBuilder(prefix=f"{name}.")
+    try:
+        for contract in plugins.versions(name):
+            found.add_contract(contract)
+    except TypeError as error:
+        raise Refused("application.broken", f"{name}: {error}") from None
+    return {
+        "operations": found.operations,
+        "events": found.events,
+        "state": found.state,
+        "tags": found.tags,
+        "types": found.types(),
+    }

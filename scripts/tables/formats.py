@@ -12,6 +12,7 @@ from typing import Any, Final
 import msgspec
 
 from consilium.appkit import plugins
+from consilium.cli.inspect.shape_builder import ShapeBuilder
 from consilium.client.crypto import envelope, obligations, release, sharing, tag_keys
 from consilium.client.custody import encrypted_files
 from consilium.client.documents import share_link
@@ -37,7 +38,6 @@ from consilium.node.membership.genesis import ceremony
 from consilium.node.peers import messages as peer_messages, snapshot_messages
 from consilium.node.stores import backup_format, promises
 from consilium.storage import height
-from scripts.tables.browser import Shapes
 
 KINDS: Final[Mapping[str, type[msgspec.Struct]]] = {
     "transaction": transaction.Transaction,
@@ -124,43 +124,26 @@ DOCUMENTS: Final[Mapping[str, int]] = {
 """The newest version of files that say in words what they are."""
 
 
-def page(found: Shapes | None = None) -> str:
+def page(found: ShapeBuilder | None = None) -> str:
     """Every type that reaches the chain, a file or a peer, and what belongs to which name. `found` gets the types."""
-    found = found or Shapes()
+    found = found or ShapeBuilder()
     kinds = {name: found.name(kind) for name, kind in KINDS.items()}
     for kind in PARTS:
         found.name(kind)
-    operations: dict[str, list[list[str]]] = {}
-    events: dict[str, list[str]] = {}
-    state: dict[str, list[str]] = {}
     shared = [one for version in sorted(SHARED, reverse=True) for one in SHARED[version]]
     for contract in dict.fromkeys((*shared, *plugins.in_every_version())):
-        for spec in contract.operations:
-            bodies, results = operations.setdefault(spec.name, [[], []])
-            _add(bodies, found.name(spec.body))
-            if spec.result is not None:
-                _add(results, found.name(spec.result))
-        for event in contract.events:
-            _add(events.setdefault(event.name, []), found.name(event.data))
-        for slot in contract.slots:
-            _add(state.setdefault(slot.prefix.hex(), []), found.name(slot.kind))
+        found.add_contract(contract)
     table = {
         "kinds": kinds,
         "versions": {found.name(kind): version for kind, version in VERSIONS.items()},
         "documents": DOCUMENTS,
-        "operations": dict(sorted(operations.items())),
-        "events": dict(sorted(events.items())),
-        "state": dict(sorted(state.items())),
+        "operations": dict(sorted(found.operations.items())),
+        "events": dict(sorted(found.events.items())),
+        "state": dict(sorted(found.state.items())),
         "tags": dict(sorted(found.tags.items())),
         "types": dict(sorted(found.types().items())),
     }
     return "{\n" + ",\n".join(f" {json.dumps(name)}: {_rows(rows)}" for name, rows in table.items()) + "\n}\n"
-
-
-def _add(to: list[str], name: str) -> None:
-    """The newest first: rules of several versions differ in few types."""
-    if name not in to:
-        to.append(name)
 
 
 def _rows(rows: Mapping[str, Any]) -> str:

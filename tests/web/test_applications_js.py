@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from scripts import _portal
+from tests.plugin_packages import edit, install_scaffold, site  # noqa: F401
 
 pytestmark = pytest.mark.integration
 
@@ -61,3 +62,17 @@ def test_a_broken_one_is_named(files: dict[str, str], tmp_path: Path) -> None:
     with pytest.raises(_portal.CannotBuild, match="visits"):
         _portal.build(tmp_path / "built", bring(tmp_path / "a", **files))
     assert (tmp_path / "built").is_dir()  # what was there stays
+
+
+def test_an_installed_plugin_brings_its_pages_types_and_error_texts(site, tmp_path):  # noqa: F811
+    install_scaffold(site, "notary")
+    edit(site / "consilium_notary/manifest.py", 'commands="cli",', 'commands="cli", portal="pages",')
+    with pytest.raises(_portal.CannotBuild, match="notary"):
+        _portal.build_installed(tmp_path / "built")
+    (bring(tmp_path, index_js=INDEX, patient_js=PATIENT) / "visits/portal").rename(
+        site / "consilium_notary/pages"
+    )
+    _portal.build_installed(tmp_path / "built")
+    whole = (tmp_path / "built" / "portal.html").read_text("utf-8")
+    expected = ("cs-visits", '"notary.register"', "This document is already registered.", "prescription.fill")
+    assert [text for text in expected if text not in whole] == []

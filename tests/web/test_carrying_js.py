@@ -10,11 +10,11 @@ from typing import Any
 import msgspec
 
 from consilium.applications.prescription import contract as prescription
+from consilium.cli.inspect.shape_builder import ShapeBuilder
 from consilium.client.operations.identity import carried
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.genesis import genesis_to_json
-from scripts.tables.browser import Shapes
 from tests.unit.contracts.samples import talks
 from tests.unit.node.harness import some
 from tests.unit.node.services.relay.talking import HOUR_MS, Network, served, talking
@@ -24,7 +24,7 @@ SEED = some("at home", 32)
 
 def sample() -> dict[str, Any]:
     """What the browser's client must know of the sample application."""
-    found = Shapes()
+    found = ShapeBuilder()
     operations = {one.name: [found.name(one.body), None] for one in talks.CONTRACT.operations}
     state = {"talk": [talks.TALKS.prefix.hex(), list(talks.TALKS.parts), found.name(talks.Talk)]}
     return {"operations": operations, "types": found.types(), "state": state}

@@ -7,8 +7,8 @@
 // Scripts import the portal's own as `consilium-web/portal/parts/page.js`, and the packages of web/package.json.
 
 import { existsSync } from "node:fs";
-import { readdir } from "node:fs/promises";
-import { join } from "node:path";
+import { readFile, readdir } from "node:fs/promises";
+import { basename, join } from "node:path";
 
 const FILES = { areas: "index.js", styles: "style.css" };
 
@@ -37,6 +37,10 @@ export async function applicationsIn(root) {
     name: "applications",
     setup(builder) {
       builder.onResolve({ filter: /^consilium:/ }, ({ path }) => ({ path, namespace: "applications" }));
+      builder.onLoad({ filter: /client[\\/](shapes|refusals)\.js$/ }, async ({ path }) => {
+        const generated = join(root, basename(path));
+        return existsSync(generated) ? { contents: await readFile(generated, "utf8"), loader: "js" } : undefined;
+      });
       builder.onLoad({ filter: /.*/, namespace: "applications" }, ({ path }) => ({ ...contents[path], resolveDir: root }));
     },
   };

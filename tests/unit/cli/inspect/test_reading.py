@@ -15,11 +15,11 @@ import pytest
 from consilium import applications
 from consilium.cli.inspect import reading
 from consilium.cli.inspect.reading import Unfit
+from consilium.cli.inspect.shape_builder import ShapeBuilder
 from consilium.cli.inspect.shapes import shapes
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from scripts.tables import formats
-from scripts.tables.browser import Shapes
 from tests.tables import for_each
 
 PROJECT = Path(__file__).resolve().parents[4]
@@ -29,7 +29,7 @@ BYTES_MAX = 64 * 1024 * 1024
 
 @cache
 def product_types() -> dict[str, type[msgspec.Struct]]:
-    found = Shapes()
+    found = ShapeBuilder()
     formats.page(found)
     return found.kinds
 

@@ -1,0 +1,1 @@
+"""`consilium application`: list the installed applications, and start a new one."""
