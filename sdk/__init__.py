@@ -19,7 +19,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Final
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.client.custody import institutions
 from consilium.client.operations.charts import (
     access,
@@ -349,8 +349,8 @@ def __getattr__(name: str) -> ModuleType:
     if name == "fhir":
         return importlib.import_module("consilium.ingest.importer")
     wanted = _RENAMED.get(name, name)
-    if wanted in applications.names():
-        return applications.module(wanted, "client")
+    if plugin := plugins.installed().get(wanted):
+        return plugin.module(plugin.manifest.client)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 

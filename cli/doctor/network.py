@@ -6,7 +6,7 @@ import ipaddress
 from collections.abc import Iterator
 from typing import Final
 
-from consilium import applications
+from consilium.appkit import contract_digests
 from consilium.cli.doctor.calling import Answer
 from consilium.cli.doctor.examined import Examined
 from consilium.cli.doctor.finding import Finding, check
@@ -60,7 +60,7 @@ def peers(node: Examined) -> Iterator[Finding]:
 @check(after=(configuration, secrets, genesis, ed25519))
 def programs(node: Examined) -> Iterator[Finding]:
     """All nodes have the same program."""
-    own = applications.about()
+    own = contract_digests.about()
     told = {_name(one.peer): one.about for one in node.answers if not one.event}
     for peer in (node.status or {}).get("peers", ()):
         if peer["connected"] and peer["program"] != "same":

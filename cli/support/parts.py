@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final, Literal, get_args, get_origin
 
 import consilium
-from consilium import applications
+from consilium.appkit import contract_digests
 from consilium.cli.doctor.examination import examine
 from consilium.cli.doctor.examined import Examined
 from consilium.cli.inspect import blocks, files
@@ -89,7 +89,7 @@ def about(node: Node) -> dict[str, Any]:
     system, machine = platform.system(), platform.machine()
     return {
         "version": consilium.__version__,
-        "rules": applications.about(),
+        "rules": contract_digests.about(),
         "packages": {name: version for name in names if (version := _version(name))},
         "python": platform.python_version(),
         "openssl": _numbers(ssl.OPENSSL_VERSION.partition(" ")[2]),

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.client.custody import institutions
 from consilium.client.operations.identity.patients import Member
 from consilium.client.rpc import RpcClient
@@ -156,7 +156,7 @@ async def _run(
 
         await serve(
             section,
-            Own(institution, at_node.custodians, url, road, config.folder, applications.desks()),
+            Own(institution, at_node.custodians, url, road, config.folder, plugins.staff_actions()),
             hospital,
             askers,
             subscribers,

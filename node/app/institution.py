@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.config.loader import Config
 from consilium.config.staff_names import StaffNames
 from consilium.contracts.access import readings
@@ -195,6 +195,6 @@ class Institution:
 def letter_kinds(store: ChainStore) -> Sequence[LetterKind]:
     """The letters that contracts name, as the network runs them; of one that is off, as this program knows it: what is
     in state stays there."""
-    in_force = applications.rulebook().at(store.state, store.tip.time_ms).contracts
-    known = {one.name: one for one in (*applications.contracts(), *in_force)}
+    in_force = plugins.rulebook().at(store.state, store.tip.time_ms).contracts
+    known = {one.name: one for one in (*plugins.contracts(), *in_force)}
     return [kind for one in known.values() for kind in one.letters]

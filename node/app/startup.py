@@ -7,7 +7,7 @@ from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from typing import Final
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.config.institution_wallet import InstitutionWallet
 from consilium.config.loader import Config
 from consilium.config.simulated_clock import node_clock
@@ -86,7 +86,7 @@ def open_parts(config: Config, open_them: OpenStores, stack: ExitStack) -> Parts
         token=load_token(config.token_path),
         wallet=wallet,
         stores=stores,
-        executor=Executor(chain, applications.rulebook()),
+        executor=Executor(chain, plugins.rulebook()),
         promise=promise,
         promised=promised,
         vault_disk=vault_disk,

@@ -18,7 +18,7 @@ from typing import Any, Final, Protocol
 import msgspec
 import structlog
 
-from consilium import applications
+from consilium.appkit import contract_digests, plugins
 from consilium.config import gateway_address
 from consilium.config.layout import CONFIG_FILE
 from consilium.config.loader import Config, load_config, with_ports, write_ports
@@ -167,7 +167,7 @@ class _Node:
             limits=LIMITS,
             handler=self._receive,
             policy=MeshPolicy(backoff_max_s=RECONNECT_MAX_S, peers_max=MEMBERS_MAX),
-            about=f"{applications.about()} {ASKABLE} {LETTERS} {CALLS}",
+            about=f"{contract_digests.about()} {ASKABLE} {LETTERS} {CALLS}",
         )
         self._peers = BulkLane(self._mesh)
         self._build_agreement()
@@ -270,7 +270,7 @@ class _Node:
         )
         self._rule_watch = RuleWatch(
             key=key,
-            book=applications.rulebook(),
+            book=plugins.rulebook(),
             state=lambda: store.state,
             tip_ms=lambda: store.tip.time_ms,
             validators=lambda: executor.context.validators,
@@ -479,7 +479,7 @@ class _Node:
     def _rules(self) -> Registry:
         """Those that the network runs now."""
         store = self._parts.executor.store
-        return applications.rulebook().at(store.state, store.tip.time_ms)
+        return plugins.rulebook().at(store.state, store.tip.time_ms)
 
     def _vault_room(self) -> int:
         """What the vault has room for. An object store is not asked: it has its own limits."""

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 import consilium
-from consilium.applications import differing
+from consilium.appkit.contract_digests import differing
 from consilium.consensus.replica import Replica
 from consilium.ledger.genesis import Genesis
 from consilium.node.consensus.executor import Executor

@@ -18,7 +18,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.config.loader import Config
 from consilium.config.sections import PORTS_FILE
 from consilium.ledger import codec
@@ -203,7 +203,7 @@ def _check_restored(
         if (tip.height, tip.block_hash) != (summary.head.height, summary.head.tip_hash):
             raise Refused("backup.damaged", "its chain does not end where its head says")
         try:
-            applications.rulebook().at(chain.state, tip.time_ms)
+            plugins.rulebook().at(chain.state, tip.time_ms)
         except InvariantBroken as broken:
             raise disk_errors.damage(broken) from None
         _check_contents(config, levels, genesis, progress)

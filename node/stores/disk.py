@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.client.crypto.envelope import envelope_digest, envelope_hasher
 from consilium.config.loader import Config
 from consilium.ledger import codec
@@ -418,9 +418,9 @@ def _first_outcome(genesis: Genesis) -> Outcome:
     Raises Refused `rules.missing`, `genesis.malformed`.
     """
     state = MemoryState()
-    outcome = execute_genesis(genesis, state, applications.registry())
+    outcome = execute_genesis(genesis, state, plugins.registry())
     state.apply(outcome.changes)
-    applications.rulebook().at(state, genesis.time_ms)
+    plugins.rulebook().at(state, genesis.time_ms)
     return outcome
 
 

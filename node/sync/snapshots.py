@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import structlog
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.config.loader import Config
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.execution import execute_genesis
@@ -149,7 +149,7 @@ class Snapshots:
         _log.info("state_sync.started", height=self._executor.store.tip.height, requested=requested)
         store = await in_thread(open_staging, self._config)
         try:
-            outcome = await in_thread(execute_genesis, self._genesis, MemoryState(), applications.registry())
+            outcome = await in_thread(execute_genesis, self._genesis, MemoryState(), plugins.registry())
             trusted = self._config.sync.trusted_header
             self._fetching = StateSync(
                 genesis=self._genesis,
@@ -161,7 +161,7 @@ class Snapshots:
                 chosen=self._choose,
                 lost=self._lose,
                 trusted=bytes.fromhex(trusted) if trusted else None,
-                rules=applications.rulebook(),
+                rules=plugins.rulebook(),
             )
             return await self._fetching.run()
         finally:

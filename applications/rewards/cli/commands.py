@@ -9,7 +9,7 @@ from typing import Annotated, cast
 
 import typer
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.cli import completion, options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.idempotency import Keep, Once, Retyped
@@ -166,7 +166,7 @@ async def open_(
     """
     called = await parsers.own_name(session, parsers.programme_name(name))
     parsers.require_made(rewards)
-    find: FindCurrency = applications.offered("currency")
+    find: FindCurrency = plugins.offered("currency")
     code = parsers.currency_of([year_max, *(one.amount for one in rewards)])
     money = await find(session, code, session.identity)
     rules = contract.Open(

@@ -8,11 +8,11 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from difflib import get_close_matches
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 import typer
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit.cli.nodes import Node, find_node
 from consilium.appkit.hooks import EarnedBy, EarningKey
 from consilium.applications.rewards import contract
@@ -74,7 +74,7 @@ def reward(text: str) -> Reward:
 def require_made(kinds: Sequence[Reward]) -> None:
     """That people can earn by these facts: the money of a programme for others would be locked for nobody. Raises
     Refused `cli.bad_value`."""
-    offered: Iterator[EarnedBy] = _offered("earned_by")
+    offered: Iterator[EarnedBy] = plugins.all_offered("earned_by")
     known = sorted([contract.KEPT.name, *(fact for facts in offered for fact in facts())])
     for one in kinds:
         if one.fact not in known:
@@ -165,7 +165,7 @@ def card(text: str) -> bytes:
 def thing(text: str) -> SigningKey:
     """What people earn by: a code of a desk, or what another application knows, as a code or a file, or the secret of
     its key (64 hexadecimal digits). Raises Refused `rewards.nothing_to_earn_by`, `rewards.bad_code`."""
-    readers: Iterator[EarningKey] = _offered("earning_key")
+    readers: Iterator[EarningKey] = plugins.all_offered("earning_key")
     for read in readers:
         found = read(text)
         if found is not None:
@@ -177,15 +177,6 @@ def thing(text: str) -> SigningKey:
         no_file = "; there is no such file" if _FILE.fullmatch(text) else ""
         raise NOTHING_TO_EARN_BY(f"{text[:40]!r}{no_file}")
     return _typed_or_in_file(text, codes.KEPT, codes.read_kept)
-
-
-def _offered(what: str) -> Iterator[Any]:
-    """A function of `appkit.hooks`, from each application that has it."""
-    for name in applications.names():
-        if applications.has_hooks(name):
-            found = getattr(applications.module(name, "hooks"), what, None)
-            if found is not None:
-                yield found
 
 
 def _typed_or_in_file(text: str, word: str, read: Callable[[str], _T]) -> _T:

@@ -21,7 +21,7 @@ from typing import Annotated, Any, Final
 
 import msgspec
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.client import wallet as wallets
 from consilium.client.crypto import group
 from consilium.client.format_version import refuse_newer
@@ -288,7 +288,7 @@ def make_empty(folder: Path) -> None:
 
 def first_rules() -> list[Operation]:
     """What a new network runs from its beginning: the newest of all that this program has."""
-    known = [rules.Rules(one.name, one.version) for one in applications.contracts()]
+    known = [rules.Rules(one.name, one.version) for one in plugins.contracts()]
     return [operation("rules.found", rules.founded([*known, rules.Rules(rules.SHARED, max(SHARED))]))]
 
 

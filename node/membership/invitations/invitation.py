@@ -13,7 +13,7 @@ from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.client.format_version import refuse_newer
 from consilium.client.rpc.values import Hex32, decode_json, encode_json
 from consilium.config.loader import Peer
@@ -109,7 +109,7 @@ def read_invitation(path: Path, now_ms: int | None = None) -> Invitation:
     if found.ends_ms <= (wall_ms() if now_ms is None else now_ms):
         ended = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(found.ends_ms // 1_000))
         raise Refused("invitation.over", f"it ended at {ended}")
-    book = applications.rulebook()
+    book = plugins.rulebook()
     if lacking := [f"{name}, version {of}" for name, of in found.rules.items() if not book.has(name, of)]:
         raise Refused("rules.missing", "; ".join(lacking))
     return found

@@ -26,7 +26,7 @@ import msgspec
 import pytest
 from hypothesis import given, settings, strategies as st
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.contracts.access import (
     consent,
     delegation,
@@ -123,7 +123,7 @@ FRESH_IDS: Mapping[type[codec.Wire], str] = {
 """The field of a body that names what it makes."""
 
 Template = tuple[bytes, codec.Wire]
-SUBJECTS = (None, *applications.names())
+SUBJECTS = (None, *plugins.names())
 """The shared contracts, and each application on a world of its own: a new one changes nothing of what others draw."""
 
 
@@ -172,10 +172,10 @@ def lived(application: str | None = None) -> World:
 
 def operations_of(application: str | None) -> list[str]:
     """The names of an application's operations, or of the shared ones."""
-    known = applications.registry().operations
+    known = plugins.registry().operations
     if application is not None:
         return sorted(name for name in known if name.startswith(f"{application}."))
-    return sorted(name for name in known if name.partition(".")[0] not in applications.names())
+    return sorted(name for name in known if name.partition(".")[0] not in plugins.names())
 
 
 @functools.cache
@@ -192,7 +192,7 @@ def templates() -> dict[str, list[Template]]:
             (bytes.fromhex(case["sender"]), codec.decode(bytes.fromhex(case["body"]), spec.body, 1 << 20))
             for case in cases(name)
         ]
-        for name, spec in applications.registry().operations.items()
+        for name, spec in plugins.registry().operations.items()
     }
 
 
@@ -445,7 +445,7 @@ class Run:
         self.rng = random.Random(f"{application}/{seed}")
         self.names = [*operations_of(None), *(operations_of(application) * 4 if application else ())]
         origin = lived(application)
-        self.registry = applications.registry()
+        self.registry = plugins.registry()
         forget(self.registry)
         self.state = MemoryState(dict(origin.state.values))
         self.chain_id = origin.chain_id

@@ -17,7 +17,7 @@ from typing import Any, Final
 import pytest
 from hypothesis import given
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.contracts.access.consent import (
     CONSENTS_PER_GRANTEE_MAX,
     GrantConsent,
@@ -56,7 +56,7 @@ WRITE_US: Final = 15
 """Of one entry, in the trie and in the store."""
 BYTES_US: Final = 250
 """So many bytes of state are decoded, or encoded, in a microsecond."""
-REGISTRY = applications.registry()
+REGISTRY = plugins.registry()
 
 
 class Counted(Overlay):

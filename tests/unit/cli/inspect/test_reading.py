@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.cli.inspect import reading
 from consilium.cli.inspect.reading import Unfit
 from consilium.cli.inspect.shape_builder import ShapeBuilder
@@ -108,7 +108,7 @@ def test_both_readers_say_the_same(path: Path, monkeypatch: pytest.MonkeyPatch) 
     "path", [one for one in GOLDEN if "." in one.stem], ids=lambda path: f"{path.parent.name}/{path.stem}"
 )
 def test_what_stands_within_bytes_is_read_by_its_name(path: Path) -> None:
-    registry = applications.registry()
+    registry = plugins.registry()
     for case in json.loads(path.read_bytes()):
         body = bytes.fromhex(case["body"])
         kind = registry.operations[case["operation"]].body

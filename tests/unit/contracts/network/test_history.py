@@ -18,7 +18,7 @@ from typing import Any
 
 import pytest
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.consensus.context import make_block
 from consilium.contracts.network import documents, rules
 from consilium.contracts.network.rules import SHARED
@@ -45,7 +45,7 @@ from tests.unit.contracts.world import NORTH, SOUTH, START_MS, actor
 from tests.unit.storage.test_staging import Source, fetch_blocks, fetch_leaves, fetch_state
 
 GOLDEN = PROJECT / "tests" / "golden" / "history.json"
-APPLICATIONS = applications.in_every_version()
+APPLICATIONS = plugins.in_every_version()
 BOOK = Rulebook([*APPLICATIONS, noting(1), noting(2)])
 
 SWITCHES = {
@@ -306,7 +306,7 @@ def fetched(history: History, height: int) -> MemoryKV:
     source.commit_all(decisions(history, after=height, upto=height + 1))
     certified = check_manifest(make_manifest(source.store, height), history.genesis)
     genesis, copy = history.genesis, MemoryKV()
-    first = execute_genesis(genesis, MemoryState(), applications.registry())
+    first = execute_genesis(genesis, MemoryState(), plugins.registry())
     staging = Staging(copy, genesis_block(genesis), first)
     given = Source(Serving(source.store), snapshot, certified)  # type: ignore[arg-type]
     fetch_state(given, staging, split=True)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.config.loader import Config
 from consilium.contracts.registry import Rulebook
 from consilium.ledger.errors import Refused
@@ -32,7 +32,7 @@ def config(tmp_path: Path) -> Config:
 @pytest.fixture
 def older(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
     """From the call on, this program has no applications."""
-    return lambda: monkeypatch.setattr(applications, "rulebook", Rulebook)
+    return lambda: monkeypatch.setattr(plugins, "rulebook", Rulebook)
 
 
 def refused(act: Callable[[], object]) -> None:

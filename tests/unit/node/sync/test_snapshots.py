@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.config.loader import Config
 from consilium.contracts.registry import Rulebook
 from consilium.node.consensus.executor import Executor
@@ -79,11 +79,11 @@ async def test_a_program_without_the_rules_keeps_its_chain_and_what_it_fetched_f
     world, blocks = World(monkeypatch), Blocks()
     executor = world.harness.executor()
     with monkeypatch.context() as older:
-        older.setattr(applications, "rulebook", Rulebook)
+        older.setattr(plugins, "rulebook", Rulebook)
         async with running(world, config, executor, blocks) as (snapshots, task):
             await until(lambda: snapshots.status()["missing_rules"] or task.done())
             assert not task.done()
-            missing = "; ".join(f"{one.name}, version {one.version}" for one in applications.contracts())
+            missing = "; ".join(f"{one.name}, version {one.version}" for one in plugins.contracts())
             assert snapshots.status()["missing_rules"] == missing
             assert snapshots.status()["fetching"] is None
             assert not blocks.paused
