@@ -127,6 +127,8 @@ def test_the_second_reader_does_not_lean_on_the_first(module: str) -> None:
     imported = {one.module or "" for one in ast.walk(tree) if isinstance(one, ast.ImportFrom)}
     imported |= {name.name for one in ast.walk(tree) if isinstance(one, ast.Import) for name in one.names}
     known = {"consilium.ledger.errors", "consilium.runtime.encodings"}
+    if module == "shapes":  # It derives the field names of plugins from their types, and decodes nothing.
+        known |= {"consilium.appkit", "consilium.cli.inspect.shape_builder"}
     assert {one for one in imported if one.startswith(("consilium", "msgspec"))} <= known | {
         "consilium.cli.inspect",
         "consilium.cli.inspect.documents",
