@@ -140,3 +140,10 @@ def test_of_a_line_that_cannot_be_read_here_nothing_else_is_compared() -> None:
     assert compare_csv(to_csv(lacking), to_csv(found), unread) == []
     assert compare_json(to_fhir(lacking), to_fhir(found), unread) == []
     assert code_of(lambda: compare_csv(to_csv(lacking), to_csv(found))) == "accounting.broken"
+
+
+def test_a_cell_that_an_earlier_release_escaped_still_agrees():
+    expected = b"number,digest,name\r\n1,ab,+4930\r\n"
+    assert compare_csv(expected, expected.replace(b"+", b"'+")) == []
+    with pytest.raises(Refused, match="row 1: name"):
+        compare_csv(expected, expected.replace(b"+", b"'-"))
