@@ -21,8 +21,11 @@ BEHIND: Final = "rpc.behind"
 CATCH_UP_MS: Final = 2_000
 """How long one attempt waits for a lagging node, before the client tries the next node."""
 POLL_INTERVAL_S: Final = 0.05
-COMMITTED_READS: Final = frozenset({"block.get", "events.list", "transaction.get"})
-"""Methods that need the block to be committed. All others need it to be certified, unless they are in NEVER_WAIT."""
+COMMITTED_READS: Final = frozenset(
+    {"block.get", "events.list", "transaction.commit", "transaction.get", "transaction.submit"}
+)
+"""Methods that need the block to be committed. All others need it to be certified, unless they are in NEVER_WAIT.
+Submitting counts as a read: a lagging node would reject a key that the last write added."""
 NEVER_WAIT: Final = frozenset(
     {
         # These describe the node, or do not depend on the chain.
@@ -37,8 +40,6 @@ NEVER_WAIT: Final = frozenset(
         "custodian.release",
         "events.subscribe",
         "events.unsubscribe",
-        "transaction.commit",
-        "transaction.submit",
         "transaction.wait",
         # Another institution's node answers this one.
         "institutions.ask",

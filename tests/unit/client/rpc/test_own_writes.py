@@ -163,7 +163,13 @@ async def test_every_read_refuses_a_node_that_lacks_the_last_write(impatient) ->
         node.move(8)
         assert await refused() == set()
     assert uncommitted == METHODS.keys() - own_writes.NEVER_WAIT
-    assert uncommitted - uncertified == {"block.get", "events.list", "transaction.get"}
+    assert uncommitted - uncertified == {
+        "block.get",
+        "events.list",
+        "transaction.commit",
+        "transaction.get",
+        "transaction.submit",
+    }
     assert uncertified >= {
         "state.get",
         "documents.list",
@@ -176,7 +182,6 @@ async def test_every_read_refuses_a_node_that_lacks_the_last_write(impatient) ->
         "readings.open",
         "summary.open",
         "vault.get",
-        "transaction.submit",
     }
 
 
