@@ -79,6 +79,8 @@ class OpenCharts:
         self._clock_ms = clock_ms
         self._kept: OrderedDict[_Key, _Kept] = OrderedDict()
         self._opening: dict[_Key, asyncio.Task[OpenChart]] = {}
+        self._outdated: set[_Key] = set()
+        """The charts that got new records while they were being opened."""
         self._polls: Polls[_Key] = Polls()
         self.followers: list[Follower] = []
         self.is_told = True
@@ -133,6 +135,7 @@ class OpenCharts:
 
     def _done(self, key: _Key) -> None:
         del self._opening[key]
+        self._outdated.discard(key)
         if not self._opening:
             self._closed.clear()
 
@@ -153,7 +156,8 @@ class OpenCharts:
                         raise
                     continue  # a custodian heard before us that the decision stands no more
                 if before == [self._closed[one] for one in concerned]:
-                    self._keep(key, _Kept(read, session.identity, institution, read.is_behind))
+                    is_behind = read.is_behind or key in self._outdated
+                    self._keep(key, _Kept(read, session.identity, institution, is_behind))
                     return read.chart
         except Refused as refusal:
             if not is_away(refusal):
@@ -255,6 +259,7 @@ class OpenCharts:
 
     def note_news(self, patient: bytes) -> None:
         """There is more in a patient's chart than was read."""
+        self._outdated.update(key for key in self._opening if key[1] == patient)
         for key, one in self._kept.items():
             if key[1] == patient:
                 one.is_behind = True

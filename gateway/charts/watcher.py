@@ -11,6 +11,7 @@ block. Where a quorum does not say so, or events do not come, what others record
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from collections.abc import Callable, Sequence
 from typing import Final
@@ -18,6 +19,7 @@ from typing import Final
 import structlog
 from nacl.utils import random
 
+from consilium.client.events import EventCursor
 from consilium.client.rpc import Cursor, RpcClient
 from consilium.consensus.freshness import NEWEST_BYTES_MAX, Newest, is_signed, needed_height
 from consilium.contracts.access import consent, emergency, mandates, treatment
@@ -98,9 +100,11 @@ class Watch:
         """Follow the events, and ask whether none is missing."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._follow())
+            group.create_task(self._follow_certified())
             group.create_task(self._doubt())
 
     async def _follow(self) -> None:
+        """Act on each event as soon as it is committed. A revocation must not wait for the next block."""
         while True:
             try:
                 height = int((await self._rpc.status())["height"])
@@ -114,6 +118,16 @@ class Watch:
                     _log.warning("gateway.events_lost", code=refusal.code, detail=refusal.detail)
                 self._hears = False
                 self._say()
+            await asyncio.sleep(LOST_S)
+
+    async def _follow_certified(self) -> None:
+        """Mark a chart as outdated again once its new records are certified. A read before that could not open them."""
+        cursor: EventCursor | None = None
+        while True:
+            with contextlib.suppress(Refused):  # `_follow` reports a lost node.
+                cursor = cursor or await EventCursor.from_now(self._rpc, sorted(_NEWS_NAMES))
+                async for item in cursor.follow():
+                    self._charts.note_news(item.event.subjects[0])
             await asyncio.sleep(LOST_S)
 
     def _hear(self, kind: str, subjects: Sequence[bytes]) -> None:

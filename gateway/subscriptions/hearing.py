@@ -12,6 +12,7 @@ from typing import Final
 
 import structlog
 
+from consilium.client.events import EventCursor
 from consilium.client.rpc import Cursor, RpcClient
 from consilium.client.rpc.answers import EventAt
 from consilium.gateway.consent.drafts import Drafts
@@ -47,22 +48,25 @@ class Hearing:
         self._clock_ms = clock_ms
         self._news = news
         self._base = base
-        self._position: Cursor | None = None
         self._begun = asyncio.Event()
         self._scanning = asyncio.Lock()
 
     async def position(self) -> Cursor:
-        """Up to where events were heard: what comes later is news for who subscribes at this moment. Raises Refused
-        `gateway.unreachable`."""
+        """Return the position after the newest committed block. Only later events are news for a subscription that is
+        created now. Raises Refused `gateway.unreachable`."""
         try:
             async with asyncio.timeout(BEGUN_S):
                 await self._begun.wait()
         except TimeoutError:
             raise Refused("gateway.unreachable", "the node's events are not heard") from None
         await self.scan()
-        if self._position is None:
-            raise Refused("gateway.unreachable")
-        return self._position
+        try:
+            return await self._after_tip()
+        except Refused as refusal:
+            raise Refused("gateway.unreachable", str(refusal)) from None
+
+    async def _after_tip(self) -> Cursor:
+        return Cursor(int((await self._rpc.status())["height"]) + 1, -1)
 
     async def run(self) -> None:
         """See the class."""
@@ -74,16 +78,15 @@ class Hearing:
 
     async def _follow(self) -> None:
         silent = False
+        cursor: EventCursor | None = None
         while True:
             try:
-                if self._position is None:
-                    self._position = await self._beginning()
+                cursor = cursor or EventCursor(self._rpc, topics.KINDS, after=await self._beginning())
                 self._begun.set()
                 passed = 0
-                async for item in self._rpc.subscribe(self._position, topics.KINDS):
+                async for item in cursor.follow():
                     silent = False
                     passed = await self._hear(item, passed)
-                    self._position = item.cursor
             except Refused as refusal:
                 if not silent:
                     _log.warning("gateway.news_not_heard", code=refusal.code, detail=refusal.detail)
@@ -95,7 +98,7 @@ class Hearing:
         known = await asyncio.to_thread(self._store.heard)
         if known is not None and self._store.all():
             return known
-        begun = Cursor(int((await self._rpc.status())["height"]) + 1, -1)
+        begun = await self._after_tip()
         await asyncio.to_thread(self._store.hear, begun, (), b"", b"", 0)
         return begun
 

@@ -6,10 +6,9 @@ leaves no trace in those that it does not open.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from functools import partial
-from typing import Final, Protocol
+from typing import Protocol
 
 from consilium.client.certified_state import CertifiedState
 from consilium.client.operations.network import credentials
@@ -20,11 +19,7 @@ from consilium.contracts.access.decision import Question, decide_all
 from consilium.contracts.access.facts import gather
 from consilium.contracts.records import records
 from consilium.gateway.core.requester import Asker
-from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
-
-TRIED_EVERY_S: Final = 0.05
-TRIES_MAX: Final = 100
 
 
 class Foresight(Protocol):
@@ -51,20 +46,8 @@ class Ledger:
 
     async def records_in(self, patient: bytes, bundle: bytes) -> Sequence[bytes]:
         """See `Foresight`."""
-        lines = [one for one in await records_of(self._rpc, patient) if one.bundle == bundle]
-        if lines:
-            await self._certified(records.BUNDLES.key(lines[0].author, bundle))
-        return [one.record for one in lines if one.visible]
-
-    async def _certified(self, key: bytes) -> None:
-        """Wait until a bundle is complete in certified state, which is a block behind the events. Raises Refused
-        `gateway.unreachable`."""
-        for _ in range(TRIES_MAX):
-            raw, _ = await self._rpc.state(key)
-            if raw is not None and records.BUNDLES.decode(raw).complete:
-                return
-            await asyncio.sleep(TRIED_EVERY_S)
-        raise Refused("gateway.unreachable", "the network does not certify what was recorded")
+        lines = await records_of(self._rpc, patient)
+        return [one.record for one in lines if one.bundle == bundle and one.visible]
 
     async def readable(self, asker: Asker, wanted: Sequence[bytes]) -> set[bytes]:
         """See `Foresight`."""

@@ -213,6 +213,26 @@ async def test_news_come_by_a_decision_of_their_own(care: Ward) -> None:
     assert len({one.decision for one in after if one.record}) == 2
 
 
+async def test_a_record_that_arrives_while_a_chart_opens_is_in_the_next_read(care: Ward, monkeypatch) -> None:
+    await record(care, care.petra)
+    await permit(care, care.petra)
+    charts, asker = charts_of(care), Asker(care.south)
+    read = charts._reader.read
+
+    async def overtaken(*arguments, **options):
+        monkeypatch.setattr(charts._reader, "read", read)
+        found = await read(*arguments, **options)
+        await record(care, care.petra, "Observation")
+        charts.note_news(care.petra.identity)
+        return found
+
+    monkeypatch.setattr(charts._reader, "read", overtaken)
+    await charts.open(asker, care.petra.identity)
+    after = await charts.open(asker, care.petra.identity)
+    assert [one.type for one in after] == ["Patient", "Condition", "Observation"]
+    assert not charts.is_behind(asker, care.petra.identity)
+
+
 async def test_a_token_for_one_patient_opens_no_other(care: Ward) -> None:
     await permit(care, care.petra)
     charts, asker = charts_of(care), Asker(care.south, patient=bytes(16))

@@ -22,6 +22,7 @@ PATIENT, CLINIC = b"P" * 16, b"C" * 16
 class Event:
     def __init__(self, kind: str) -> None:
         self.event = self
+        self.cursor = Cursor(8, 0)
         self.kind, self.subjects = kind, (PATIENT, CLINIC)
 
 
@@ -32,13 +33,22 @@ class Node:
         self.events: asyncio.Queue[Event | None] = asyncio.Queue()
         self.after: list[Cursor] = []
         self.has_quorum = True
+        self.new_records: asyncio.Queue[Event] = asyncio.Queue()
+        self.certified = asyncio.Event()
+
+    async def certified_height(self, at_least: int = 0) -> int:
+        if at_least > 7:
+            await self.certified.wait()
+        return max(7, at_least)
 
     async def status(self) -> dict[str, Any]:
         return {"height": 7, "validators": []}
 
     async def subscribe(
-        self, after: Cursor, kinds: Sequence[str], *, give_up_s: float
+        self, after: Cursor, kinds: Sequence[str], subject: None = None, *, give_up_s: float = 60
     ) -> AsyncIterator[Event]:
+        while consent.REVOKED.name not in kinds:
+            yield await self.new_records.get()
         self.after.append(after)
         while (event := await self.events.get()) is not None:
             assert event.kind in kinds
@@ -93,6 +103,18 @@ async def test_events_close_what_they_concern(watched: tuple[Node, Charts]) -> N
     ):
         node.events.put_nowait(Event(kind.name))
         assert await heard(charts) == told
+
+
+async def test_new_records_outdate_a_chart_again_once_they_are_certified(
+    watched: tuple[Node, Charts],
+) -> None:
+    node, charts = watched
+    node.new_records.put_nowait(Event(records.COMPLETED.name))
+    node.events.put_nowait(Event(consent.REVOKED.name))
+    assert await heard(charts) == ("close_of", PATIENT)
+    assert charts.told.empty()
+    node.certified.set()
+    assert await heard(charts) == ("note_news", PATIENT)
 
 
 async def test_who_hears_no_events_keeps_nothing_of_others(watched: tuple[Node, Charts]) -> None:

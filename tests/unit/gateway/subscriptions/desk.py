@@ -77,16 +77,22 @@ class FakeRpc:
         self.events: list[EventAt] = []
         self.asked: list[Cursor] = []
         self.more = asyncio.Condition()
+        self.certifying = asyncio.Event()
+        self.certifying.set()
 
     async def status(self) -> dict[str, Any]:
-        return {"height": 10}
+        return {"height": 10 + len(self.events)}
+
+    async def certified_height(self, at_least: int) -> int:
+        await self.certifying.wait()
+        return at_least
 
     async def say(self, event: Event) -> None:
         async with self.more:
             self.events.append(EventAt(Cursor(11 + len(self.events), 0), event))
             self.more.notify_all()
 
-    async def subscribe(self, after: Cursor, kinds: Sequence[str]) -> AsyncIterator[EventAt]:
+    async def subscribe(self, after: Cursor, kinds: Sequence[str], subject: None) -> AsyncIterator[EventAt]:
         self.asked.append(after)
         place = 0
         while True:
