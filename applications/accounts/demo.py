@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable
 from typing import Final
 
 from consilium.appkit.demo_output import Stage
@@ -11,7 +10,6 @@ from consilium.applications.accounts import client
 from consilium.applications.accounts.contract import Part
 from consilium.applications.accounts.model import voucher
 from consilium.applications.accounts.operations.queries import Currency
-from consilium.client.rpc import Committed
 from consilium.client.session import Session
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
@@ -34,27 +32,26 @@ async def tell(stage: Stage) -> None:
     teller.heading("Money begins with who stands for it")
     await client.open(bank, CODE, LIMIT)
     euros = await client.currency(bank, CODE)
-    await _heard(sessions, await client.transfer(bank, euros.id, [Part(hospital.identity, PAID_IN, None)]))
+    await client.transfer(bank, euros.id, [Part(hospital.identity, PAID_IN, None)])
     teller.tell(
         f"{INSTITUTIONS[BANK]} opened a currency, and owes whoever has some of it. It paid {euros.written(PAID_IN)} to "
         f"{INSTITUTIONS[HOSPITAL]}, which pays a bill with it:"
     )
-    await _heard(sessions, await client.transfer(hospital, euros.id, [Part(linden.identity, BILL, None)]))
+    await client.transfer(hospital, euros.id, [Part(linden.identity, BILL, None)])
     teller.answer(f"{euros.written(BILL)} went to {INSTITUTIONS[LINDEN]}", True)
     teller.tell(f"{INSTITUTIONS[LINDEN]} types a sum wrong, and would pay more than it has:")
     await _refused(stage, client.transfer(linden, euros.id, [Part(hospital.identity, PAID_IN, None)]))
 
     teller.heading("People get vouchers")
     until_ms = await hospital.tip_ms() + 90 * DAY_MS
-    (paper,), given = await client.give(hospital, euros.id, [FARE], until_ms)
-    await _heard(sessions, given)
+    (paper,), _ = await client.give(hospital, euros.id, [FARE], until_ms)
     teller.tell(
         f"{PATIENT}, an invented patient, gets {euros.written(FARE)} for her fare. She has no account, where everybody "
         "would see what she gets and pays. She has a code, on paper or on her phone:"
     )
     teller.row(paper.code)
     shown = voucher.read(paper.code)
-    await _heard(sessions, await client.take(linden, shown))
+    await client.take(linden, shown)
     teller.answer(f"{INSTITUTIONS[LINDEN]} takes it", True)
     teller.tell(f"Somebody shows a copy of it at {INSTITUTIONS[HARBOUR]}:")
     await _refused(stage, client.take(harbour, shown))
@@ -73,11 +70,6 @@ async def tell(stage: Stage) -> None:
     teller.row(f"{'together':<{NAME_CHARS}}{euros.written(total):>16}")
     teller.say("")
     teller.say("`consilium accounts --help` has a command for each step.")
-
-
-async def _heard(sessions: Sequence[Session], done: Committed) -> None:
-    """Everybody's own node knows it: one may be a moment behind another."""
-    await asyncio.gather(*(one.rpc.wait(done.id, certified=True) for one in sessions))
 
 
 async def _refused(stage: Stage, act: Awaitable[object]) -> None:

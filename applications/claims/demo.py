@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import tempfile
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from importlib.resources import files
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from nacl.utils import random
 
@@ -34,10 +33,6 @@ PATIENT: Final = "Ada Example"
 PLAN: Final = "employer"
 SERVICE: Final = "VISIT"
 BILLED: Final = "150 USD"
-LOOKS: Final = 100
-LOOK_PAUSE_S: Final = 0.1
-
-_T = TypeVar("_T")
 
 
 async def tell(stage: Stage) -> None:
@@ -113,8 +108,8 @@ async def _cover(payer: Party, person: bytes, today: date) -> Card:
 async def _bill(clinic: Party, card: Card, today: date) -> Bill:
     """A visit today, for whom the card shows."""
     desk = (await clinic.office()).billing
-    known = await _soon(lambda: desk.take(card.shown))
-    plan = await _soon(lambda: desk.plans.on(known.text.plan, today))
+    known = await desk.take(card.shown)
+    plan = await desk.plans.on(known.text.plan, today)
     service = parsers.Service(SERVICE, Decimal(1), today, BILLED)
     return parsers.claim(clinic.session.identity, known, plan, service, today=today)
 
@@ -125,21 +120,19 @@ async def _send(clinic: Party, bill: Bill) -> KnownClaim:
 
 async def _settle(teller: Teller, clinic: Party, payer: Party, sent: KnownClaim) -> KnownClaim:
     """The payer answers by its plan, and pays. Returns the claim as the clinic has it then."""
-
-    async def came() -> KnownClaim | None:
-        return await (await payer.office()).book.claim(sent.id)
-
-    claim, desk = await _soon(came), (await payer.office()).paying
+    office = await payer.office()
+    claim, desk = await office.book.claim(sent.id), office.paying
+    if claim is None:
+        raise Refused("demo.failed", "the payer did not receive the claim")
     await desk.answer(await desk.decide(claim), claim)
     (payment,) = await desk.pay_due(await desk.due())
     remittance = payment.text.remittance
     teller.answer(f"It pays {in_words(remittance.total, remittance.currency)}.", True)
-
-    async def paid() -> KnownClaim | None:
-        book = (await clinic.office()).book
-        return await book.claim(sent.id) if await book.paid(sent.id) == remittance.total else None
-
-    return await _soon(paid)
+    book = (await clinic.office()).book
+    settled = await book.claim(sent.id)
+    if settled is None or await book.paid(sent.id) != remittance.total:
+        raise Refused("demo.failed", "the clinic did not receive the payment")
+    return settled
 
 
 async def _refused(teller: Teller, act: Awaitable[object]) -> None:
@@ -155,12 +148,10 @@ async def _refused(teller: Teller, act: Awaitable[object]) -> None:
 
 async def _read(stage: Stage, card: Card, payer: str) -> None:
     session = stage.sessions[WEST]
-
-    async def settled() -> list[patient_claims.Mine] | None:
-        found = await patient_claims.mine(session, card)
-        return found if found and found[0].state.state == "paid" else None
-
-    for one in await _soon(settled):
+    found = await patient_claims.mine(session, card)
+    if not found or found[0].state.state != "paid":
+        raise Refused("demo.failed", "the patient does not see the paid claim")
+    for one in found:
         if one.bill is None or one.reply is None:
             raise Refused("demo.failed", "the claim's text is not to be had")
         said = explanations.told(
@@ -173,18 +164,3 @@ async def _read(stage: Stage, card: Card, payer: str) -> None:
         )
         for paragraph in said[1:]:
             stage.teller.tell(paragraph)
-
-
-async def _soon(ask: Callable[[], Awaitable[_T | None]]) -> _T:
-    """What a node knows within moments: one may be behind another."""
-    refusal = Refused("demo.failed", "it did not arrive")
-    for _ in range(LOOKS):
-        try:
-            found = await ask()
-        except Refused as said:
-            refusal = said
-        else:
-            if found:
-                return found
-        await asyncio.sleep(LOOK_PAUSE_S)
-    raise refusal

@@ -11,7 +11,8 @@ from typing import Final, NamedTuple, TypeVar
 from consilium.applications.devices import contract
 from consilium.applications.devices.contract import Anchor, Gateway, Look, StandingPlan
 from consilium.client.certified_state import CertifiedState
-from consilium.client.operations.network.history import certified_events_of, events_of
+from consilium.client.events import EventCursor
+from consilium.client.operations.network.history import events_of
 from consilium.client.operations.records import records
 from consilium.client.rpc import BEFORE_ALL, Committed, Cursor
 from consilium.client.session import Session
@@ -113,12 +114,10 @@ async def closing(session: Session, look: bytes) -> contract.Looked | None:
 
 
 async def asked(session: Session, who: bytes, after: Cursor = BEFORE_ALL) -> tuple[list[bytes], Cursor]:
-    """What somebody was asked to look at since a place in the chain, and the place up to which that is."""
-    found = []
-    async for item in certified_events_of(session.rpc, (contract.FLAGGED.name,), who, after):
-        found.append(codec.decode(item.event.data, contract.Looked, 1_024).look)
-        after = item.cursor
-    return found, after
+    """Return the alerts assigned to an identity after a stored position, and the position to store next."""
+    cursor = EventCursor(session.rpc, (contract.FLAGGED.name,), who, after=after)
+    found = [codec.decode(item.event.data, contract.Looked, 1_024).look async for item in cursor.read()]
+    return found, cursor.position
 
 
 async def _act(session: Session, name: str, body: codec.Wire) -> Committed:

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable
 from datetime import date, timedelta
 from typing import Any, Final
 
@@ -14,8 +13,6 @@ from consilium.applications.register.model import dates, registration
 from consilium.applications.register.model.registration import Registration
 from consilium.applications.register.operations import commitments
 from consilium.client.operations.network import documents
-from consilium.client.rpc import Committed
-from consilium.client.session import Session
 from consilium.ledger.errors import Refused
 
 INSTITUTIONS: Final = ("North Hospital", "Ethics Committee", "Harbour Clinic", "Open Journal")
@@ -39,7 +36,6 @@ async def tell(stage: Stage) -> None:
         f"{INSTITUTIONS[SPONSOR]}, an invented hospital, enters a trial the day before it begins. Its protocol "
         "stays in the house: the ledger has a commitment to it."
     )
-    await _heard(sessions, closed.done)
     (known,) = await client.look(committee.rpc, [taken.trial])
     fits = commitments.versions_of(known, PROTOCOL, closed.code)
     await client.approve(committee, taken.trial, closed.version, today)
@@ -48,8 +44,7 @@ async def tell(stage: Stage) -> None:
 
     teller.heading("The question changes on the way")
     later = _registration(today, "4 weeks", status="RECRUITING")
-    (changed,) = await client.enter(sponsor, [later])
-    await _heard(sessions, changed.done)
+    await client.enter(sponsor, [later])
     teller.tell(
         "The trial is recruiting, and now it measures after 4 weeks. The sponsor tries to withdraw what it said first:"
     )
@@ -88,12 +83,6 @@ def _registration(today: date, when: str, status: str = "NOT_YET_RECRUITING") ->
         },
     }
     return registration.made({"protocolSection": value})
-
-
-async def _heard(sessions: Sequence[Session], done: Committed | None) -> None:
-    """Everybody's own node knows it: one may be a moment behind another."""
-    if done is not None:
-        await asyncio.gather(*(one.rpc.wait(done.id, certified=True) for one in sessions))
 
 
 async def _refused(stage: Stage, act: Awaitable[object]) -> None:

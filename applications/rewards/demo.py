@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Sequence
 from typing import Final
 
@@ -51,8 +50,7 @@ async def tell(stage: Stage) -> None:
     me = codes.new_member()
     await client.admit(clinic, programme, codes.read_card(me.card))
     first, second = codes.new_kept(), codes.new_kept()
-    done = await client.confirm(clinic, [codes.read_kept(one).public for one in (first, second)])
-    await _heard(sessions, done.id)
+    await client.confirm(clinic, [codes.read_kept(one).public for one in (first, second)])
     teller.tell(
         f"{PATIENT}, an invented patient, made a code for herself, which nobody else has. {INSTITUTIONS[CLINIC]} "
         "admitted her, and gave her this when she came:"
@@ -60,13 +58,11 @@ async def tell(stage: Stage) -> None:
     teller.row(first)
     home = Session(clinic.rpc, clinic.genesis, Wallet.create("at home"), clock_ms=lambda: clinic.clock_ms)
     reward = await client.earn(home, me, codes.read_kept(first))
-    if reward.done is not None:
-        await _heard(sessions, reward.done.id)
     teller.tell("At home she types it, with her own code. She has no account, and gets a voucher:")
     teller.row(reward.code)
     teller.tell("Somebody else has a photo of the clinic's paper, and a membership:")
     other = codes.new_member()
-    await _heard(sessions, (await client.admit(clinic, programme, other.id)).id)
+    await client.admit(clinic, programme, other.id)
     await _refused(stage, client.earn(home, other, codes.read_kept(first)))
 
     teller.heading("It is spent where the fund said")
@@ -99,14 +95,8 @@ async def _fund(sessions: Sequence[Session]) -> None:
         scheme=None,
         until_ms=await fund.tip_ms() + 365 * DAY_MS,
     )
-    done = await client.open(fund, rules, Places([pharmacy.identity], 90 * DAY_MS))
-    await _heard(sessions, done.id)
+    await client.open(fund, rules, Places([pharmacy.identity], 90 * DAY_MS))
     await pay(bank, dollars.id, [(programme_of(fund.identity, NAME), BUDGET, random(ID_BYTES))])
-
-
-async def _heard(sessions: Sequence[Session], transaction: bytes) -> None:
-    """Everybody's own node knows it: one may be a moment behind another."""
-    await asyncio.gather(*(one.rpc.wait(transaction, certified=True) for one in sessions))
 
 
 async def _refused(stage: Stage, act: Awaitable[object]) -> None:

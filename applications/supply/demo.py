@@ -3,7 +3,6 @@ patient whom nobody knows."""
 
 from __future__ import annotations
 
-import asyncio
 import tempfile
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -20,7 +19,6 @@ from consilium.applications.supply.model.pack_receipts import Note
 from consilium.applications.supply.store.database import BOOK_FILE, Book
 from consilium.applications.supply.workflows import inventory, recalls, typed_events
 from consilium.applications.supply.workflows.verify import verify
-from consilium.client.rpc import Committed
 from consilium.client.session import Session
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
@@ -34,8 +32,6 @@ GTIN: Final = "09521001123457"
 LOT: Final = "LA26"
 SERIALS: Final = ("7RKX2M", "C94TQH", "W3JD8P", "M6VNZ5")
 DAYS: Final = 700
-LOOKS: Final = 100
-LOOK_PAUSE_S: Final = 0.1
 
 
 class Trader(NamedTuple):
@@ -71,11 +67,11 @@ async def tell(stage: Stage) -> None:
 
         teller.heading("The lot is recalled")
         (lot,) = await maker.book.lots(GTIN, LOT)
-        await _heard(traders, await client.recall(maker.session, lot.id, "patients"))
+        await client.recall(maker.session, lot.id, "patients")
         teller.tell(f"One word of {INSTITUTIONS[MAKER]}, and nobody sells a pack of it any more:")
         await _ask(teller, linden, SERIALS[1], is_fine=False)
         (found,) = await inventory.recalls_here(linden.session, linden.book)
-        await _heard(traders, await client.answer(linden.session, lot.id, output.aside_of(found.row), 0))
+        await client.answer(linden.session, lot.id, output.aside_of(found.row), 0)
         standing = await recalls.standing(maker.session, lot.id)
         silent = [INSTITUTIONS[_place(traders, one.who)] for one in standing.silent]
         teller.tell(
@@ -110,7 +106,7 @@ async def _deliver(traders: Sequence[Trader]) -> None:
     maker, linden, harbour, agency = traders
     now_ms = await agency.session.tip_ms()
     end_ms = now_ms + 365 * DAY_MS
-    await _heard(traders, await client.accredit(agency.session, PREFIX, maker.session.identity, end_ms))
+    await client.accredit(agency.session, PREFIX, maker.session.identity, end_ms)
     last_day = (datetime.fromtimestamp(now_ms / 1000, UTC) + timedelta(days=DAYS)).date()
     made = typed_events.told(Commissioning, _packs(SERIALS), now_ms, lot=LOT, last_day=last_day)
     await context.record(maker.session, maker.book, made)
@@ -118,23 +114,8 @@ async def _deliver(traders: Sequence[Trader]) -> None:
         gln = await typed_events.gln_of(maker.book, pharmacy.session.identity)
         sent = typed_events.told(Shipping, _packs(serials), now_ms, receiver=gln)
         await context.record(maker.session, maker.book, sent)
-        arrived = await _arrived(pharmacy)
-        await context.record(pharmacy.session, pharmacy.book, typed_events.told(Receiving, arrived, now_ms))
-
-
-async def _heard(traders: Sequence[Trader], done: Committed) -> None:
-    """Everybody's own node knows it: one may be a moment behind another."""
-    await asyncio.gather(*(one.session.rpc.wait(done.id, certified=True) for one in traders))
-
-
-async def _arrived(pharmacy: Trader) -> typed_events.Named:
-    """What was just sent there."""
-    for _ in range(LOOKS):
         arrived = inventory.all_of(await inventory.coming(pharmacy.session, pharmacy.book))
-        if arrived:
-            return arrived
-        await asyncio.sleep(LOOK_PAUSE_S)
-    raise Refused("demo.failed", "nothing arrived")
+        await context.record(pharmacy.session, pharmacy.book, typed_events.told(Receiving, arrived, now_ms))
 
 
 async def _ask(teller: Teller, who: Trader, serial: str, *, is_fine: bool) -> None:

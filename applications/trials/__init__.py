@@ -15,5 +15,5 @@ Each line needs those above it alone:
     results, safety, emergency           results by arm; reactions and openings; the desk at night
     client                               a function for each operation
     typed, words, commands               what people type, and what they are told
-    abreast, demo, replay                a demonstration, cases with known answers
+    demo, replay                         a demonstration, cases with known answers
 """

@@ -17,7 +17,6 @@ from consilium.applications.trials.formats.randomisation_file import letters
 from consilium.applications.trials.model import participant_key
 from consilium.applications.trials.model.participant_key import Slip
 from consilium.applications.trials.operations import data_entry, emergency, results, unblinded
-from consilium.applications.trials.operations.sync import abreast
 from consilium.applications.trials.store import Book, Person
 from consilium.client.operations.identity.carried import Carried
 from consilium.client.session import Session
@@ -55,15 +54,12 @@ async def tell(stage: Stage) -> None:
             await client.record(site, trial, book)
 
     teller.heading("The data is locked, then the arms are known, then there is a report")
-    await _heard(sessions)
     await client.register(sponsor, trial, b"{}", [OUTCOME])
     await client.lock(sponsor, trial)
     await _refused(stage, client.reveal(sponsor, trial))
     await client.plan(sponsor, trial, b"We compare the means.")
     for session in (sponsor, committee):
-        await _heard(sessions)
         await client.reveal(session, trial)
-    await _heard(sessions)
     found = await unblinded.check(site, trial)
     teller.tell("With both seeds anybody draws all arms again:")
     teller.answer(f"All {len(found.arms)} arms are those that follow from the seeds.", True)
@@ -85,13 +81,10 @@ async def _begin(sessions: Sequence[Session]) -> bytes:
     await client.admit(sponsor, trial, site.identity, who)
     for paper, content in (("protocol", b"Two medicines, 12 weeks."), ("form", FORM)):
         version, _ = await client.submit(sponsor, trial, paper, content)  # type: ignore[arg-type]
-        await _heard(sessions)
         await client.approve(committee, trial, paper, version)  # type: ignore[arg-type]
     for session in (sponsor, committee):
         await client.commit(session, trial)
-    await _heard(sessions)
     await client.draw(keeper, trial)
-    await _heard(sessions)
     return trial
 
 
@@ -105,7 +98,6 @@ async def _enrol(stage: Stage, trial: bytes, book: Book) -> dict[str, Slip]:
         await client.randomise(site, own.participant)
         await book.know(Person(participant=own.participant, name=name))
         await data_entry.enter(site, book, own.participant, "pain", PAIN[name], by="Dr Lee")
-    await _heard(stage.sessions)
     await client.assign(keeper, trial)
     stage.teller.tell(
         "Each signs with a key that was made for this trial alone: no name, number or birthday is on the ledger. Each "
@@ -143,7 +135,6 @@ async def _leave(stage: Stage, book: Book, slips: dict[str, Slip]) -> None:
     stage.teller.heading("Dan has had enough")
     until_ms = await committee.tip_ms() + DAY_MS
     await client.leave(committee, slips["Dan"].leave(committee.chain_id, until_ms=until_ms))
-    await _heard(stage.sessions)
     stage.teller.tell(
         "He leaves with his own key, and nobody asks why. What was recorded stays. Nothing is added:"
     )
@@ -156,10 +147,6 @@ async def _leave(stage: Stage, book: Book, slips: dict[str, Slip]) -> None:
 async def _consent(site: Session, own: Slip, trial: bytes, form: int = 1) -> Carried[Consent]:
     until_ms = await site.tip_ms() + DAY_MS
     return own.consent(site.chain_id, trial, site.identity, form, until_ms=until_ms)
-
-
-async def _heard(sessions: Sequence[Session]) -> None:
-    await abreast([one.rpc for one in sessions])
 
 
 async def _refused(stage: Stage, act: Awaitable[object]) -> None:

@@ -32,8 +32,7 @@ async def tell(stage: Stage) -> None:
 
     teller.heading("A vaccination is certified once")
     until_ms = await office.tip_ms() + 365 * DAY_MS
-    permitted = await client.permit(office, hospital.identity, INSTITUTIONS[HOSPITAL], until_ms)
-    await hospital.rpc.wait(permitted.id, certified=True)
+    await client.permit(office, hospital.identity, INSTITUTIONS[HOSPITAL], until_ms)
     day = await client.last_day(hospital) - timedelta(days=3)
     given = Vaccination(PATIENT, BORN, day, "Comirnaty", (Code("cvx", "208"),), dose=2, doses=2, lot="FF8871")
     issued = await client.certify(hospital, given)
@@ -61,8 +60,7 @@ async def tell(stage: Stage) -> None:
     _refuses(stage, lambda: verification.check(_renamed(door, "Eve Example"), clinic.genesis))
 
     teller.heading("What was wrong is taken back")
-    done = await client.withdraw(hospital, checked.key)
-    await clinic.rpc.wait(done.id, certified=True)
+    await client.withdraw(hospital, checked.key)
     teller.tell(
         f"{INSTITUTIONS[HOSPITAL]} mixed two patients up, and takes the certificate back. Who asks a node is told:"
     )

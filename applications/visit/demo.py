@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable
 from typing import Any, Final, NamedTuple
 
 from consilium import applications
@@ -14,7 +13,6 @@ from consilium.applications.visit.cli import parsers
 from consilium.applications.visit.client import Hours, Letter, Slip, desk_of
 from consilium.client.operations.network import credentials, documents
 from consilium.client.operations.records import records
-from consilium.client.rpc import Committed
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -47,9 +45,8 @@ async def tell(stage: Stage) -> None:
         sessions[HARBOUR].rpc, hill.genesis, Wallet.create("somebody at home"), clock_ms=lambda: hill.clock_ms
     )
     doctor = await _licensed(hill, board)
-    form, published = await documents.publish(hill, FORM, "consent.to-video", 1, "text/plain")
-    await _heard(sessions, published)
-    await _heard(sessions, await client.form(hill, form))
+    form, _ = await documents.publish(hill, FORM, "consent.to-video", 1, "text/plain")
+    await client.form(hill, form)
     voucher = await applications.offered("gift")(board, "EUR", GIFT, hill.clock_ms + 90 * DAY_MS)
 
     teller.heading("A clinician offers hours")
@@ -76,21 +73,21 @@ async def tell(stage: Stage) -> None:
 
     teller.heading("Both sign that they came, so silence decides who pays")
     desk = desk_of(doctor.wallet, hill.chain_id, hours.id)
-    await _heard(sessions, await client.join(home, own))
+    await client.join(home, own)
     teller.tell(
         f"She is there, and agrees to the clinic's form by that. {DOCTOR} is not, and says that they met:"
     )
     await _refused(stage, client.end(hill, desk, own.visit))
-    await _heard(sessions, await client.join(hill, desk, visit=own.visit))
+    await client.join(hill, desk, visit=own.visit)
     agreed = client.confirming(home, own, hill.clock_ms + DAY_MS)
-    await _heard(sessions, await client.end(hill, desk, own.visit, confirmed=agreed))
+    await client.end(hill, desk, own.visit, confirmed=agreed)
     teller.tell("They meet, and sign both that the visit took place:")
     await _left(stage, home, voucher, f"{FEE} went to {INSTITUTIONS[HILL]}, in the same moment.")
 
     teller.heading("What the clinic cancels costs nothing")
     second: Slip = await client.book(home, hours, 1, Letter(PATIENT), region="DE-BY", voucher=voucher)
     await _left(stage, home, voucher, "She books again, and another 40 euros wait.")
-    await _heard(sessions, await client.cancel(hill, second.visit))
+    await client.cancel(hill, second.visit)
     await _left(stage, home, voucher, "The clinic cancels, and they are hers again.")
     teller.say("")
     teller.say("`consilium visit --help` has a command for each step. The talk itself is in the portal.")
@@ -98,17 +95,15 @@ async def tell(stage: Stage) -> None:
 
 async def _licensed(clinic: Session, board: Session) -> Doctor:
     wallet, until_ms = Wallet.create(DOCTOR, "practitioner"), clinic.clock_ms + 365 * DAY_MS
-    await _heard([board], await clinic.submit([records.enrolment(clinic, "practitioner", wallet)]))
-    licence, issued = await credentials.issue(board, wallet.identity, "licence", until_ms, holder=wallet)
-    await _heard([board, clinic], issued)
-    await _heard([clinic], await client.permit(board, wallet.identity, "DE", until_ms))
+    await clinic.submit([records.enrolment(clinic, "practitioner", wallet)])
+    licence, _ = await credentials.issue(board, wallet.identity, "licence", until_ms, holder=wallet)
+    await client.permit(board, wallet.identity, "DE", until_ms)
     return Doctor(wallet, licence)
 
 
 async def _offer(stage: Stage, clinic: Session, doctor: Doctor, begins_ms: int) -> Hours:
     fee = await parsers.fee(clinic, FEE, 0)
-    made, done = await client.offer(clinic, *doctor, begins_ms, minutes=MINUTES, places=3, fee=fee)
-    await _heard(stage.sessions, done)
+    made, _ = await client.offer(clinic, *doctor, begins_ms, minutes=MINUTES, places=3, fee=fee)
     offered = await clinic.state(contract.OFFERS, made)
     if offered is None:
         raise Refused("demo.failed", "the hours are not there")
@@ -118,11 +113,6 @@ async def _offer(stage: Stage, clinic: Session, doctor: Doctor, begins_ms: int) 
 async def _left(stage: Stage, home: Session, voucher: str, what: str) -> None:
     funds: Any = await applications.offered("funds")(home, voucher)
     stage.teller.answer(f"{what} Her voucher has {funds.amount // 100}.{funds.amount % 100:02} EUR.", True)
-
-
-async def _heard(sessions: Sequence[Session], done: Committed) -> None:
-    """Everybody's own node knows it: one may be a moment behind another."""
-    await asyncio.gather(*(one.rpc.wait(done.id, certified=True) for one in sessions))
 
 
 async def _refused(stage: Stage, act: Awaitable[object]) -> None:

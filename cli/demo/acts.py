@@ -9,10 +9,11 @@ from pathlib import Path
 
 from consilium.cli.demo.canaries import files_below, find, forms_of, needles_of, words_in
 from consilium.cli.demo.tally import DemoFailed
+from consilium.client.events import events_of
 from consilium.client.operations.charts import disclosures
 from consilium.client.operations.records import erasure
 from consilium.client.operations.records.erasure_certificate import Certified, verify_certificate
-from consilium.client.rpc import BEFORE_ALL, RpcClient
+from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.contracts.access import accounting
 from consilium.ledger import codec
@@ -21,7 +22,6 @@ from consilium.ledger.genesis import genesis_from_json, genesis_to_json
 
 ATTEST_TIMEOUT_S = 90.0
 ATTEST_POLL_S = 0.5
-EVENTS_PER_PAGE = 100
 WORDS_EACH = 4
 WORDS_MAX = 24
 
@@ -83,10 +83,7 @@ def search(bundles: Sequence[bytes], folders: Sequence[Path], say: Callable[[str
 async def access_log(client: RpcClient, patient: bytes) -> list[bool]:
     """The verdicts on a patient, one for each decided request, oldest first."""
     verdicts: list[bool] = []
-    after = BEFORE_ALL
-    while page := await client.events(after, EVENTS_PER_PAGE, ["access.decided"], patient):
-        after = page[-1].cursor
-        for item in page:
-            data = codec.decode(item.event.data, accounting.AccessDecided, EVENT_BYTES_MAX)
-            verdicts.append(all(line.allow for line in data.lines))
+    async for item in events_of(client, ["access.decided"], patient):
+        data = codec.decode(item.event.data, accounting.AccessDecided, EVENT_BYTES_MAX)
+        verdicts.append(all(line.allow for line in data.lines))
     return verdicts

@@ -13,8 +13,9 @@ from consilium.appkit.active_items import Standing, standing
 from consilium.applications.accounts import contract
 from consilium.applications.accounts.contract import Booked
 from consilium.applications.accounts.errors import NO_MONEY, SEVERAL_CURRENCIES
+from consilium.client.events import first_position
 from consilium.client.operations.network.history import events_of
-from consilium.client.rpc import BEFORE_ALL, Cursor, EventAt
+from consilium.client.rpc import Cursor, EventAt
 from consilium.client.session import Session
 from consilium.formats import money
 from consilium.ledger import codec
@@ -160,7 +161,9 @@ async def holds(session: Session, holder: bytes | None = None) -> list[Waiting]:
 async def left(session: Session, subject: bytes) -> dict[bytes, int]:
     """How much is left of each hold that somebody, or a thing, ever had a part in: in minor units, by the hold's id."""
     found: dict[bytes, int] = {}
-    async for item in events_of(session.rpc, (contract.HELD.name,), subject, await first(session)):
+    async for item in events_of(
+        session.rpc, (contract.HELD.name,), subject, await first_position(session.rpc)
+    ):
         told = codec.decode(item.event.data, contract.HoldChanged, EVENT_BYTES_MAX)
         found[told.hold] = told.left
     return found
@@ -205,7 +208,7 @@ async def entries(
 ) -> AsyncIterator[tuple[EventAt, Booked]]:
     """All entries that somebody has a part in, or that are about a hold, from a place on: the first that this node
     knows."""
-    after = after or await first(session)
+    after = after or await first_position(session.rpc)
     async for item in events_of(session.rpc, (contract.BOOKED.name,), subject, after):
         yield item, codec.decode(item.event.data, Booked, EVENT_BYTES_MAX)
 
@@ -213,7 +216,7 @@ async def entries(
 async def at(session: Session, subject: bytes, time_ms: int) -> Cursor:
     """A place before all events about somebody from that block time on, and behind nearly all others: found by halving
     the chain, one event at a time."""
-    low = await first(session)
+    low = await first_position(session.rpc)
     if not time_ms:
         return low
     lowest, highest = max(low.height, 0), int((await session.rpc.status())["height"]) + 1
@@ -225,12 +228,6 @@ async def at(session: Session, subject: bytes, time_ms: int) -> Cursor:
         else:
             highest = middle
     return max(low, Cursor(lowest, -1), key=lambda one: (one.height, one.index))
-
-
-async def first(session: Session) -> Cursor:
-    """Where the events begin that this node knows: behind the snapshot with which its chain began, if it did."""
-    base = int(((await session.rpc.status()).get("sync") or {}).get("base_height", 0))
-    return Cursor(base + 1, -1) if base else BEFORE_ALL
 
 
 def change(told: Booked, currency: Currency) -> int:

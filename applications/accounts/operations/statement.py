@@ -18,6 +18,7 @@ from consilium.applications.accounts import contract
 from consilium.applications.accounts.contract import Booked
 from consilium.applications.accounts.operations import queries
 from consilium.applications.accounts.operations.queries import Currency
+from consilium.client.events import first_position
 from consilium.client.rpc import BEFORE_ALL, EventAt
 from consilium.client.session import Session
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -197,7 +198,7 @@ def _faults(known: Sequence[Entry], account: contract.Account | None) -> list[st
 
 async def _is_known_since(session: Session, since_ms: int) -> bool:
     """Whether the node's chain began with a snapshot, and has all events from that time on."""
-    beginning = await queries.first(session)
+    beginning = await first_position(session.rpc)
     if beginning == BEFORE_ALL:
         return False
     events = await session.rpc.events(beginning, 1)

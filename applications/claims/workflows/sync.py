@@ -18,8 +18,8 @@ from consilium.applications.claims.contract import CHANGED, PAYMENTS, Changed, C
 from consilium.applications.claims.store import Book, KnownClaim, KnownPayment
 from consilium.applications.claims.workflows.billing import Billing
 from consilium.applications.claims.workflows.payer import Paying
-from consilium.client.operations.network.history import certified_events_of, in_parts
-from consilium.client.rpc import BEFORE_ALL, Cursor
+from consilium.client.events import EventCursor
+from consilium.client.operations.network.history import in_parts
 from consilium.client.session import Session
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -38,16 +38,14 @@ class News:
 
 async def catch_up(session: Session, book: Book) -> News:
     """Bring an institution's book up to date. Raises Refused `rpc.*`."""
-    seen = await book.cursor()
-    cursor = BEFORE_ALL if seen is None else Cursor.parse(seen)
+    cursor = EventCursor(session.rpc, (CHANGED.name,), session.identity, after=await book.cursor())
     claims: dict[bytes, None] = {}
     payments: defaultdict[bytes, list[bytes]] = defaultdict(list)
-    async for item in certified_events_of(session.rpc, (CHANGED.name,), session.identity, cursor):
+    async for item in cursor.read():
         told = codec.decode(item.event.data, Changed, EVENT_BYTES_MAX)
         claims[told.claim] = None
         if told.payment is not None:
             payments[told.payment].append(told.claim)
-        cursor = item.cursor
     news, before = News(), await book.unread()
     for one in before:
         of_payment = await book.claims_of(one)
@@ -72,7 +70,9 @@ async def catch_up(session: Session, book: Book) -> News:
             news.unread[thing] = refusal
 
     await in_parts([*states, *payments], read)
-    await book.keep_seen(states, payments, str(cursor), news.unread, before.keys() - news.unread.keys())
+    await book.keep_seen(
+        states, payments, str(cursor.position), news.unread, before.keys() - news.unread.keys()
+    )
     return news
 
 

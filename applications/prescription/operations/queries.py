@@ -21,6 +21,7 @@ from consilium.applications.prescription.model.document import Note, Text
 from consilium.applications.prescription.model.slip import Slip, View
 from consilium.client import private_data
 from consilium.client.certified_state import CertifiedState, Remembering
+from consilium.client.events import wait_until_visible
 from consilium.client.operations.network.history import in_parts
 from consilium.client.private_data import LOOK_PAUSE_S, LOOKS, letter_digest
 from consilium.client.rpc import BEFORE_ALL, RpcClient
@@ -34,6 +35,7 @@ from consilium.ledger.execution import EVENT_BYTES_MAX
 from consilium.ledger.state import Change
 
 NAMES_AHEAD_MAX: Final = 32
+MOVE_VISIBLE_TIMEOUT_S: Final = 15.0
 MOVES_MAX: Final = 10_000
 
 _MOVING: Final = ("letters.not_here", "letters.not_yours")
@@ -207,13 +209,8 @@ async def _followed(session: Session, slip: View, number: int) -> Found | None:
         number += place == slip.place(number + 1)
     if after == BEFORE_ALL:
         return None
-    for left in reversed(range(LOOKS)):
-        found = await _at(session, slip, place, number)
-        if found is not None:
-            return found
-        if left:  # events are told a block before state is certified
-            await asyncio.sleep(LOOK_PAUSE_S)
-    return None
+    await wait_until_visible(session.rpc, height=after.height, timeout_s=MOVE_VISIBLE_TIMEOUT_S)
+    return await _at(session, slip, place, number)
 
 
 async def _ahead(session: Session, slip: View) -> Found | None:

@@ -19,7 +19,7 @@ async def test_a_pharmacy_is_told_of_a_recall_when_it_comes(tmp_path: Path) -> N
     async with trade(tmp_path) as there:
         (lot,) = await there.maker.book.lots(GTIN)
 
-        async def subscribe(after: Any, kinds: list[str]) -> AsyncIterator[Any]:
+        async def subscribe(after: Any, kinds: list[str], subject: None) -> AsyncIterator[Any]:
             await client.recall(there.maker.session, lot.id, "pharmacies")
             for event in await there.care.rpc.events(after, 100, kinds):
                 yield event

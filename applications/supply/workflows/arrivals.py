@@ -13,8 +13,8 @@ from consilium.applications.supply.model.transfers import Sent
 from consilium.applications.supply.store import stock, tally
 from consilium.applications.supply.store.database import Book
 from consilium.client import private_data
-from consilium.client.operations.network.history import certified_height
-from consilium.client.rpc import BEFORE_ALL, Cursor, EventAt, RpcClient
+from consilium.client.events import EventCursor
+from consilium.client.rpc import BEFORE_ALL, Cursor, RpcClient
 from consilium.client.session import Session
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -38,12 +38,10 @@ async def look(session: Session, book: Book, others: Sequence[RpcClient] = ()) -
     Raises Refused `rpc.*`, `supply.book_unusable`.
     """
     after, unread = await book.ask(_seen)
-    events = await session.rpc.events(after, kinds=[contract.SENT.name], subject=session.identity)
-    height = await certified_height(session.rpc) if events else 0
-    events = [one for one in events if one.cursor.height <= height]
+    cursor = EventCursor(session.rpc, [contract.SENT.name], session.identity, after=after)
     ids = unread + [
         codec.decode(one.event.data, contract.Moved, EVENT_BYTES_MAX).shipment
-        for one in events
+        async for one in cursor.read()
         if one.event.subjects[0] == session.identity
     ]
     places = asyncio.Semaphore(AT_ONCE)
@@ -54,7 +52,8 @@ async def look(session: Session, book: Book, others: Sequence[RpcClient] = ()) -
 
     standing = zip(ids, await session.states(contract.SHIPMENTS, ids), strict=True) if ids else ()
     found = await asyncio.gather(*(fetch(one, known) for one, known in standing if known is not None))
-    await book.ask(lambda file: _write(file, found, events))
+    if found or cursor.position != after:
+        await book.ask(lambda file: _write(file, found, cursor.position))
     return found
 
 
@@ -81,7 +80,7 @@ def _seen(file: sqlite3.Connection) -> tuple[Cursor, list[bytes]]:
     return BEFORE_ALL if found is None else Cursor.parse(found[0]), [one for (one,) in unread]
 
 
-def _write(file: sqlite3.Connection, found: Sequence[Arrival], events: Sequence[EventAt]) -> None:
+def _write(file: sqlite3.Connection, found: Sequence[Arrival], position: Cursor) -> None:
     for one in found:
         file.execute(
             "INSERT INTO shipments VALUES (?, ?, 0, ?, ?) ON CONFLICT (id) DO UPDATE SET is_read = excluded.is_read",
@@ -89,11 +88,10 @@ def _write(file: sqlite3.Connection, found: Sequence[Arrival], events: Sequence[
         )
         if one.listed is not None:
             announce(file, one.id, one.listed)
-    if events:
-        file.execute(
-            "INSERT INTO seen VALUES (?, ?) ON CONFLICT (what) DO UPDATE SET place = excluded.place",
-            (_SEEN, str(events[-1].cursor)),
-        )
+    file.execute(
+        "INSERT INTO seen VALUES (?, ?) ON CONFLICT (what) DO UPDATE SET place = excluded.place",
+        (_SEEN, str(position)),
+    )
 
 
 def announce(file: sqlite3.Connection, shipment: bytes, listed: packing_lists.ShipmentList) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import sqlite3
 from collections import defaultdict
 from collections.abc import AsyncIterator, Mapping, Sequence
@@ -17,12 +16,9 @@ from consilium.applications.supply.store.database import Book, Lot, State, lots_
 from consilium.applications.supply.workflows import arrivals, cancelled_shipments
 from consilium.applications.supply.workflows.recalls import recalled
 from consilium.applications.supply.workflows.typed_events import Named
-from consilium.client.operations.network.history import certified_height
-from consilium.client.rpc import Cursor
+from consilium.client.events import EventCursor
 from consilium.client.session import Session
 
-LOOKS: Final = 120
-LOOK_PAUSE_S: Final = 0.5
 RECALLED: Final = contract.RECALL_CHANGED.name
 
 
@@ -92,19 +88,14 @@ async def recalls_here(session: Session, book: Book) -> list[Found]:
 async def watched(session: Session, book: Book) -> AsyncIterator[list[Found]]:
     """The same, and from then on each time those that are new. It has no end."""
     known: dict[bytes, None] = {}
-    height = await certified_height(session.rpc)
-    while True:
-        found = [one for one in await recalls_here(session, book) if one.row.lot.id not in known]
-        known |= dict.fromkeys(one.row.lot.id for one in found)
-        if found:
-            yield found
-        async with aclosing(session.rpc.subscribe(Cursor(height + 1, -1), [RECALLED])) as events:
-            event = await anext(events)
-        for _ in range(LOOKS):  # the next header certifies it
-            height = await certified_height(session.rpc)
-            if height >= event.cursor.height:
-                break
-            await asyncio.sleep(LOOK_PAUSE_S)
+    cursor = await EventCursor.from_now(session.rpc, [RECALLED])
+    async with aclosing(cursor.follow()) as recalls:
+        while True:
+            found = [one for one in await recalls_here(session, book) if one.row.lot.id not in known]
+            known |= dict.fromkeys(one.row.lot.id for one in found)
+            if found:
+                yield found
+            await anext(recalls)
 
 
 def _coming(file: sqlite3.Connection) -> list[Coming]:

@@ -17,7 +17,7 @@ from consilium.applications.trials.cli.parsers import ParticipantArgument, Reaso
 from consilium.applications.trials.contract.randomisation import RANDOMISED
 from consilium.applications.trials.formats.randomisation_file import letters
 from consilium.applications.trials.operations import emergency, unblinded
-from consilium.client.rpc import Cursor
+from consilium.client.events import EventCursor
 from consilium.client.session import Session
 
 app = group()
@@ -58,13 +58,12 @@ async def assign(
 ) -> Answer:
     """Tell pharmacies and emergency desk the arms of those who were randomised since the last time, as the keeper."""
     lost = [identifier("a participant's id")(one) for one in again or ()]
-    height = int((await session.rpc.status())["height"])
+    cursor = await EventCursor.from_now(session.rpc, [RANDOMISED.name], trial)
     told = await client.assign(session, trial, lost)
     if follow:
         report.note(f"{len(told)} arms told. Each further one is told as soon as somebody is randomised.")
-        async with aclosing(session.rpc.subscribe(Cursor(height, -1), [RANDOMISED.name], trial)) as events:
-            async for one in events:
-                await session.rpc.wait(one.event.transaction, certified=True)
+        async with aclosing(cursor.follow()) as events:
+            async for _ in events:
                 told += await client.assign(session, trial)
     return Answer({"participants": [one.hex() for one in told]}, f"{len(told)} arms told")
 

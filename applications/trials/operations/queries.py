@@ -10,8 +10,8 @@ from consilium.applications.trials.contract.data import Reaction, TrialBatch
 from consilium.applications.trials.contract.participants import Participant
 from consilium.applications.trials.contract.trial import Course, Site, Trial, place_of
 from consilium.applications.trials.model.participant_key import Slip
+from consilium.client.events import first_position
 from consilium.client.operations.network.history import events_of
-from consilium.client.rpc import BEFORE_ALL, Cursor
 from consilium.client.session import Session
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
@@ -136,8 +136,7 @@ async def seeds(session: Session, known: Trial, which: bytes) -> list[randomisat
 
 async def subjects(session: Session, which: bytes | None, kind: str, place: int) -> list[bytes]:
     """The subject at a place of all events of a kind about a trial or an institution, or about any; each once."""
-    base = int(((await session.rpc.status()).get("sync") or {}).get("base_height", 0))
-    after = Cursor(base + 1, -1) if base else BEFORE_ALL
+    after = await first_position(session.rpc)
     found: dict[bytes, None] = {}
     async for item in events_of(session.rpc, (kind,), which, after):
         found[item.event.subjects[place]] = None

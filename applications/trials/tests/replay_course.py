@@ -28,8 +28,8 @@ from consilium.applications.trials.operations import (
     national_identifiers,
     queries,
 )
-from consilium.applications.trials.operations.sync import abreast
 from consilium.applications.trials.store import Book, Person
+from consilium.client.events import wait_until_visible
 from consilium.client.operations.identity.patients import Member
 from consilium.client.session import Session, new_id
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -61,7 +61,9 @@ class Parties:
 
     async def heard(self) -> None:
         """What one of them did, the nodes of the others know."""
-        await abreast([one.rpc for one in (self.sponsor, self.committee, self.keeper, *self.sites.values())])
+        await wait_until_visible(
+            *[one.rpc for one in (self.sponsor, self.committee, self.keeper, *self.sites.values())]
+        )
 
     def close(self) -> None:
         """Drop the books."""

@@ -13,7 +13,7 @@ from rich.console import Console
 
 from consilium.appkit.demo_output import Stage, Teller
 from consilium.applications.trials import client, demo
-from consilium.applications.trials.operations.sync import abreast
+from consilium.client.events import wait_until_visible
 from consilium.client.operations.identity import patients
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
@@ -47,11 +47,11 @@ async def once_by_number(desk: Desk, folder: Path) -> None:
     trial, _ = await client.begin(sponsor, sites[1].identity, None)
     for paper in ("protocol", "form"):
         version, _ = await client.submit(sponsor, trial, paper, b"A trial with one arm.")
-        await abreast(desk.cluster.clients)
+        await wait_until_visible(*desk.cluster.clients)
         await client.approve(sites[1], trial, paper, version)
     for site in (sites[0], sites[2]):
         await client.admit(sponsor, trial, site.identity)
-    await abreast(desk.cluster.clients)
+    await wait_until_visible(*desk.cluster.clients)
     (folder / "number.txt").write_text("gb-nhs: 943 476 5919\n")
     asked = ("--number", "number.txt", "--custodian", "study/node-0", "--custodian", "study/node-2")
     for node in ("study/node-1", "study/node-3"):
@@ -59,7 +59,7 @@ async def once_by_number(desk: Desk, folder: Path) -> None:
         typed = ("trials", "enrol", trial.hex(), "P01", *asked, "--node", node)
         if node == "study/node-1":
             await desk.run(*typed)
-            await abreast(desk.cluster.clients)
+            await wait_until_visible(*desk.cluster.clients)
         else:
             await desk.refused("trials.enrolled_already", *typed)
 

@@ -9,9 +9,9 @@ import pytest
 
 from consilium.applications.trials import client
 from consilium.applications.trials.operations import recruiting
-from consilium.applications.trials.operations.sync import abreast
 from consilium.applications.trials.store import Book
 from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.events import wait_until_visible
 from consilium.client.operations.consent import consent
 from consilium.client.operations.records.records import Payload, import_records
 from tests.portal.conftest import (
@@ -35,16 +35,16 @@ async def test_a_patient_says_yes_and_takes_it_back(
     trial, _ = await client.begin(sponsor, committee.identity, None, numbered=False)
     for paper in ("protocol", "form"):
         version, _ = await client.submit(sponsor, trial, paper, b"One arm.")
-        await abreast(consilium_cluster.clients)
+        await wait_until_visible(*consilium_cluster.clients)
         await client.approve(committee, trial, paper, version)
     await client.admit(sponsor, trial, hospital.identity)
     call = await recruiting.publish(sponsor, trial, WANTED)
-    await abreast(consilium_cluster.clients)
+    await wait_until_visible(*consilium_cluster.clients)
     petra = consilium_cluster.patient
     header = HeaderFields("Patient", "petra", "application/fhir+json")
     await import_records(hospital, petra.identity, [Payload(CHART, header)])
     await consent.grant(petra, hospital.identity, ["CLINTRCH"], not_after_ms=consent.FOREVER)
-    await abreast(consilium_cluster.clients)
+    await wait_until_visible(*consilium_cluster.clients)
     async with Book(tmp_path / "hospital.book") as book:
         assert await client.invite(hospital, call, [petra.identity], book) == 1
 
@@ -55,9 +55,9 @@ async def test_a_patient_says_yes_and_takes_it_back(
     await page.get_by_label("Your name, and how to reach you").fill(REACH)
     await page.get_by_role("button", name="Yes, I would like to know more").click()
     await page.get_by_text("You said yes.").wait_for()
-    await abreast(consilium_cluster.clients)
+    await wait_until_visible(*consilium_cluster.clients)
     assert [one.reach for one in await recruiting.volunteers(hospital, trial)] == [REACH]
     await page.get_by_role("button", name="Take it back").click()
     await page.get_by_label("Your name, and how to reach you").wait_for()
-    await abreast(consilium_cluster.clients)
+    await wait_until_visible(*consilium_cluster.clients)
     assert await recruiting.volunteers(hospital, trial) == []

@@ -1,0 +1,26 @@
+"""Product code reads events through `client/events.py`, so that no second cursor can skip an uncertified event."""
+
+import re
+
+from tests.architecture.rules import PROJECT, product_files
+
+DIRECT_READ = re.compile(r"\b_?(?:rpc|client)\.(?:subscribe|events)\(|\bcertified_events_of\(")
+ALLOWED = {
+    "client/events.py": "It implements the cursor.",
+    "client/operations/network/history.py": "It defines the released name `certified_events_of`.",
+    "gateway/charts/watcher.py": "A revocation closes charts without waiting for the next block.",
+    "applications/accounts/operations/queries.py": "A binary search reads single events.",
+    "applications/accounts/operations/statement.py": "It reads the time of the oldest event.",
+    "applications/prescription/operations/queries.py": "Each move of a token has another subject.",
+    "applications/vaccination/client.py": "It lists one certificate's events and stores no position.",
+}
+
+
+def test_only_the_listed_modules_read_events_directly():
+    """If this fails for a new module, use `EventCursor`, or `events_of` if the module stores no position."""
+    found = {
+        path.relative_to(PROJECT).as_posix()
+        for path in product_files()
+        if DIRECT_READ.search(path.read_text(encoding="utf-8"))
+    }
+    assert found == ALLOWED.keys()
