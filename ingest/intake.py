@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
 from consilium.client import wallet as wallets
+from consilium.client.events import wait_until_visible
 from consilium.client.operations.consent import representation
 from consilium.client.operations.records import records as recording, writing
 from consilium.client.operations.records.records import Imported, Payload
@@ -42,9 +43,6 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 from consilium.runtime import files
 
-SETTLE_S: Final = 3.0
-"""So long a decided block may take to be certified before a run that was cut off counts as failed."""
-SETTLE_POLL_S: Final = 0.05
 PASSPHRASE_FILE: Final = "passphrase"
 PASSPHRASE_BYTES: Final = 32
 KEY_DIGITS: Final = 16
@@ -312,7 +310,7 @@ class Intake:
         for noted in await asyncio.to_thread(self._journal.imports, file.sha256):
             if not noted.done:
                 # That run ended before it knew. The chain knows.
-                if not await self._became_whole(noted.bundle) and not await self._resumed(
+                if not await self._is_complete(noted.bundle) and not await self._resumed(
                     noted.bundle, noted.closing
                 ):
                     continue
@@ -332,23 +330,13 @@ class Intake:
             if not refusal.code.startswith("chain."):
                 raise
         # The transaction can no longer execute, and this node lacks the blocks of that time. State has the answer.
-        return await self._became_whole(bundle)
+        return await self._is_complete(bundle)
 
-    async def _became_whole(self, bundle: bytes) -> bool:
-        """Whether a bundle is complete on the chain. What was decided just now is certified by the next block only;
-        that is waited for, though not for long, since an idle chain makes none for a while."""
-        height = int((await self._rpc.status())["height"])
-        slot = records.BUNDLES
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(SETTLE_S):
-                while True:
-                    raw, certified = await self._rpc.state(slot.key(self._session.identity, bundle))
-                    if raw is not None and slot.decode(raw).complete:
-                        return True
-                    if certified >= height:
-                        return False
-                    await asyncio.sleep(SETTLE_POLL_S)
-        return False
+    async def _is_complete(self, bundle: bytes) -> bool:
+        """Return whether the blocks that the node has committed complete a bundle."""
+        await wait_until_visible(self._rpc)
+        known = await self._session.state(records.BUNDLES, self._session.identity, bundle)
+        return known is not None and known.complete
 
     async def take(
         self,

@@ -16,6 +16,7 @@ from typing import Final
 
 import msgspec
 
+from consilium.client.events import wait_until_visible
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session, new_id
 from consilium.client.wallet.classes import ClassMap
@@ -89,10 +90,7 @@ class Recording:
     async def catch_up(self) -> None:
         """Wait until certified state has all that the node has committed. What this process records it finds anyhow,
         but what another one recorded a moment ago would seem never to have come. Raises Refused `rpc.*`."""
-        rpc = self._session.rpc
-        tip = await rpc.block(int((await rpc.status())["height"]))
-        if tip.transactions:
-            await rpc.wait(tip.transactions[-1], certified=True)
+        await wait_until_visible(self._session.rpc)
 
     async def record(
         self, identity: bytes, batch: bytes, shares: Sequence[Share], arrived: Arrived, *, is_again: bool

@@ -278,7 +278,6 @@ async def _cut_off(
     care: Ward, take: intake.Intake, file: intake.BundleFile, monkeypatch: pytest.MonkeyPatch
 ) -> bytes:
     """Import a file up to a last transaction that is still on its way, and return that."""
-    monkeypatch.setattr(intake, "SETTLE_S", 0.2)  # no block comes by itself here
     held = Held(care)
     with monkeypatch.context() as patched:
         patched.setattr(care.rpc, "submit", held.submit)

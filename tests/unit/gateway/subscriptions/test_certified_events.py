@@ -16,6 +16,7 @@ async def test_an_event_from_before_a_subscription_is_not_news_when_it_is_certif
             return await certified_height(at_least)
 
         monkeypatch.setattr(one.rpc, "certified_height", observed)
+        await one.parts._hearing.position()  # The gateway now follows the events.
         one.rpc.certifying.clear()
         await one.happens(one.record(1))
         await asyncio.wait_for(waiting.wait(), 30)

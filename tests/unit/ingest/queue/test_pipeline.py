@@ -21,7 +21,6 @@ from consilium.gateway.app.identity_erasure import unlink
 from consilium.gateway.core.settings import FOLDER
 from consilium.gateway.mllp import message_store as messages
 from consilium.gateway.mllp.handler import SOURCE as SOURCE_OF_MESSAGES
-from consilium.ingest import intake
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal, KnownPerson
 from consilium.ingest.queue import wiring
 from consilium.ingest.queue.api import Change, Delivery, Standing, Taken
@@ -240,7 +239,6 @@ async def test_what_was_cut_off_is_there_once(
     opened: Opened, cut: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The process ends while the records are on their way, before the ledger has them or after."""
-    monkeypatch.setattr(intake, "SETTLE_S", 0.2)  # no block comes by itself here
     async with opened() as hospital:
         await hospital.bring(ADA)
     async with opened(records=False) as hospital:

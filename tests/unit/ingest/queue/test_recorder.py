@@ -9,7 +9,6 @@ from contextlib import closing
 import pytest
 
 from consilium.contracts.kernel.classes import HIV
-from consilium.ingest import intake
 from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
 from consilium.ingest.queue import pipeline
@@ -64,11 +63,6 @@ async def chart(hospital, last, first):
     await hospital.care.tick()
     lines = await hospital.lines(first.records[0])
     return len(lines), sum(one.later is None for one in lines)
-
-
-@pytest.fixture(autouse=True)
-def no_block_comes_by_itself(monkeypatch):
-    monkeypatch.setattr(intake, "SETTLE_S", 0.1)
 
 
 CUTS = [
@@ -177,17 +171,20 @@ async def test_nothing_is_recorded_before_what_another_process_recorded_is_certi
     async with opened() as hospital:
         first = await hospital.bring(ADA, result("7", 61))
         rpc = hospital.care.rpc
-    (*_, anchored), block, wait = await hospital.care.north.rpc.events(), rpc.block, rpc.wait
+    (*_, anchored), height = await hospital.care.north.rpc.events(), rpc.certified_height
     asked, certified = asyncio.Event(), asyncio.Event()
 
-    async def late(transaction, *arguments, **options):
-        if transaction == anchored.event.transaction and options["certified"]:
+    async def late(at_least=0):
+        if at_least >= anchored.cursor.height:
             asked.set()
             await certified.wait()
-        return await wait(transaction, *arguments, **options)
+        return await height(at_least)
 
-    monkeypatch.setattr(rpc, "block", lambda height: block(anchored.cursor.height))
-    monkeypatch.setattr(rpc, "wait", late)
+    async def status():
+        return {**rpc.service.status(), "height": anchored.cursor.height}
+
+    monkeypatch.setattr(rpc, "status", status)
+    monkeypatch.setattr(rpc, "certified_height", late)
     async with opened() as hospital, asyncio.timeout(60):
         last = await take(hospital, gone("7"))
         await asked.wait()
