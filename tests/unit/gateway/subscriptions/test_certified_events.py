@@ -2,7 +2,11 @@
 
 import asyncio
 
+import pytest
+
 from tests.unit.gateway.subscriptions.desk import desk
+
+pytestmark = pytest.mark.integration
 
 
 async def test_an_event_from_before_a_subscription_is_not_news_when_it_is_certified_later(
