@@ -15,6 +15,8 @@ from consilium.node.rpc.methods import METHODS
 from tests.unit.client.acting import code_of
 from tests.unit.node.fake_node import FakeNode, served, transaction_id
 
+pytestmark = pytest.mark.integration
+
 ID = transaction_id(b"one")
 
 
