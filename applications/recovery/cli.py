@@ -14,7 +14,7 @@ from consilium.appkit.cli.inputs import exact, open_wallet, when
 from consilium.appkit.cli.naming import Whole
 from consilium.appkit.cli.nodes import require_known
 from consilium.appkit.cli.output import Answer, example, table
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, variant
 from consilium.appkit.cli.signing import Made, anybody, committed, person, signed, unsigned
 from consilium.applications.recovery import client
 from consilium.applications.recovery.contract import ProposeRecovery
@@ -60,7 +60,7 @@ async def offer(
     session: Session,
     patient: options.Patient,
     fresh: Annotated[Wallet, Made(_fresh)],
-    out: Annotated[Path, option("--out FILE", "Where it goes.")],
+    out: Annotated[Path, variant(options.OutFile, parser=None)],
 ) -> Answer:
     """Write what a guardian proposes: the public keys of the patient's fresh wallet, signed for by it."""
     made = await client.offer(session, patient, fresh)

@@ -157,7 +157,7 @@ class Verbatim:
 
 
 def _kept(
-    out: Annotated[Path | None, option("--out DIR", "Write CSV, FHIR and the proof of both.")] = None,
+    out: Annotated[Path | None, variant(options.OutFolder, "Write CSV, FHIR and the proof of both.")] = None,
     receipts: Annotated[
         bool, option("--receipts", "With --out: the receipt of each line's transaction too.")
     ] = False,
@@ -281,7 +281,7 @@ def _show(found: Accounting, console: Console) -> None:
 def check(
     report: Report,
     folder: Annotated[Path, argument("DIR", "What `access accounting` wrote.")],
-    genesis: Annotated[Path, option("--genesis FILE", "The network's genesis file.")],
+    genesis: options.Genesis,
 ) -> None:
     """Check an exported accounting offline: every line, that none is missing, and that the files say the same.
 

@@ -14,6 +14,7 @@ from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id, open_wallet, purpose_code, time_from_now, when
 from consilium.appkit.cli.nodes import Node, require_known
 from consilium.appkit.cli.output import Answer, Report, example, table
+from consilium.appkit.cli.parameters import option, variant
 from consilium.appkit.cli.signing import Made, person, signed, unsigned
 from consilium.cli.consent import fhir_files
 from consilium.cli.consent.conditions import Asked, Limits, keepers, report_undelivered, require_institutions
@@ -34,7 +35,7 @@ ALL: Final = "all"
 
 app = group()
 
-DenyOption = Annotated[bool, typer.Option("--deny", help="Deny instead: it wins over every permit.")]
+DenyOption = Annotated[bool, option("--deny", "Deny instead: it wins over every permit.")]
 
 
 def _end(text: str) -> int:
@@ -49,12 +50,11 @@ def _ends(time_ms: int) -> str:
 def _chosen_classes(
     classes: Annotated[
         list[str] | None,
-        typer.Option(
-            "--class",
-            metavar="NAME",
+        option(
+            "--class NAME",
+            f"Which records: {', '.join(NAMES.values())}, or all; may be given again.",
             autocompletion=completion.classes,
             show_default="general; with --deny all",
-            help=f"Which records: {', '.join(NAMES.values())}, or all; may be given again.",
         ),
     ] = None,
     deny: DenyOption = False,
@@ -85,45 +85,34 @@ async def grant(
     report: Report,
     grantee: Annotated[
         bytes,
-        typer.Option(
-            "--grantee",
-            metavar="NAME|ID",
-            parser=identity_id,
-            autocompletion=completion.names,
-            help="An institution or practitioner: name, id or did:key.",
-            show_default=False,
+        option(
+            "--grantee NAME|ID", "An institution or practitioner: name, id or did:key.", parser=identity_id
         ),
     ],
     until: Annotated[
         int,
-        typer.Option(
-            "--until",
-            metavar="TIME",
-            parser=_end,
-            show_default=False,
-            help="30d, 12h, a date (its end, UTC), or 2026-12-31T18:00:00+01:00. From then on nothing is permitted. "
+        variant(
+            options.Until,
+            "30d, 12h, a date (its end, UTC), or 2026-12-31T18:00:00+01:00. From then on nothing is permitted. "
             "9999-12-31 is without end.",
+            parser=_end,
         ),
     ],
     purposes: Annotated[
         list[str] | None,
-        typer.Option(
+        option(
             "--purpose",
+            "A code of HL7's PurposeOfUse; may be given again.",
             parser=purpose_code,
-            autocompletion=completion.purposes,
-            help="A code of HL7's PurposeOfUse; may be given again.",
             show_default="TREAT",
         ),
     ] = None,
     begin: Annotated[
-        int | None,
-        typer.Option(
-            "--from", metavar="TIME", parser=time_from_now, help="When it begins.", show_default="now"
-        ),
+        int | None, option("--from TIME", "When it begins.", parser=time_from_now, show_default="now")
     ] = None,
     deny: DenyOption = False,
     transferable: Annotated[
-        bool, typer.Option("--transferable", help="The grantee may pass it on, once (`delegation pass`).")
+        bool, option("--transferable", "The grantee may pass it on, once (`delegation pass`).")
     ] = False,
     classes: Annotated[Sequence[int] | None, Made(_chosen_classes)] = (GENERAL,),
     knowing: Knowing = None,
@@ -223,22 +212,9 @@ async def revoke(
 
 
 def _subject(
-    patient: Annotated[
-        bytes | None,
-        typer.Option(
-            "--patient",
-            metavar="ID",
-            parser=identity_id,
-            autocompletion=completion.names,
-            help="The patient's (or a grantee's) id.",
-            show_default=False,
-        ),
-    ] = None,
+    patient: Annotated[bytes | None, variant(options.Patient, "The patient's (or a grantee's) id.")] = None,
     wallet_file: Annotated[
-        Path | None,
-        typer.Option(
-            "--wallet", metavar="FILE", help="The patient's wallet, in place of the id.", show_default=False
-        ),
+        Path | None, variant(options.Wallet, "The patient's wallet, in place of the id.")
     ] = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> bytes:

@@ -7,10 +7,9 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from typing import Annotated, Final, NamedTuple
 
-import typer
-
 from consilium.appkit.cli.inputs import identity_id
 from consilium.appkit.cli.output import Report
+from consilium.appkit.cli.parameters import option
 from consilium.appkit.cli.signing import Made
 from consilium.cli.context.custodians import custodian_targets, custodians
 from consilium.client.crypto.envelope import reference_tag
@@ -58,46 +57,33 @@ class Asked(NamedTuple):
 def _asked(
     types: Annotated[
         list[str] | None,
-        typer.Option(
-            "--type",
-            metavar="TYPE",
-            help="Only records of this type of FHIR's, such as Observation; may be given again.",
+        option(
+            "--type TYPE",
+            "Only records of this type of FHIR's, such as Observation; may be given again.",
             show_default="every type",
         ),
     ] = None,
     authors: Annotated[
         list[str] | None,
-        typer.Option(
-            "--author",
-            metavar="NAME|ID|REFERENCE",
-            help="Only records of this institution, or by whom they name as Practitioner/7; may be given again.",
+        option(
+            "--author NAME|ID|REFERENCE",
+            "Only records of this institution, or by whom they name as Practitioner/7; may be given again.",
             show_default="everybody's",
         ),
     ] = None,
     data_from: Annotated[
         str | None,
-        typer.Option(
-            "--data-from",
-            metavar="DATE",
-            help="Only records about this time or later: 2020, 2020-05 or 2020-05-31.",
-            show_default=False,
-        ),
+        option("--data-from DATE", "Only records about this time or later: 2020, 2020-05 or 2020-05-31."),
     ] = None,
     data_until: Annotated[
         str | None,
-        typer.Option(
-            "--data-until",
-            metavar="DATE",
-            help="Only records about this time or earlier, all of it included.",
-            show_default=False,
-        ),
+        option("--data-until DATE", "Only records about this time or earlier, all of it included."),
     ] = None,
     labels: Annotated[
         list[str] | None,
-        typer.Option(
-            "--label",
-            metavar="CODE",
-            help="Only records with this label of HL7's: a sensitivity (ETHUD), or a confidentiality (N) and what is "
+        option(
+            "--label CODE",
+            "Only records with this label of HL7's: a sensitivity (ETHUD), or a confidentiality (N) and what is "
             "less confidential, with --deny more; may be given again.",
             show_default="any",
         ),

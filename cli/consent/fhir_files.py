@@ -11,10 +11,11 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import typer
 
-from consilium.appkit.cli import completion, naming, options
+from consilium.appkit.cli import naming, options
 from consilium.appkit.cli.inputs import identity_id, wall_ms
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.signing import Made, committed, person, signed
 from consilium.cli.consent.conditions import keepers, report_undelivered
 from consilium.cli.consent.options import CheckOption, Knowing
@@ -26,7 +27,7 @@ from consilium.client.operations.network.history import consents_of, events_of
 from consilium.client.operations.records import records
 from consilium.client.rpc import EventAt
 from consilium.client.session import Session
-from consilium.client.user_files import free_path, write_json
+from consilium.client.user_files import write_json
 from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.access.consent import CONSENTS, GRANTED, Consent, GrantConsent
 from consilium.contracts.kernel.classes import RESTRICTED
@@ -68,11 +69,9 @@ def join(app: typer.Typer) -> None:
 def _names(
     names: Annotated[
         list[str] | None,
-        typer.Option(
-            "--name",
-            metavar="REFERENCE=NAME|ID",
-            help="Whom the file means by a reference, such as 'Practitioner/7=Dr Lee'; may be given again.",
-            show_default=False,
+        option(
+            "--name REFERENCE=NAME|ID",
+            "Whom the file means by a reference, such as 'Practitioner/7=Dr Lee'; may be given again.",
         ),
     ] = None,
 ) -> dict[str, bytes]:
@@ -87,12 +86,7 @@ def _names(
 
 def _zone(
     zone: Annotated[
-        str,
-        typer.Option(
-            "--zone",
-            metavar="ZONE",
-            help="Where the file's dates begin and end: Europe/Berlin.",
-        ),
+        str, option("--zone ZONE", "Where the file's dates begin and end: Europe/Berlin.")
     ] = "UTC",
 ) -> tzinfo:
     try:
@@ -105,28 +99,21 @@ def _zone(
 async def import_(
     session: Session,
     report: Report,
-    file: Annotated[
-        Path, typer.Argument(metavar="FILE", help="A FHIR R4 Consent in JSON.", show_default=False)
-    ],
+    file: Annotated[Path, argument("FILE", "A FHIR R4 Consent in JSON.")],
     patient: Annotated[
         bytes | None,
-        typer.Option(
-            "--patient",
-            metavar="ID",
-            parser=identity_id,
-            autocompletion=completion.names,
-            help="Whose consent it is, where the signer speaks for somebody.",
+        variant(
+            options.Patient,
+            "Whose consent it is, where the signer speaks for somebody.",
             show_default="the signer's own",
         ),
     ] = None,
     names: Annotated[dict[str, bytes], Made(_names)] = {},  # noqa: B006
     policies: Annotated[
         list[str] | None,
-        typer.Option(
-            "--policy",
-            metavar="URI",
-            help="A policy that the file names, and that adds nothing to its rules; may be given again.",
-            show_default=False,
+        option(
+            "--policy URI",
+            "A policy that the file names, and that adds nothing to its rules; may be given again.",
         ),
     ] = None,
     zone: Annotated[tzinfo | None, Made(_zone)] = None,
@@ -264,10 +251,7 @@ async def export(
     session: Session,
     report: Report,
     consent: options.Consent,
-    out: Annotated[
-        Path,
-        typer.Option("--out", metavar="FILE", parser=free_path, help="Where it goes.", show_default=False),
-    ],
+    out: options.OutFile,
     knowing: Knowing = None,
 ) -> Answer:
     """Write a consent as a FHIR R4 Consent, which `consent import` reads as the same."""

@@ -7,13 +7,13 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Annotated, Any
 
-import typer
-
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id, open_wallet, passphrase, when
 from consilium.appkit.cli.key_files import unless_refused
-from consilium.appkit.cli.output import Answer, example, reporting, table
+from consilium.appkit.cli.output import Answer, Report, example, table
+from consilium.appkit.cli.parameters import argument, option, variant
+from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Second, anybody, committed, institution, signed
 from consilium.cli.context.custodians import custodian_targets, custodians
 from consilium.cli.context.nodes import target
@@ -43,21 +43,11 @@ class Capacity(StrEnum):
 @signed(by=anybody)
 async def appoint(
     session: Session,
-    who: Annotated[
-        bytes,
-        typer.Argument(metavar="ID", parser=identity_id, help="Who is to speak.", show_default=False),
-    ],
-    capacity: Annotated[Capacity, typer.Option("--capacity", help="As what.", show_default=False)],
+    who: Annotated[bytes, argument("ID", "Who is to speak.", parser=identity_id)],
+    capacity: Annotated[Capacity, option("--capacity", "As what.")],
     until: options.Until,
     patient: Annotated[
-        bytes | None,
-        typer.Option(
-            "--patient",
-            metavar="ID",
-            parser=identity_id,
-            show_default="who signs",
-            help="Whose, where a manager signs.",
-        ),
+        bytes | None, variant(options.Patient, "Whose, where a manager signs.", show_default="who signs")
     ] = None,
     *,
     second: Second,
@@ -84,19 +74,9 @@ async def appoint(
 @signed(by=anybody)
 async def dismiss(
     session: Session,
-    who: Annotated[
-        bytes,
-        typer.Argument(metavar="ID", parser=identity_id, help="Who speaks no more.", show_default=False),
-    ],
+    who: Annotated[bytes, argument("ID", "Who speaks no more.", parser=identity_id)],
     patient: Annotated[
-        bytes | None,
-        typer.Option(
-            "--patient",
-            metavar="ID",
-            parser=identity_id,
-            show_default="who signs",
-            help="Whose, where one gives up.",
-        ),
+        bytes | None, variant(options.Patient, "Whose, where one gives up.", show_default="who signs")
     ] = None,
 ) -> Answer:
     """Dismiss a representative, as the patient, or give up oneself."""
@@ -131,56 +111,51 @@ async def show(session: Session, patient: options.Patient) -> Answer:
         "consilium representation takeover --node demo/node-0 --wallet ada.wallet --out own.wallet --custodian demo"
     ),
 )
+@reported
 def takeover(
+    report: Report,
     node: options.Node,
     wallet_file: options.Wallet,
-    out: Annotated[
-        Path, typer.Option("--out", metavar="FILE", help="The patient's new wallet.", show_default=False)
-    ],
+    out: Annotated[Path, variant(options.OutFile, "The patient's new wallet.", parser=None)],
     new_passphrase_file: Annotated[
-        Path | None,
-        typer.Option(
-            "--new-passphrase-file", metavar="FILE", show_default=False, help="The new wallet's passphrase."
-        ),
+        Path | None, option("--new-passphrase-file FILE", "The new wallet's passphrase.")
     ] = None,
     custodian: options.Custodian = None,
     speaks_for: options.As = None,
     passphrase_file: options.PassphraseFile = None,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Make the account the patient's own: a fresh wallet in place of every key, nobody else speaks, new epochs.
 
     What others kept until now they may still have. If the old wallet knows which compartment is of which class, the new
     one knows it from now on, and the old one no longer does. Else only the wallet that opened the compartments knows.
     """
-    with reporting(as_json) as report:
-        if out.exists():
-            raise Refused("wallet.exists", f"{out} exists")
-        chosen = target(node)
-        targets = custodian_targets(custodian)
-        old = open_wallet(wallet_file, passphrase_file)
-        secret = passphrase(new_passphrase_file, f"the new wallet {out}", confirm=True)
-        fresh = Wallet.create(old.label, "patient")
+    if out.exists():
+        raise Refused("wallet.exists", f"{out} exists")
+    chosen = target(node)
+    targets = custodian_targets(custodian)
+    old = open_wallet(wallet_file, passphrase_file)
+    secret = passphrase(new_passphrase_file, f"the new wallet {out}", confirm=True)
+    fresh = Wallet.create(old.label, "patient")
 
-        async def run() -> dict[str, Any]:
-            async with (
-                chosen.connect() as (rpc, genesis),
-                custodians(rpc, targets) as known,
-            ):
-                session = Session(rpc, genesis, old, sender=speaks_for)
-                with unless_refused(report, {"file": str(out)}) as written:
+    async def run() -> dict[str, Any]:
+        async with (
+            chosen.connect() as (rpc, genesis),
+            custodians(rpc, targets) as known,
+        ):
+            session = Session(rpc, genesis, old, sender=speaks_for)
+            with unless_refused(report, {"file": str(out)}) as written:
 
-                    def save(made: Wallet) -> None:
-                        wallets.save(made, out, secret)
-                        written.append(out)
+                def save(made: Wallet) -> None:
+                    wallets.save(made, out, secret)
+                    written.append(out)
 
-                    done = await representation.take_over(session, fresh, save)
-                value = {"patient": session.identity.hex(), "file": str(out), **committed(done.committed)}
-                report.stands(value)
-                to = {one.institution: one.rpc for one in known}
-                await records.deliver_begun(done.session, done.wallet, done.committed, to)
-            return value
+                done = await representation.take_over(session, fresh, save)
+            value = {"patient": session.identity.hex(), "file": str(out), **committed(done.committed)}
+            report.stands(value)
+            to = {one.institution: one.rpc for one in known}
+            await records.deliver_begun(done.session, done.wallet, done.committed, to)
+        return value
 
-        value = asyncio.run(run())
-        words = f"{value['patient']} is its own: use {out} with --as {value['patient']}"
-        report.answer(Answer(value, words))
+    value = asyncio.run(run())
+    words = f"{value['patient']} is its own: use {out} with --as {value['patient']}"
+    return Answer(value, words)

@@ -56,7 +56,7 @@ async def key(
     holders: Annotated[
         list[bytes], option("--holder ID", "An employed practitioner; twice at least.", parser=identity_id)
     ],
-    folder: Annotated[Path, option("--out DIR", "Where the shares go.")],
+    folder: Annotated[Path, variant(options.OutFolder, "Where the shares go.")],
 ) -> Answer:
     """Make the emergency key of the node's institution: any two of the holders open summaries together.
 
@@ -176,7 +176,7 @@ async def open_(
     patient: options.Patient,
     reason: Annotated[Reason, option("--reason", "Why.")],
     persons: Annotated[tuple[Person, Person], Made(_persons)],
-    out: Annotated[Path, option("--out FILE", "Where the summary goes.", parser=_free_for_two)],
+    out: Annotated[Path, variant(options.OutFile, "Where the summary goes.", parser=_free_for_two)],
 ) -> Answer:
     """Open a patient's summary while no quorum answers: two holders, at the institution's own node.
 

@@ -7,6 +7,7 @@ from typing import Annotated, Any
 
 import msgspec
 
+from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id
 from consilium.appkit.cli.output import Answer, example, table
@@ -21,7 +22,6 @@ from consilium.runtime.files import read_bounded
 
 app = group()
 
-NodeFolder = Annotated[Path, option("--node DIR", "The node's folder.", envvar="CONSILIUM_NODE")]
 IdArgument = Annotated[str, argument("ID", "What it calls itself (client_id).")]
 
 
@@ -41,7 +41,7 @@ def _clients(node: Path) -> Clients:
 @reported
 def add(
     identifier: IdArgument,
-    node: NodeFolder,
+    node: options.NodeFolder,
     name: Annotated[str, option("--name", "What people call it.")],
     redirect: Annotated[
         list[str] | None, option("--redirect URL", "Where people come back to. May be repeated.")
@@ -112,7 +112,7 @@ def add(
 
 @app.command("list", epilog=example("consilium gateway clients list --node demo/node-1"))
 @reported_lookup
-def list_(node: NodeFolder) -> Answer:
+def list_(node: options.NodeFolder) -> Answer:
     """List the applications that may ask a node's FHIR endpoint."""
     found = sorted(_clients(node).all().values(), key=lambda one: one.id)
     rows = [(one.id, one.name, _kind(one), one.scope) for one in found]
@@ -122,7 +122,7 @@ def list_(node: NodeFolder) -> Answer:
 
 @app.command("remove", epilog=example("consilium gateway clients remove growth --node demo/node-1"))
 @reported
-def remove(identifier: IdArgument, node: NodeFolder) -> Answer:
+def remove(identifier: IdArgument, node: options.NodeFolder) -> Answer:
     """Take an application out. Its tokens are worth nothing from then on."""
     _clients(node).remove(identifier)
     return Answer({"id": identifier}, f"{identifier} may ask no more")

@@ -5,12 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated, Any
 
-import typer
-
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id
-from consilium.appkit.cli.output import Answer, example, reporting
+from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.runner import reported
 from consilium.cli.context import known_peers
 from consilium.cli.context.custodians import custodian_targets
 from consilium.cli.context.institutions import institution_targets
@@ -30,50 +30,45 @@ app.command("follow", epilog=connector.EPILOG)(connector.follow)
     "start",
     epilog=example("consilium gateway start demo/node-1", "consilium gateway start demo/node-1 --try 9f3e…"),
 )
+@reported
 def start(
-    node: Annotated[Path, typer.Argument(metavar="NODE", help="The node's folder.", show_default=False)],
+    report: Report,
+    node: Annotated[Path, argument("NODE", "The node's folder.")],
     practitioner: Annotated[
         bytes | None,
-        typer.Option(
-            "--try",
-            metavar="ID",
+        option(
+            "--try ID",
+            "Let whoever has the token that is printed ask as this employee, on this machine alone.",
             parser=identity_id,
-            help="Let whoever has the token that is printed ask as this employee, on this machine alone.",
-            show_default=False,
         ),
     ] = None,
     custodian: options.Custodian = None,
     stop_on_eof: Annotated[
-        bool,
-        typer.Option(
-            "--stop-on-eof", help="End when standard input ends: for programs that own the endpoint."
-        ),
+        bool, option("--stop-on-eof", "End when standard input ends: for programs that own the endpoint.")
     ] = False,
-    as_json: options.Json = False,
 ) -> None:
     """Run the FHIR endpoint of a node until it is asked to stop (SIGTERM, Ctrl-C). It logs to standard error.
 
     The hospital's own systems and SMART apps then read over HTTP what their users may read. `[gateway]` in the node's
     configuration says where it listens.
     """
-    with reporting(as_json) as report:
-        from consilium.gateway.app.endpoint_process import run_in_foreground
-        from consilium.gateway.app.sidecar import Beside
+    from consilium.gateway.app.endpoint_process import run_in_foreground
+    from consilium.gateway.app.sidecar import Beside
 
-        chosen = target(str(node))
-        if chosen.config is None:
-            raise Refused("cli.bad_value", f"{node}: give the node's folder: it has the institution's wallet")
-        beside = Beside(
-            chosen.config,
-            ceremony.read_genesis(chosen.config.genesis_path),
-            InstitutionWallet.of(chosen.config, wallet_of),
-            chosen,
-            custodian_targets(custodian),
-            institution_targets(None, chosen),
-            {one.id: one.name for one in known_peers.of_folder(chosen.config)[0]},
-        )
+    chosen = target(str(node))
+    if chosen.config is None:
+        raise Refused("cli.bad_value", f"{node}: give the node's folder: it has the institution's wallet")
+    beside = Beside(
+        chosen.config,
+        ceremony.read_genesis(chosen.config.genesis_path),
+        InstitutionWallet.of(chosen.config, wallet_of),
+        chosen,
+        custodian_targets(custodian),
+        institution_targets(None, chosen),
+        {one.id: one.name for one in known_peers.of_folder(chosen.config)[0]},
+    )
 
-        def say(told: dict[str, Any]) -> None:
-            report.answer(Answer(told, "\n".join(f"{name}: {value}" for name, value in told.items())))
+    def say(told: dict[str, Any]) -> None:
+        report.answer(Answer(told, "\n".join(f"{name}: {value}" for name, value in told.items())))
 
-        run_in_foreground(beside, practitioner, say, stop_on_eof=stop_on_eof)
+    run_in_foreground(beside, practitioner, say, stop_on_eof=stop_on_eof)

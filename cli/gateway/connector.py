@@ -8,10 +8,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
-import typer
-
 from consilium.appkit.cli import options
 from consilium.appkit.cli.output import Answer, example, reporting, table
+from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.timestamps import when
 from consilium.cli.context.custodians import custodian_targets
 from consilium.cli.context.nodes import node_config, target, wallet_of
@@ -32,57 +31,24 @@ EPILOG: Final = example(
 
 
 def follow(
-    node: Annotated[
-        Path,
-        typer.Option(
-            "--node", metavar="DIR", envvar="CONSILIUM_NODE", help="The node's folder.", show_default=False
-        ),
-    ],
-    url: Annotated[
-        str,
-        typer.Argument(metavar="[URL]", help="The server's address.", show_default="`url` in `[follow]`"),
-    ] = "",
-    client_id: Annotated[
-        str, typer.Option("--client-id", metavar="ID", help="What we are called there.", show_default=False)
-    ] = "",
-    key: Annotated[
-        Path | None,
-        typer.Option(
-            "--key", metavar="FILE", help="Our private key there, as JWK or PEM.", show_default=False
-        ),
-    ] = None,
-    group: Annotated[
-        str,
-        typer.Option(
-            "--group",
-            metavar="Group/ID",
-            help="Take in this Group's patients alone.",
-            show_default=False,
-        ),
-    ] = "",
+    node: options.NodeFolder,
+    url: Annotated[str, argument("[URL]", "The server's address.", show_default="`url` in `[follow]`")] = "",
+    client_id: Annotated[str, option("--client-id ID", "What we are called there.")] = "",
+    key: Annotated[Path | None, option("--key FILE", "Our private key there, as JWK or PEM.")] = None,
+    group: Annotated[str, option("--group Group/ID", "Take in this Group's patients alone.")] = "",
     opted_out: Annotated[
         list[str] | None,
-        typer.Option(
-            "--opted-out",
-            metavar="Group/ID",
-            help="A Group or List of patients who stay out. May be repeated.",
-            show_default=False,
-        ),
+        option("--opted-out Group/ID", "A Group or List of patients who stay out. May be repeated."),
     ] = None,
     custodian: options.Custodian = None,
-    once: Annotated[bool, typer.Option("--once", help="End when what is there now is recorded.")] = False,
+    once: Annotated[bool, option("--once", "End when what is there now is recorded.")] = False,
     confirm_gone: Annotated[
-        bool, typer.Option("--confirm-gone", help="What the server lacks was deleted, however much it is.")
+        bool, option("--confirm-gone", "What the server lacks was deleted, however much it is.")
     ] = False,
-    status: Annotated[bool, typer.Option("--status", help="Show how it goes, and end.")] = False,
+    status: Annotated[bool, option("--status", "Show how it goes, and end.")] = False,
     new_key: Annotated[
         Path | None,
-        typer.Option(
-            "--new-key",
-            metavar="FILE",
-            help="Make a key in a new file, show what the server is to know of it, and end.",
-            show_default=False,
-        ),
+        option("--new-key FILE", "Make a key in a new file, show what the server is to know of it, and end."),
     ] = None,
     as_json: options.Json = False,
 ) -> None:

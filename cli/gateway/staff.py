@@ -7,6 +7,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Annotated
 
+from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id
 from consilium.appkit.cli.nodes import Node, folder_of
@@ -15,7 +16,6 @@ from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported, reported_lookup
 from consilium.appkit.cli.signing import institution, signed
 from consilium.cli.context.nodes import node_config
-from consilium.cli.gateway.clients import NodeFolder
 from consilium.cli.identity.staff import note_name
 from consilium.client.session import Session
 from consilium.contracts.people import identity
@@ -66,7 +66,7 @@ async def add(
 
 @app.command("list", epilog=example("consilium gateway staff list --node demo/node-1"))
 @reported_lookup
-def list_(node: NodeFolder) -> Answer:
+def list_(node: options.NodeFolder) -> Answer:
     """List who logs in at a node's FHIR endpoint, and which practitioners they are."""
     folder, people = _folder(node), []
     if (folder / STORE_FILE).exists():
@@ -81,7 +81,7 @@ def list_(node: NodeFolder) -> Answer:
 
 @app.command("remove", epilog=example("consilium gateway staff remove grace --node demo/node-1"))
 @reported
-def remove(subject: SubjectArgument, node: NodeFolder) -> Answer:
+def remove(subject: SubjectArgument, node: options.NodeFolder) -> Answer:
     """Let somebody log in no more, and end their tokens. `consilium staff suspend` stops them everywhere."""
     with closing(Store(_folder(node), wall_ms)) as store:
         if not store.forget_person(subject):

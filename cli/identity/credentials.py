@@ -13,7 +13,7 @@ from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identifier, identity_id, open_wallet, when
 from consilium.appkit.cli.output import Answer, example, sheet
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.signing import Made, committed, institution, person, signed, unsigned
 from consilium.client.operations.network import credentials as credentialing
 from consilium.client.operations.network.credentials import Holder
@@ -132,7 +132,7 @@ async def issue(
 async def prove(
     session: Session,
     issuer: Annotated[bytes, option("--issuer ID", "Who is to issue it.", parser=identity_id)],
-    out: Annotated[Path, option("--out FILE", "Where it goes.")],
+    out: Annotated[Path, variant(options.OutFile, parser=None)],
 ) -> Answer:
     """Sign for a credential to come, with the key that it is to be bound to, and hand the file to its issuer."""
     credential, subject = new_id(), session.identity

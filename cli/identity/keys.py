@@ -8,7 +8,6 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Annotated, Any
 
-import typer
 from rich.json import JSON
 
 from consilium.appkit.cli import options
@@ -23,7 +22,9 @@ from consilium.appkit.cli.inputs import (
     wall_ms,
 )
 from consilium.appkit.cli.nodes import Node
-from consilium.appkit.cli.output import Answer, Report, example, reporting, table
+from consilium.appkit.cli.output import Answer, Report, example, sheet, table
+from consilium.appkit.cli.parameters import argument, option, variant
+from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, Signer, anybody, committed, institution, signed, unsigned
 from consilium.cli.context.custodians import custodian_targets, custodians
 from consilium.cli.context.nodes import Target, node_config, target, wallet_passphrase
@@ -57,47 +58,41 @@ class Role(StrEnum):
 
 
 @app.command("create", epilog=example("consilium keys create --out ada.wallet --role patient --label 'Ada'"))
+@reported
 def create(
-    out: Annotated[
-        Path, typer.Option("--out", metavar="FILE", help="The new wallet's file.", show_default=False)
-    ],
-    role: Annotated[Role, typer.Option("--role", help="What it is used for.")] = Role.patient,
+    out: Annotated[Path, variant(options.OutFile, "The new wallet's file.", parser=None)],
+    role: Annotated[Role, option("--role", "What it is used for.")] = Role.patient,
     label: Annotated[
-        str,
-        typer.Option("--label", help="What its owner calls it; it stays inside.", show_default="the role"),
+        str, option("--label", "What its owner calls it; it stays inside.", show_default="the role")
     ] = "",
     passphrase_file: options.PassphraseFile = None,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Make a wallet: an identity's keys, encrypted under a passphrase (Argon2id). Nothing is overwritten."""
-    with reporting(as_json) as report:
-        if out.exists():
-            raise Refused("wallet.exists", f"{out} exists")
-        secret = passphrase(passphrase_file, f"the new wallet {out}", confirm=True)
-        try:
-            wallet = Wallet.create(label or role.value, role.value)
-        except ValueError as error:
-            raise Refused("cli.bad_value", str(error)) from None
-        wallets.save(wallet, out, secret)
-        value = {"file": str(out), **_public(wallet)}
-        report.answer(Answer(value, table(str(out), ("what", "value"), list(value.items()))))
+    if out.exists():
+        raise Refused("wallet.exists", f"{out} exists")
+    secret = passphrase(passphrase_file, f"the new wallet {out}", confirm=True)
+    try:
+        wallet = Wallet.create(label or role.value, role.value)
+    except ValueError as error:
+        raise Refused("cli.bad_value", str(error)) from None
+    wallets.save(wallet, out, secret)
+    value = {"file": str(out), **_public(wallet)}
+    return Answer(value, sheet(str(out), value.items()))
 
 
 @app.command("show", epilog=example("consilium keys show ada.wallet"))
+@reported
 def show(
-    file: Annotated[Path, typer.Argument(metavar="FILE", help="The wallet.", show_default=False)],
-    passphrase_file: options.PassphraseFile = None,
-    as_json: options.Json = False,
-) -> None:
+    file: Annotated[Path, argument("FILE", "The wallet.")], passphrase_file: options.PassphraseFile = None
+) -> Answer:
     """Show a wallet's public side: its identity, its did:key, its public keys."""
-    with reporting(as_json) as report:
-        wallet = open_wallet(file, passphrase_file)
-        value = {"file": str(file), "label": wallet.label, "role": wallet.role, **_public(wallet)}
-        value["compartments"] = [
-            {"compartment": kept.compartment.hex(), "epoch": kept.epoch} for kept in wallet.compartments
-        ]
-        rows = [(name, item if isinstance(item, str) else len(item)) for name, item in value.items()]
-        report.answer(Answer(value, table(str(file), ("what", "value"), rows)))
+    wallet = open_wallet(file, passphrase_file)
+    value = {"file": str(file), "label": wallet.label, "role": wallet.role, **_public(wallet)}
+    value["compartments"] = [
+        {"compartment": kept.compartment.hex(), "epoch": kept.epoch} for kept in wallet.compartments
+    ]
+    rows = [(name, item if isinstance(item, str) else len(item)) for name, item in value.items()]
+    return Answer(value, sheet(str(file), rows))
 
 
 def _newcomer(wallet_file: options.Wallet, passphrase_file: options.PassphraseFile = None) -> Wallet:
@@ -112,17 +107,9 @@ def _newcomer(wallet_file: options.Wallet, passphrase_file: options.PassphraseFi
 async def enrol(
     session: Session,
     newcomer: Annotated[Wallet, Made(_newcomer)],
-    role: Annotated[
-        Role, typer.Option("--role", help="patient, practitioner or application.", show_default=False)
-    ],
+    role: Annotated[Role, option("--role", "patient, practitioner or application.")],
     name: Annotated[
-        str,
-        typer.Option(
-            "--name",
-            metavar="NAME",
-            help="What patients read of a practitioner, as by `consilium staff name`.",
-            show_default=False,
-        ),
+        str, option("--name NAME", "What patients read of a practitioner, as by `consilium staff name`.")
     ] = "",
     *,
     chosen: Node,
@@ -145,23 +132,23 @@ async def enrol(
     "deliver",
     epilog=example("consilium keys deliver --node demo/node-0 --wallet ada.wallet --custodian demo"),
 )
+@reported
 def deliver(
+    report: Report,
     node: options.Node,
     wallet_file: options.Wallet,
     custodian: options.Custodian = None,
     speaks_for: options.As = None,
     passphrase_file: options.PassphraseFile = None,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Hand custodians their shares of a patient's compartments, from the patient's wallet. Again is no error."""
-    with reporting(as_json) as report:
-        chosen = target(node)
-        targets = custodian_targets(custodian)
-        patient = open_wallet(wallet_file, passphrase_file)
-        whose = speaks_for or patient.identity
-        served = asyncio.run(_deliver(report, chosen, targets, patient, whose))
-        said = f"{len(served)} custodians have the shares that are theirs"
-        report.answer(Answer(_served(whose, served), said))
+    chosen = target(node)
+    targets = custodian_targets(custodian)
+    patient = open_wallet(wallet_file, passphrase_file)
+    whose = speaks_for or patient.identity
+    served = asyncio.run(_deliver(report, chosen, targets, patient, whose))
+    said = f"{len(served)} custodians have the shares that are theirs"
+    return Answer(_served(whose, served), said)
 
 
 async def _deliver(
@@ -190,19 +177,10 @@ def _served(patient: bytes, custodians: Sequence[bytes]) -> dict[str, Any]:
 
 def _asked(
     did: Annotated[
-        str | None,
-        typer.Option(
-            "--did",
-            metavar="DID",
-            show_default=False,
-            help="did:consilium:…, or the did:key of a signing key.",
-        ),
+        str | None, option("--did DID", "did:consilium:…, or the did:key of a signing key.")
     ] = None,
     wallet_file: Annotated[
-        Path | None,
-        typer.Option(
-            "--wallet", metavar="FILE", show_default=False, help="In place of --did: whose wallet it is."
-        ),
+        Path | None, variant(options.Wallet, "In place of --did: whose wallet it is.")
     ] = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> str:
@@ -237,58 +215,47 @@ async def classes(session: Session) -> Answer:
 
 
 @app.command("words", epilog=example("consilium keys words ada.wallet"))
+@reported
 def words(
-    file: Annotated[Path, typer.Argument(metavar="FILE", help="The wallet.", show_default=False)],
-    passphrase_file: options.PassphraseFile = None,
-    as_json: options.Json = False,
-) -> None:
+    file: Annotated[Path, argument("FILE", "The wallet.")], passphrase_file: options.PassphraseFile = None
+) -> Answer:
     """Print a wallet's 24 recovery words, for paper. Whoever has them is the owner."""
-    with reporting(as_json) as report:
-        said = words_of(open_wallet(file, passphrase_file))
-        report.answer(Answer({"words": said}, said))
+    said = words_of(open_wallet(file, passphrase_file))
+    return Answer({"words": said}, said)
 
 
 @app.command(
     "restore",
     epilog=example("consilium keys restore --node demo/node-0 --words-file words.txt --out ada-again.wallet"),
 )
+@reported
 def restore(
     node: options.Node,
-    out: Annotated[
-        Path, typer.Option("--out", metavar="FILE", help="The new wallet's file.", show_default=False)
-    ],
+    out: Annotated[Path, variant(options.OutFile, "The new wallet's file.", parser=None)],
     words_file: Annotated[
-        Path | None,
-        typer.Option(
-            "--words-file",
-            metavar="FILE",
-            show_default=False,
-            help="The words, in a file of mode 0600. Else you are asked.",
-        ),
+        Path | None, option("--words-file FILE", "The words, in a file of mode 0600. Else you are asked.")
     ] = None,
-    label: Annotated[str, typer.Option("--label", help="What its owner calls it.")] = "",
+    label: Annotated[str, option("--label", "What its owner calls it.")] = "",
     passphrase_file: options.PassphraseFile = None,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Make a wallet anew from its recovery words and the chain. Nothing is overwritten."""
-    with reporting(as_json) as report:
-        if out.exists():
-            raise Refused("wallet.exists", f"{out} exists")
-        said = secret_words(words_file)
-        secret = passphrase(passphrase_file, f"the new wallet {out}", confirm=True)
-        found, pseudonyms = asyncio.run(_restore(target(node), said, label))
-        wallets.save(found.wallet, out, secret)
-        value = {
-            "file": str(out),
-            **_public(found.wallet),
-            "enrolled": found.known,
-            "pseudonyms": [
-                {"institution": one.institution.hex(), "identity": one.wallet.identity.hex()}
-                for one in pseudonyms
-            ],
-        }
-        rows = [(name, item if isinstance(item, str) else str(item)) for name, item in value.items()]
-        report.answer(Answer(value, table(str(out), ("what", "value"), rows)))
+    if out.exists():
+        raise Refused("wallet.exists", f"{out} exists")
+    said = secret_words(words_file)
+    secret = passphrase(passphrase_file, f"the new wallet {out}", confirm=True)
+    found, pseudonyms = asyncio.run(_restore(target(node), said, label))
+    wallets.save(found.wallet, out, secret)
+    value = {
+        "file": str(out),
+        **_public(found.wallet),
+        "enrolled": found.known,
+        "pseudonyms": [
+            {"institution": one.institution.hex(), "identity": one.wallet.identity.hex()}
+            for one in pseudonyms
+        ],
+    }
+    rows = [(name, item if isinstance(item, str) else str(item)) for name, item in value.items()]
+    return Answer(value, sheet(str(out), rows))
 
 
 async def _restore(chosen: Target, said: str, label: str) -> tuple[Restored, list[Pseudonym]]:
@@ -302,36 +269,32 @@ async def _restore(chosen: Target, said: str, label: str) -> tuple[Restored, lis
     "pseudonym",
     epilog=example("consilium keys pseudonym --node demo/node-1 --wallet ada.wallet --out ada-at-1.wallet"),
 )
+@reported
 def as_pseudonym(
     node: options.Node,
     wallet_file: options.Wallet,
-    out: Annotated[
-        Path, typer.Option("--out", metavar="FILE", help="The pseudonym's file.", show_default=False)
-    ],
+    out: Annotated[Path, variant(options.OutFile, "The pseudonym's file.", parser=None)],
     where: Annotated[
         bytes | None,
-        typer.Option(
-            "--institution",
-            metavar="ID",
+        option(
+            "--institution ID",
+            "At which institution it is used.",
             parser=identity_id,
             show_default="the node's",
-            help="At which institution it is used.",
         ),
     ] = None,
     passphrase_file: options.PassphraseFile = None,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Derive the wallet of the same person at one institution: an identity that nobody else can link to the others."""
-    with reporting(as_json) as report:
-        if out.exists():
-            raise Refused("wallet.exists", f"{out} exists")
-        chosen = target(node)
-        at = where or chosen.institution().identity
-        wallet = open_wallet(wallet_file, passphrase_file)
-        derived = pseudonym(wallet, asyncio.run(_chain_id(chosen)), at)
-        wallets.save(derived, out, passphrase(passphrase_file, f"the new wallet {out}", confirm=True))
-        value = {"file": str(out), "institution": at.hex(), **_public(derived)}
-        report.answer(Answer(value, table(str(out), ("what", "value"), list(value.items()))))
+    if out.exists():
+        raise Refused("wallet.exists", f"{out} exists")
+    chosen = target(node)
+    at = where or chosen.institution().identity
+    wallet = open_wallet(wallet_file, passphrase_file)
+    derived = pseudonym(wallet, asyncio.run(_chain_id(chosen)), at)
+    wallets.save(derived, out, passphrase(passphrase_file, f"the new wallet {out}", confirm=True))
+    value = {"file": str(out), "institution": at.hex(), **_public(derived)}
+    return Answer(value, sheet(str(out), value.items()))
 
 
 async def _chain_id(chosen: Target) -> bytes:
@@ -340,13 +303,9 @@ async def _chain_id(chosen: Target) -> bytes:
 
 
 def _added(
-    new_wallet: Annotated[
-        Path,
-        typer.Option("--new-wallet", metavar="FILE", help="Whose key is added.", show_default=False),
-    ],
+    new_wallet: Annotated[Path, option("--new-wallet FILE", "Whose key is added.")],
     new_passphrase_file: Annotated[
-        Path | None,
-        typer.Option("--new-passphrase-file", metavar="FILE", show_default=False, help="Of the new wallet."),
+        Path | None, option("--new-passphrase-file FILE", "Of the new wallet.")
     ] = None,
 ) -> Wallet:
     return open_wallet(new_wallet, new_passphrase_file)
@@ -368,15 +327,7 @@ async def add(session: Session, newcomer: Annotated[Wallet, Made(_added)]) -> An
 @signed(by=anybody)
 async def revoke(
     session: Session,
-    key: Annotated[
-        bytes,
-        typer.Argument(
-            metavar="KEY",
-            parser=digits(KEY_BYTES, "a key"),
-            help="One of the signer's keys.",
-            show_default=False,
-        ),
-    ],
+    key: Annotated[bytes, argument("KEY", "One of the signer's keys.", parser=digits(KEY_BYTES, "a key"))],
 ) -> Answer:
     """End one of the signer's own keys, for ever. The last one stays."""
     done = await identity.revoke_key(session, key)
@@ -387,122 +338,112 @@ async def revoke(
     "renew",
     epilog=example("consilium keys renew 5b0c… --node demo/node-0 --wallet ada.wallet --custodian demo"),
 )
+@reported
 def renew(
-    compartment: Annotated[
-        str, typer.Argument(metavar="COMPARTMENT", help="The compartment's id.", show_default=False)
-    ],
+    report: Report,
+    compartment: Annotated[str, argument("COMPARTMENT", "The compartment's id.")],
     node: options.Node,
     wallet_file: options.Wallet,
     custodian: options.Custodian = None,
     speaks_for: options.As = None,
     passphrase_file: options.PassphraseFile = None,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Begin a compartment's next epoch, with a fresh secret that the wallet keeps: after a compromise.
 
     What was sealed before stays with its custodians. Those that are named get their new shares at once, the others by
     `consilium keys deliver`.
     """
-    with reporting(as_json) as report:
-        chosen, which = target(node), identifier("a compartment's id")(compartment)
-        targets = custodian_targets(custodian)
-        secret = passphrase(passphrase_file, str(wallet_file))
-        patient = wallets.load(wallet_file, secret)
+    chosen, which = target(node), identifier("a compartment's id")(compartment)
+    targets = custodian_targets(custodian)
+    secret = passphrase(passphrase_file, str(wallet_file))
+    patient = wallets.load(wallet_file, secret)
 
-        async def run() -> dict[str, Any]:
-            async with (
-                chosen.connect() as (rpc, genesis),
-                custodians(rpc, targets) as known,
-            ):
-                session = Session(rpc, genesis, patient, sender=speaks_for)
+    async def run() -> dict[str, Any]:
+        async with (
+            chosen.connect() as (rpc, genesis),
+            custodians(rpc, targets) as known,
+        ):
+            session = Session(rpc, genesis, patient, sender=speaks_for)
 
-                saved = patient
+            saved = patient
 
-                def save(made: Wallet) -> None:
-                    nonlocal saved
-                    wallets.save_change(saved, made, wallet_file, secret)
-                    saved = made
+            def save(made: Wallet) -> None:
+                nonlocal saved
+                wallets.save_change(saved, made, wallet_file, secret)
+                saved = made
 
-                try:
-                    renewed, done = await epochs.begin_epoch(session, patient, which, save)
-                except RefusedByLedger:
-                    # Another wallet may begin this epoch yet: this one must not hold a secret that is not the epoch's.
-                    await asyncio.to_thread(save, patient)
-                    raise
-                value = {"compartment": which.hex(), **committed(done)}
-                report.stands(value)
-                to = {one.institution: one.rpc for one in known}
-                await records.deliver_begun(session, renewed, done, to)
-            return value
+            try:
+                renewed, done = await epochs.begin_epoch(session, patient, which, save)
+            except RefusedByLedger:
+                # Another wallet may begin this epoch yet: this one must not hold a secret that is not the epoch's.
+                await asyncio.to_thread(save, patient)
+                raise
+            value = {"compartment": which.hex(), **committed(done)}
+            report.stands(value)
+            to = {one.institution: one.rpc for one in known}
+            await records.deliver_begun(session, renewed, done, to)
+        return value
 
-        value = asyncio.run(run())
-        words = f"compartment {which.hex()} has a new epoch; its secret is in {wallet_file}"
-        report.answer(Answer(value, words))
+    value = asyncio.run(run())
+    words = f"compartment {which.hex()} has a new epoch; its secret is in {wallet_file}"
+    return Answer(value, words)
 
 
 @app.command("replace", epilog=example("consilium keys replace --node demo/node-0"))
-def replace(node: options.Node, as_json: options.Json = False) -> None:
+@reported
+def replace(node: options.Node) -> Answer:
     """Give the institution another signing key, while its node runs: after a theft, or once a year.
 
     The node takes the new key by itself, and the old one is revoked. If the command is stopped half-way, run it again.
     """
-    with reporting(as_json) as report:
-        chosen = target(node)
-        if chosen.config is None:
-            raise Refused("cli.bad_value", f"{node}: give the node's folder: it has the institution's wallet")
-        path, secret = wallet_path(chosen.config), wallet_passphrase(chosen.config)
-        wallet = wallets.HeldWallet(wallets.load(path, secret))
+    chosen = target(node)
+    if chosen.config is None:
+        raise Refused("cli.bad_value", f"{node}: give the node's folder: it has the institution's wallet")
+    path, secret = wallet_path(chosen.config), wallet_passphrase(chosen.config)
+    wallet = wallets.HeldWallet(wallets.load(path, secret))
 
-        async def run() -> tuple[bytes, bytes]:
-            async with chosen.connect() as (rpc, genesis):
-                session = Session(rpc, genesis, wallet, clock_ms=wall_ms, certified=True)
-                return await replace_signing_key(
-                    session, wallet, lambda before, after: wallets.save_change(before, after, path, secret)
-                )
+    async def run() -> tuple[bytes, bytes]:
+        async with chosen.connect() as (rpc, genesis):
+            session = Session(rpc, genesis, wallet, clock_ms=wall_ms, certified=True)
+            return await replace_signing_key(
+                session, wallet, lambda before, after: wallets.save_change(before, after, path, secret)
+            )
 
-        old, new = asyncio.run(run())
-        value = {"identity": wallet.identity.hex(), "revoked": old.hex(), "key": new.hex()}
-        words = f"{new.hex()} signs for the institution, and {old.hex()} no more: back up {path}"
-        report.answer(Answer(value, words))
+    old, new = asyncio.run(run())
+    value = {"identity": wallet.identity.hex(), "revoked": old.hex(), "key": new.hex()}
+    words = f"{new.hex()} signs for the institution, and {old.hex()} no more: back up {path}"
+    return Answer(value, words)
 
 
 @app.command("passphrase", epilog=example("consilium keys passphrase demo/node-0"))
+@reported
 def change_passphrase(
     place: Annotated[
-        Path,
-        typer.Argument(
-            metavar="FILE|DIR",
-            help="The wallet, or the folder of a node: its institution's wallet.",
-            show_default=False,
-        ),
+        Path, argument("FILE|DIR", "The wallet, or the folder of a node: its institution's wallet.")
     ],
     passphrase_file: options.PassphraseFile = None,
     new_passphrase_file: Annotated[
         Path | None,
-        typer.Option(
-            "--new-passphrase-file",
-            metavar="FILE",
-            show_default=False,
-            help=f"The new one, in a file of mode 0600. Else {NEW_VARIABLE}, else you are asked.",
+        option(
+            "--new-passphrase-file FILE",
+            f"The new one, in a file of mode 0600. Else {NEW_VARIABLE}, else you are asked.",
         ),
     ] = None,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Change the passphrase of a wallet. A running node goes on, and where its configuration names a file with the
     passphrase, that is changed too. If the command is stopped half-way, run it again."""
-    with reporting(as_json) as report:
-        config = node_config(place) if place.is_dir() else None
-        path = place if config is None else wallet_path(config)
-        old = passphrase(passphrase_file, str(path)) if config is None else wallet_passphrase(config)
-        new = passphrase(new_passphrase_file, f"{path}, the new one", confirm=True, variable=NEW_VARIABLE)
-        file = "" if config is None else config.custodian.passphrase_file
-        if file and not (new.isascii() and new.isprintable() and new == new.strip()):
-            raise Refused("wallet.weak_passphrase", "in a node's file it has ASCII characters alone")
-        wallets.change_passphrase(path, old, new)
-        if config is not None and file:
-            write_atomically(config.folder / file, f"{new}\n".encode(), SECRET_MODE)
-        value = {"file": str(path), "passphrase_file": str(config.folder / file) if config and file else None}
-        report.answer(Answer(value, f"{path} has another passphrase"))
+    config = node_config(place) if place.is_dir() else None
+    path = place if config is None else wallet_path(config)
+    old = passphrase(passphrase_file, str(path)) if config is None else wallet_passphrase(config)
+    new = passphrase(new_passphrase_file, f"{path}, the new one", confirm=True, variable=NEW_VARIABLE)
+    file = "" if config is None else config.custodian.passphrase_file
+    if file and not (new.isascii() and new.isprintable() and new == new.strip()):
+        raise Refused("wallet.weak_passphrase", "in a node's file it has ASCII characters alone")
+    wallets.change_passphrase(path, old, new)
+    if config is not None and file:
+        write_atomically(config.folder / file, f"{new}\n".encode(), SECRET_MODE)
+    value = {"file": str(path), "passphrase_file": str(config.folder / file) if config and file else None}
+    return Answer(value, f"{path} has another passphrase")
 
 
 def _public(wallet: Wallet) -> dict[str, Any]:

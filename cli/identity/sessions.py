@@ -11,7 +11,7 @@ from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import digits, identity_id, passphrase, when
 from consilium.appkit.cli.key_files import unless_refused
 from consilium.appkit.cli.output import Answer, Report, example
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.signing import Made, anybody, committed, institution, signed
 from consilium.client import wallet as wallets
 from consilium.client.operations.identity import sessions
@@ -34,7 +34,7 @@ class Shift(NamedTuple):
 
 
 def _new_shift(
-    out: Annotated[Path, option("--out FILE", "The shift's new wallet.")],
+    out: Annotated[Path, variant(options.OutFile, "The shift's new wallet.", parser=None)],
     passphrase_file: options.PassphraseFile = None,
 ) -> Shift:
     if out.exists():

@@ -6,6 +6,7 @@ import re
 from pathlib import Path
 from typing import Annotated, Final
 
+from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import digits, identity_id, when
 from consilium.appkit.cli.listing import plain
@@ -14,7 +15,7 @@ from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import committed, institution, signed, unsigned
 from consilium.client.operations.network import documents
 from consilium.client.session import Session
-from consilium.client.user_files import free_path, write_new
+from consilium.client.user_files import write_new
 from consilium.contracts.network.documents import DOCUMENT_BYTES_MAX, NAME_CHARS_MAX, NAME_PATTERN, MediaType
 from consilium.ledger.crypto import DIGEST_BYTES
 from consilium.ledger.errors import Refused
@@ -123,7 +124,7 @@ async def list_(
 async def get(
     session: Session,
     digest: DigestArgument,
-    out: Annotated[Path, option("--out FILE", "Where it goes.", parser=free_path)],
+    out: options.OutFile,
 ) -> Answer:
     """Fetch a document from any node, and check that it is what the digest stands for."""
     about, content = await documents.fetch(session.rpc, digest)

@@ -12,10 +12,11 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
+from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import digits, identifier, identity_id, when
 from consilium.appkit.cli.output import Answer, example, table
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, institution, signed, unsigned
 from consilium.cli.context.nodes import node_config, wallet_of
@@ -74,7 +75,7 @@ class Application(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 @reported
 def apply(
     folder: Annotated[Path, argument("DIR", "The newcomer's folder, joined.")],
-    out: Annotated[Path, option("--out FILE", "Where the application goes.")],
+    out: Annotated[Path, variant(options.OutFile, "Where the application goes.", parser=None)],
     roles: Annotated[
         list[Role] | None,
         option("--role", "What it is to be; may be given again.", show_default="author, custodian, manager"),

@@ -9,11 +9,12 @@ from typing import Annotated, Any, NamedTuple
 import typer
 
 from consilium.appkit import plugins
+from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import exact, hexadecimal, transaction_id, when
 from consilium.appkit.cli.naming import Whole
 from consilium.appkit.cli.output import Answer, example, plural
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, unsigned
 from consilium.client.session import Session
@@ -94,7 +95,7 @@ def _ground(
 
 
 def _place(
-    out: Annotated[Path, option("--out FILE", "Where the receipt goes.")],
+    out: Annotated[Path, variant(options.OutFile, "Where the receipt goes.", parser=None)],
     force: Annotated[bool, option("--force", "Overwrite the file if it is there already.")] = False,
 ) -> Path:
     if out.exists() and not force:
@@ -166,7 +167,7 @@ def _kept(out: Path, raw: bytes, proved: Proved) -> Answer:
 @reported
 def verify(
     file: Annotated[Path, argument("FILE", "The receipt.")],
-    genesis_file: Annotated[Path, option("--genesis FILE", "The network's genesis.")],
+    genesis_file: options.Genesis,
     trusted: Annotated[
         bytes | None,
         option(

@@ -19,7 +19,7 @@ from consilium.appkit.cli import naming, options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import passphrase, when
 from consilium.appkit.cli.output import Answer, Report, example, reporting, say, sheet
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import node_config, target
 from consilium.cli.node import keys, storage
@@ -137,7 +137,7 @@ def join(
     start_it: Annotated[
         bool, option("--start", "With an invitation: run the node then, until it is stopped.")
     ] = False,
-    genesis_file: Annotated[Path | None, option("--genesis FILE", "The network's genesis.")] = None,
+    genesis_file: Annotated[Path | None, variant(options.Genesis)] = None,
     newcomer: Annotated[
         bool, option("--newcomer", "The node is to become a validator by the network's decision.")
     ] = False,

@@ -19,6 +19,8 @@ from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.durations import desk_time
 from consilium.appkit.cli.inputs import duration, identity_id, wall_ms, when
 from consilium.appkit.cli.output import Answer, ExitStatus, example, reporting, table
+from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, Signer, anybody, institution, person, signed
 from consilium.cli.context.institutions import Agreed, asked_institutions, institution_targets
 from consilium.cli.context.nodes import Target, target
@@ -40,28 +42,21 @@ app = group()
 
 Institutions = Annotated[
     list[str] | None,
-    typer.Option(
-        "--institution",
-        metavar="DIR|URL",
+    option(
+        "--institution DIR|URL",
+        "The node of an institution to ask; may be given again.",
         show_default="those of the configuration, or else all, through --node",
-        help="The node of an institution to ask; may be given again.",
     ),
 ]
 NumberFile = Annotated[
     Path | None,
-    typer.Option(
-        "--file",
-        metavar="FILE",
-        show_default="standard input",
-        help="Where what was typed or scanned stands.",
-    ),
+    option("--file FILE", "Where what was typed or scanned stands.", show_default="standard input"),
 ]
 
 
 def _signed_up(
     code: Annotated[
-        str | None,
-        typer.Argument(metavar="CODE", show_default="read from --file or standard input", help="The code."),
+        str | None, argument("CODE", "The code.", show_default="read from --file or standard input")
     ] = None,
     file: NumberFile = None,
 ) -> dict[str, str]:
@@ -93,14 +88,15 @@ async def enrol(session: Session, code: Annotated[dict[str, str], Made(_signed_u
         "consilium patients find K7F2-9QXM-4TWA --node demo/node-1",
     ),
 )
+@reported
 def find(
     node: options.Node,
     shown: Annotated[
         str | None,
-        typer.Argument(
-            metavar="CARD|KEY|ID",
+        argument(
+            "CARD|KEY|ID",
+            "What the patient shows. A number is never an argument: others of this machine could read it.",
             show_default="read from --file or standard input",
-            help="What the patient shows. A number is never an argument: others of this machine could read it.",
         ),
     ] = None,
     file: NumberFile = None,
@@ -108,33 +104,31 @@ def find(
     wallet_file: options.Signer = None,
     speaks_for: options.As = None,
     passphrase_file: options.PassphraseFile = None,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Find a patient by a card, a one-time key, or an official number such as `gb-nhs:943 476 5919`.
 
     A card or key shows that the patient is there; a number does not. No institution learns the number, and each logs
     the question. Nobody found is an answer, with status 0: look who did not answer.
     """
-    with reporting(as_json) as report:
-        text = _typed(shown, file, "Card, one-time key, id, or number (us-ssn:…)")
-        if shown is not None and _is_number(text):
-            raise Refused("cli.bad_value", "give a number on standard input: arguments can be read by others")
-        number = _number(text) if _is_number(text) else None
-        chosen = target(node)
-        who = anybody(chosen, wallet_file, speaks_for, passphrase_file)
-        needs_others = number is not None or _is_key(text)
-        targets = institution_targets(institution, chosen) if needs_others else []
+    text = _typed(shown, file, "Card, one-time key, id, or number (us-ssn:…)")
+    if shown is not None and _is_number(text):
+        raise Refused("cli.bad_value", "give a number on standard input: arguments can be read by others")
+    number = _number(text) if _is_number(text) else None
+    chosen = target(node)
+    who = anybody(chosen, wallet_file, speaks_for, passphrase_file)
+    needs_others = number is not None or _is_key(text)
+    targets = institution_targets(institution, chosen) if needs_others else []
 
-        async def run(session: Session) -> Answer:
-            async with asked_institutions(session, targets) as asked:
-                if number is not None:
-                    found = await patients.find(session, number, asked.members, partial=True)
-                    return _found_answer(found, asked.silent)
-                if _is_key(text):
-                    return _shown_answer(await patients.take_card(session, text, asked.members))
-                return _shown_answer(await _shown(session, text))
+    async def run(session: Session) -> Answer:
+        async with asked_institutions(session, targets) as asked:
+            if number is not None:
+                found = await patients.find(session, number, asked.members, partial=True)
+                return _found_answer(found, asked.silent)
+            if _is_key(text):
+                return _shown_answer(await patients.take_card(session, text, asked.members))
+            return _shown_answer(await _shown(session, text))
 
-        report.answer(asyncio.run(_with(chosen, who, run)))
+    return asyncio.run(_with(chosen, who, run))
 
 
 async def _shown(session: Session, text: str) -> Shown:
@@ -188,32 +182,31 @@ def _found_answer(found: Found, silent: Sequence[tuple[str, Refused]]) -> Answer
         "consilium patients register --node demo/node-0 --patient 5b0c… --agreed patient < number"
     ),
 )
+@reported
 def register(
     node: options.Node,
     patient: options.Patient,
-    agreed: Annotated[Agreed, typer.Option("--agreed", help="Who agreed to it.", show_default=False)],
+    agreed: Annotated[Agreed, option("--agreed", "Who agreed to it.")],
     file: NumberFile = None,
     institution: Institutions = None,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Let a patient whom the node's institution enrolled be found by an official number, such as `us-ssn:…`.
 
     The number is read from standard input or --file. It is stored nowhere: the node keeps a hash that takes several
     institutions to compute.
     """
-    with reporting(as_json) as report:
-        number = _number(_typed(None, file, "Official number (us-ssn:…)"))
-        chosen = target(node)
-        who = Signer(chosen.institution())
-        targets = institution_targets(institution, chosen)
+    number = _number(_typed(None, file, "Official number (us-ssn:…)"))
+    chosen = target(node)
+    who = Signer(chosen.institution())
+    targets = institution_targets(institution, chosen)
 
-        async def run(session: Session) -> Answer:
-            async with asked_institutions(session, targets) as asked:
-                await patients.register(session, patient, number, asked.members, agreed=agreed.value)
-            value = {"patient": patient.hex(), "scheme": number.scheme}
-            return Answer(value, f"patient {patient.hex()} is found by the number, {number.scheme}")
+    async def run(session: Session) -> Answer:
+        async with asked_institutions(session, targets) as asked:
+            await patients.register(session, patient, number, asked.members, agreed=agreed.value)
+        value = {"patient": patient.hex(), "scheme": number.scheme}
+        return Answer(value, f"patient {patient.hex()} is found by the number, {number.scheme}")
 
-        report.answer(asyncio.run(_with(chosen, who, run)))
+    return asyncio.run(_with(chosen, who, run))
 
 
 @app.command("forget", epilog=example("consilium patients forget --node demo/node-0 --patient 5b0c…"))
@@ -237,26 +230,11 @@ async def card(
     session: Session,
     for_: Annotated[
         bytes | None,
-        typer.Option(
-            "--for",
-            metavar="ID",
-            parser=identity_id,
-            help="The only institution that may read it.",
-            show_default="any",
-        ),
+        option("--for ID", "The only institution that may read it.", parser=identity_id, show_default="any"),
     ] = None,
-    valid: Annotated[
-        int, typer.Option("--valid", metavar="TIME", parser=duration, help="For how long, up to 10m.")
-    ] = "10m",  # type: ignore[assignment]
+    valid: Annotated[int, option("--valid TIME", "For how long, up to 10m.", parser=duration)] = "10m",  # type: ignore[assignment]
     picture: Annotated[
-        Path | None,
-        typer.Option(
-            "--picture",
-            metavar="FILE",
-            parser=free_path,
-            show_default=False,
-            help="The QR code as .png or .svg.",
-        ),
+        Path | None, option("--picture FILE", "The QR code as .png or .svg.", parser=free_path)
     ] = None,
 ) -> Answer:
     """Show at a desk that you are there: a QR code to scan, and a one-time key to type."""

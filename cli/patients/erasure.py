@@ -29,7 +29,7 @@ from consilium.client.operations.records import erasure as erasing
 from consilium.client.operations.records.erasure_certificate import CERTIFICATE_BYTES_MAX, verify_certificate
 from consilium.client.rpc import Committed
 from consilium.client.session import Session
-from consilium.client.user_files import free_path, write_new
+from consilium.client.user_files import write_new
 from consilium.contracts.erasure.forgetting import ErasureBasis, ErasureVerdict
 from consilium.contracts.erasure.retention import HoldBasis
 from consilium.node.membership.genesis import ceremony
@@ -192,7 +192,7 @@ async def list_(session: Session, patient: PatientOption) -> Answer:
 async def certificate(
     session: Session,
     erasure: ErasureArgument,
-    out: Annotated[Path, option("--out FILE", "Where it goes.", parser=free_path)],
+    out: options.OutFile,
 ) -> Answer:
     """Make the certificate of an erasure as of now, and check it. It verifies without any node.
 
@@ -208,7 +208,7 @@ async def certificate(
 @reported
 def verify(
     file: Annotated[Path, argument("FILE", "The certificate.")],
-    genesis: Annotated[Path, option("--genesis FILE", "The network's genesis file.")],
+    genesis: options.Genesis,
 ) -> Answer:
     """Check a certificate with the genesis file alone, and say what it proves. Status 1: it proves nothing."""
     document = ceremony.read_genesis(genesis)

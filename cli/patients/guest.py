@@ -138,7 +138,7 @@ async def dismiss(session: Session, guest: GuestArgument) -> Answer:
 def open_link(
     report: Report,
     node: options.Node,
-    out: Annotated[Path, option("--out DIR", "Where the records go.")],
+    out: options.OutFolder,
     link: Annotated[
         str | None,
         argument(

@@ -14,7 +14,9 @@ from rich.console import Group
 
 from consilium.appkit.cli import options
 from consilium.appkit.cli.inputs import hexadecimal, identity_id, open_wallet, wall_ms, when
-from consilium.appkit.cli.output import Answer, Report, example, reporting, table
+from consilium.appkit.cli.output import Answer, Report, example, table
+from consilium.appkit.cli.parameters import argument, option, variant
+from consilium.appkit.cli.runner import reported
 from consilium.cli.consent.linked_denials import LinkedWallet, in_step
 from consilium.cli.context.custodians import Custodian, custodian_targets
 from consilium.cli.context.managed_wallets import open_kept
@@ -29,7 +31,7 @@ from consilium.client.operations.charts.linking import Held, Linked
 from consilium.client.operations.charts.unlinking import Meanwhile
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
-from consilium.client.user_files import free_path, write_new, write_over
+from consilium.client.user_files import write_new, write_over
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.formats.json_duplicate_keys import refuse_repeated
@@ -48,36 +50,20 @@ STANDINGS: Final = {
 }
 
 OwnWallets = Annotated[
-    list[Path] | None,
-    typer.Option(
-        "--wallet",
-        metavar="FILE",
-        help="A wallet of the patient's, who is here; may be given again.",
-        show_default=False,
-    ),
+    list[Path] | None, variant(options.Wallet, "A wallet of the patient's, who is here; may be given again.")
 ]
 KeptWallets = Annotated[
     list[Path] | None,
-    typer.Option(
-        "--kept-wallet",
-        metavar="FILE|DIR/ID",
-        help="An account's wallet that the node's institution keeps for the patient, or its folder and the account's "
+    option(
+        "--kept-wallet FILE|DIR/ID",
+        "An account's wallet that the node's institution keeps for the patient, or its folder and the account's "
         "id; may be given again.",
-        show_default=False,
     ),
 ]
-AccountWallet = Annotated[
-    Path, typer.Option("--wallet", metavar="FILE", help="The account's wallet.", show_default=False)
-]
+AccountWallet = Annotated[Path, variant(options.Wallet, "The account's wallet.")]
 OtherAccount = Annotated[
     bytes | None,
-    typer.Option(
-        "--account",
-        metavar="ID",
-        parser=identity_id,
-        help="The other account, where its wallet is elsewhere.",
-        show_default=False,
-    ),
+    option("--account ID", "The other account, where its wallet is elsewhere.", parser=identity_id),
 ]
 
 
@@ -108,78 +94,66 @@ def join(app: typer.Typer) -> None:
 # --- linking --------------------------------------------------------------------------------------------------------
 
 
+@reported
 def link(
+    report: Report,
     node: options.Node,
     own: OwnWallets = None,
     kept: KeptWallets = None,
     account: OtherAccount = None,
-    reason: Annotated[
-        str, typer.Option("--reason", help="How it is known; readers of both charts see it.")
-    ] = "",
+    reason: Annotated[str, option("--reason", "How it is known; readers of both charts see it.")] = "",
     out: Annotated[
-        Path | None,
-        typer.Option(
-            "--out",
-            metavar="FILE",
-            parser=free_path,
-            help="Where the link goes if somebody else must sign it.",
-            show_default=False,
-        ),
+        Path | None, variant(options.OutFile, "Where the link goes if somebody else must sign it.")
     ] = None,
     custodian: options.Custodian = None,
     passphrase_file: options.PassphraseFile = None,
-    as_json: options.Json = False,
 ) -> None:
     """Link two accounts of one person: readers of one learn of the other, and a denial counts for both.
 
     The patient's word is enough, with the wallets of both. For accounts whose wallets institutions keep, two
     institutions sign: the first writes a file, and the other accepts it.
     """
-    with reporting(as_json) as report:
-        held = _held(node, own, kept, passphrase_file)
-        named = [one.wallet.identity for one in held] + ([] if account is None else [account])
-        if len(named) != 2:
-            raise typer.BadParameter("give two accounts: a wallet for each, or --account for one of them")
+    held = _held(node, own, kept, passphrase_file)
+    named = [one.wallet.identity for one in held] + ([] if account is None else [account])
+    if len(named) != 2:
+        raise typer.BadParameter("give two accounts: a wallet for each, or --account for one of them")
 
-        async def run(session: Session, known: Sequence[Custodian]) -> Answer:
-            drawn = await linking.propose(session, named[0], named[1], reason)
-            drawn = await linking.sign(session, drawn, held)
-            if drawn.lacks is not None and out is None:
-                raise Refused("links.incomplete", f"it lacks {drawn.lacks}: say with --out where it goes")
-            return await _signed(session, known, drawn, held, out, write_new)
+    async def run(session: Session, known: Sequence[Custodian]) -> Answer:
+        drawn = await linking.propose(session, named[0], named[1], reason)
+        drawn = await linking.sign(session, drawn, held)
+        if drawn.lacks is not None and out is None:
+            raise Refused("links.incomplete", f"it lacks {drawn.lacks}: say with --out where it goes")
+        return await _signed(session, known, drawn, held, out, write_new)
 
-        _at_desk(report, node, custodian, run)
+    _at_desk(report, node, custodian, run)
 
 
+@reported
 def accept(
+    report: Report,
     node: options.Node,
-    file: Annotated[
-        Path,
-        typer.Argument(metavar="FILE", help="The link, as it was handed over.", show_default=False),
-    ],
+    file: Annotated[Path, argument("FILE", "The link, as it was handed over.")],
     own: OwnWallets = None,
     kept: KeptWallets = None,
     custodian: options.Custodian = None,
     passphrase_file: options.PassphraseFile = None,
-    as_json: options.Json = False,
 ) -> None:
     """Sign a link that somebody else began, and record it in the accounts whose wallets are here.
 
     FILE is written anew with the signatures: give it back, so that the link is recorded in the other account too.
     Without a wallet, the node's institution vouches that the two are one person.
     """
-    with reporting(as_json) as report:
-        raw = read_edited(file, document.DOCUMENT_BYTES_MAX)
-        drawn = document.read_link(raw)
-        held = _held(node, own, kept, passphrase_file)
+    raw = read_edited(file, document.DOCUMENT_BYTES_MAX)
+    drawn = document.read_link(raw)
+    held = _held(node, own, kept, passphrase_file)
 
-        def write(path: Path, signed: bytes, mode: int) -> None:
-            write_over(path, with_unknown(raw, signed), mode)
+    def write(path: Path, signed: bytes, mode: int) -> None:
+        write_over(path, with_unknown(raw, signed), mode)
 
-        async def run(session: Session, known: Sequence[Custodian]) -> Answer:
-            return await _signed(session, known, await linking.sign(session, drawn, held), held, file, write)
+    async def run(session: Session, known: Sequence[Custodian]) -> Answer:
+        return await _signed(session, known, await linking.sign(session, drawn, held), held, file, write)
 
-        _at_desk(report, node, custodian, run)
+    _at_desk(report, node, custodian, run)
 
 
 async def _signed(
@@ -222,49 +196,47 @@ async def _signed(
 # --- looking --------------------------------------------------------------------------------------------------------
 
 
+@reported
 def links(
+    report: Report,
     node: options.Node,
     wallet_file: AccountWallet,
     linked_wallet: LinkedWallet = None,
-    update: Annotated[
-        bool, typer.Option("--update", help="Bring the denials that were copied up to date.")
-    ] = False,
+    update: Annotated[bool, option("--update", "Bring the denials that were copied up to date.")] = False,
     custodian: options.Custodian = None,
     passphrase_file: options.PassphraseFile = None,
-    as_json: options.Json = False,
 ) -> None:
     """List the accounts that an account is linked with, and keep their denials in step.
 
     Run it with --update after a consent of either account changed. Without the linked account's wallet, a denial there
     of one sensitive class counts here for all sensitive ones.
     """
-    with reporting(as_json) as report:
-        wallet = open_kept(node, wallet_file, passphrase_file)
-        other = None if linked_wallet is None else open_kept(node, linked_wallet, passphrase_file)
+    wallet = open_kept(node, wallet_file, passphrase_file)
+    other = None if linked_wallet is None else open_kept(node, linked_wallet, passphrase_file)
 
-        async def run(session: Session, known: Sequence[Custodian]) -> Answer:
-            found = await charts.links_in(session, wallet, [one.rpc for one in known])
-            sealed = await _documents(session, found, [one.rpc for one in known])
-            kept = {}
-            for one in found if update else ():
-                if one.account not in sealed or sealed[one.account].stands:
-                    kept[one.account] = await in_step(session, wallet, one, other)
-            value = [_link_value(one, sealed.get(one.account), kept.get(one.account)) for one in found]
-            rows = [
-                (
-                    one["account"],
-                    when(one["since_ms"]),
-                    STANDINGS[one["standing"]],
-                    one["reason"] or "",
-                )
-                for one in value
-            ]
-            return Answer(
-                value,
-                table(f"{len(found)} linked accounts", ("account", "since", "standing", "reason"), rows),
+    async def run(session: Session, known: Sequence[Custodian]) -> Answer:
+        found = await charts.links_in(session, wallet, [one.rpc for one in known])
+        sealed = await _documents(session, found, [one.rpc for one in known])
+        kept = {}
+        for one in found if update else ():
+            if one.account not in sealed or sealed[one.account].stands:
+                kept[one.account] = await in_step(session, wallet, one, other)
+        value = [_link_value(one, sealed.get(one.account), kept.get(one.account)) for one in found]
+        rows = [
+            (
+                one["account"],
+                when(one["since_ms"]),
+                STANDINGS[one["standing"]],
+                one["reason"] or "",
             )
+            for one in value
+        ]
+        return Answer(
+            value,
+            table(f"{len(found)} linked accounts", ("account", "since", "standing", "reason"), rows),
+        )
 
-        _at_desk(report, node, custodian, run, wallet)
+    _at_desk(report, node, custodian, run, wallet)
 
 
 async def _documents(
@@ -303,69 +275,64 @@ def _link_value(linked: Linked, sealed: Sealed | None, granted: list[str] | None
 # --- parting --------------------------------------------------------------------------------------------------------
 
 
+@reported
 def unlink(
+    report: Report,
     node: options.Node,
     wallet_file: AccountWallet,
     linked_wallet: LinkedWallet = None,
     account: OtherAccount = None,
-    only_list: Annotated[
-        bool, typer.Option("--list", help="Only list what happened since; part nothing.")
-    ] = False,
+    only_list: Annotated[bool, option("--list", "Only list what happened since; part nothing.")] = False,
     answers_file: Annotated[
         Path | None,
-        typer.Option(
-            "--answers",
-            metavar="FILE",
-            help='Whose each new record or bundle is, in JSON: {"ID": "stays", "ID": "moves"}.',
+        option(
+            "--answers FILE",
+            'Whose each new record or bundle is, in JSON: {"ID": "stays", "ID": "moves"}.',
             show_default="you are asked",
         ),
     ] = None,
-    keep_denials: Annotated[
-        bool, typer.Option("--keep-denials", help="Let the copied denials stand.")
-    ] = False,
+    keep_denials: Annotated[bool, option("--keep-denials", "Let the copied denials stand.")] = False,
     custodian: options.Custodian = None,
     passphrase_file: options.PassphraseFile = None,
-    as_json: options.Json = False,
 ) -> None:
     """Part two accounts, after saying of each record that was made meanwhile whose it is.
 
     First it lists who read either chart since they were linked, and what was recorded. A record that belongs to the
     other account is moved there. One side alone ends the link for everybody.
     """
-    with reporting(as_json) as report:
-        if (linked_wallet is None) == (account is None):
-            raise typer.BadParameter("give either --linked-wallet or --account")
-        wallet = open_kept(node, wallet_file, passphrase_file)
-        other = account or open_kept(node, linked_wallet or Path(), passphrase_file)
-        answers = {} if answers_file is None else _answers(answers_file)
+    if (linked_wallet is None) == (account is None):
+        raise typer.BadParameter("give either --linked-wallet or --account")
+    wallet = open_kept(node, wallet_file, passphrase_file)
+    other = account or open_kept(node, linked_wallet or Path(), passphrase_file)
+    answers = {} if answers_file is None else _answers(answers_file)
 
-        async def run(session: Session, known: Sequence[Custodian]) -> Answer:
-            happened = await unlinking.since(session, wallet, other, [one.rpc for one in known])
-            held = [wallet] if isinstance(other, bytes) else [wallet, other]
-            headers = await unlinking.headers_of(session, held, happened, [one.rpc for one in known])
-            value = {"meanwhile": [_meanwhile_value(one, headers) for one in happened]}
-            shown = Group(*(part for one in happened for part in _meanwhile_shown(one, headers)))
-            if only_list:
-                return Answer(value, shown)
-            if answers_file is None and not as_json and sys.stdin.isatty():
-                report.console.print(shown)
-                answers.update(_asked(happened))
-            else:
-                report.stands(value, lambda console: console.print(shown))
-            moved = await unlinking.unlink(
-                session,
-                wallet,
-                other,
-                _by_record(happened, answers),
-                keep_denials=keep_denials,
-                custodians=[one.rpc for one in known],
-                vaults=vaults_of(known, session),
-            )
-            said = f"the accounts are no longer linked; records moved: {len(moved)}"
-            return Answer({**value, "moved": [moved_value(one) for one in moved]}, said)
+    async def run(session: Session, known: Sequence[Custodian]) -> Answer:
+        happened = await unlinking.since(session, wallet, other, [one.rpc for one in known])
+        held = [wallet] if isinstance(other, bytes) else [wallet, other]
+        headers = await unlinking.headers_of(session, held, happened, [one.rpc for one in known])
+        value = {"meanwhile": [_meanwhile_value(one, headers) for one in happened]}
+        shown = Group(*(part for one in happened for part in _meanwhile_shown(one, headers)))
+        if only_list:
+            return Answer(value, shown)
+        if answers_file is None and not report.as_json and sys.stdin.isatty():
+            report.console.print(shown)
+            answers.update(_asked(happened))
+        else:
+            report.stands(value, lambda console: console.print(shown))
+        moved = await unlinking.unlink(
+            session,
+            wallet,
+            other,
+            _by_record(happened, answers),
+            keep_denials=keep_denials,
+            custodians=[one.rpc for one in known],
+            vaults=vaults_of(known, session),
+        )
+        said = f"the accounts are no longer linked; records moved: {len(moved)}"
+        return Answer({**value, "moved": [moved_value(one) for one in moved]}, said)
 
-        # Only moving takes an institution: a patient at home can do the rest.
-        _at_desk(report, node, custodian, run, wallet if "://" in node else None)
+    # Only moving takes an institution: a patient at home can do the rest.
+    _at_desk(report, node, custodian, run, wallet if "://" in node else None)
 
 
 def _answers(path: Path) -> dict[bytes, bool]:

@@ -7,15 +7,16 @@ from typing import Annotated
 
 import typer
 
+from consilium.appkit.cli import options
 from consilium.appkit.cli.inputs import identity_id
 from consilium.appkit.cli.output import Answer, example
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.signing import Signer, signed
 from consilium.client.crypto.sharing import CUSTODIANS_MAX
 from consilium.client.crypto.tag_keys import DEAL_BYTES_MAX, Deal
 from consilium.client.operations.identity import patients
 from consilium.client.session import Session
-from consilium.client.user_files import free_path, write_new
+from consilium.client.user_files import write_new
 from consilium.ledger import codec
 from consilium.runtime import files
 
@@ -41,7 +42,7 @@ async def deal(
     threshold: Annotated[
         int, option("--threshold", "How many answer a question together.", min=1, max=CUSTODIANS_MAX)
     ],
-    out: Annotated[Path, option("--out FILE", "Where the deal goes.", parser=free_path)],
+    out: Annotated[Path, variant(options.OutFile, "Where the deal goes.")],
     fresh: Annotated[
         bool, option("--fresh", "Make another secret: whoever is registered must be registered again.")
     ] = False,

@@ -13,7 +13,9 @@ import typer
 from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import hexadecimal, identity_id, wall_ms, when
-from consilium.appkit.cli.output import example, reporting, table
+from consilium.appkit.cli.output import Report, example, table
+from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.runner import reported
 from consilium.cli.consent.commands import class_codes
 from consilium.cli.context.custodians import Custodian, custodian_targets, custodians
 from consilium.cli.context.managed_wallets import open_kept
@@ -35,49 +37,38 @@ app = group()
 
 
 @app.command("move", epilog=EXAMPLE)
+@reported
 def move(
+    report: Report,
     node: options.Node,
-    record: Annotated[str, typer.Argument(metavar="RECORD", help="The record's id.", show_default=False)],
+    record: Annotated[str, argument("RECORD", "The record's id.")],
     to: Annotated[
         list[str] | None,
-        typer.Option(
-            "--to",
-            metavar="CLASS",
-            help=f"Its class, one of {', '.join(NAMES.values())}; may be given again.",
+        option(
+            "--to CLASS",
+            f"Its class, one of {', '.join(NAMES.values())}; may be given again.",
             show_default="the classes that it has",
         ),
     ] = None,
     patient_wallet: Annotated[
         Path | None,
-        typer.Option(
-            "--patient-wallet",
-            metavar="FILE",
-            help="The patient's wallet: needed for sensitive classes, and to erase the old record at once.",
-            show_default=False,
+        option(
+            "--patient-wallet FILE",
+            "The patient's wallet: needed for sensitive classes, and to erase the old record at once.",
         ),
     ] = None,
     account: Annotated[
         bytes | None,
-        typer.Option(
-            "--account",
-            metavar="ID",
-            parser=identity_id,
-            help="Another account of the same person.",
-            show_default="the same",
+        option(
+            "--account ID", "Another account of the same person.", parser=identity_id, show_default="the same"
         ),
     ] = None,
     account_wallet: Annotated[
         Path | None,
-        typer.Option(
-            "--account-wallet",
-            metavar="FILE",
-            help="The wallet of the other account, for sensitive records.",
-            show_default=False,
-        ),
+        option("--account-wallet FILE", "The wallet of the other account, for sensitive records."),
     ] = None,
     custodian: options.Custodian = None,
     passphrase_file: options.PassphraseFile = None,
-    as_json: options.Json = False,
 ) -> None:
     """Move a record to the class or account where it belongs, and list who read it where it was.
 
@@ -85,36 +76,35 @@ def move(
     patient's wallet, else after 30 days in which the patient may contest it. Until then it can be read where it was;
     run the same command again when they are over. Status 1: the old record is still there.
     """
-    with reporting(as_json) as report:
-        if account is not None and account_wallet is not None:
-            raise typer.BadParameter("give either --account or --account-wallet")
-        identifier = hexadecimal(record, ID_BYTES, "a record's id")
-        codes = None if to is None else class_codes(to)
-        if to is not None and codes is None:
-            raise typer.BadParameter("a record is of one class or several, not of all")
-        chosen = target(node)
-        institution = chosen.institution()
-        wallet = None if patient_wallet is None else open_kept(node, patient_wallet, passphrase_file)
-        other = account if account_wallet is None else open_kept(node, account_wallet, passphrase_file)
-        targets = custodian_targets(custodian)
+    if account is not None and account_wallet is not None:
+        raise typer.BadParameter("give either --account or --account-wallet")
+    identifier = hexadecimal(record, ID_BYTES, "a record's id")
+    codes = None if to is None else class_codes(to)
+    if to is not None and codes is None:
+        raise typer.BadParameter("a record is of one class or several, not of all")
+    chosen = target(node)
+    institution = chosen.institution()
+    wallet = None if patient_wallet is None else open_kept(node, patient_wallet, passphrase_file)
+    other = account if account_wallet is None else open_kept(node, account_wallet, passphrase_file)
+    targets = custodian_targets(custodian)
 
-        async def run() -> Moved:
-            async with desk(chosen, targets) as (rpc, genesis, known):
-                session = Session(rpc, genesis, institution, clock_ms=wall_ms, certified=True)
-                return await moving.move(
-                    session,
-                    identifier,
-                    codes,
-                    wallet=wallet,
-                    to=other,
-                    custodians=[one.rpc for one in known],
-                    vaults=vaults_of(known, session),
-                )
+    async def run() -> Moved:
+        async with desk(chosen, targets) as (rpc, genesis, known):
+            session = Session(rpc, genesis, institution, clock_ms=wall_ms, certified=True)
+            return await moving.move(
+                session,
+                identifier,
+                codes,
+                wallet=wallet,
+                to=other,
+                custodians=[one.rpc for one in known],
+                vaults=vaults_of(known, session),
+            )
 
-        moved = asyncio.run(run())
-        report.result(moved_value(moved), lambda console: console.print(*moved_words(moved), sep="\n"))
-        if not moved.is_done:
-            raise typer.Exit(1)
+    moved = asyncio.run(run())
+    report.result(moved_value(moved), lambda console: console.print(*moved_words(moved), sep="\n"))
+    if not moved.is_done:
+        raise typer.Exit(1)
 
 
 @asynccontextmanager

@@ -18,8 +18,9 @@ from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.completion import purposes
 from consilium.appkit.cli.inputs import hexadecimal, identity_id, purpose_code, wall_ms
-from consilium.appkit.cli.output import Report, error_value, example, reporting, say
-from consilium.appkit.cli.runner import complete
+from consilium.appkit.cli.output import Report, error_value, example, say
+from consilium.appkit.cli.parameters import option, variant
+from consilium.appkit.cli.runner import complete, reported
 from consilium.appkit.cli.signing import Signer, anybody
 from consilium.cli.context.custodians import custodian_targets
 from consilium.cli.context.nodes import Target, target
@@ -72,56 +73,40 @@ app = group()
 
 
 @app.command("read", epilog=EXAMPLE)
+@reported
 def read(
+    report: Report,
     node: options.Node,
-    out: Annotated[
-        Path, typer.Option("--out", metavar="DIR", help="Where the records go.", show_default=False)
-    ],
+    out: options.OutFolder,
     purpose: Annotated[
-        str,
-        typer.Option("--purpose", autocompletion=purposes, help="Why: a code of HL7's PurposeOfUse."),
+        str, option("--purpose", "Why: a code of HL7's PurposeOfUse.", autocompletion=purposes)
     ] = "TREAT",
-    record: Annotated[
-        list[str] | None,
-        typer.Option("--record", metavar="ID", help="A record; may be given again.", show_default=False),
-    ] = None,
+    record: Annotated[list[str] | None, option("--record ID", "A record; may be given again.")] = None,
     patient: Annotated[
-        str | None,
-        typer.Option("--patient", metavar="ID", help="All records of this patient.", show_default=False),
+        str | None, variant(options.Patient, "All records of this patient.", parser=None)
     ] = None,
     custodian: options.Custodian = None,
     wallet_file: Annotated[
-        Path | None,
-        typer.Option(
-            "--wallet", metavar="FILE", help="The reader's wallet.", show_default="the node's institution"
-        ),
+        Path | None, variant(options.Wallet, "The reader's wallet.", show_default="the node's institution")
     ] = None,
-    application: Annotated[
-        str | None,
-        typer.Option("--application", metavar="ID", help="The program that asks.", show_default=False),
-    ] = None,
-    automated: Annotated[
-        bool, typer.Option("--automated", help="No person asks: a program by itself.")
-    ] = False,
-    hidden: Annotated[
-        bool, typer.Option("--hidden", help="With --patient: also what the patient hid.")
-    ] = False,
+    application: Annotated[str | None, option("--application ID", "The program that asks.")] = None,
+    automated: Annotated[bool, option("--automated", "No person asks: a program by itself.")] = False,
+    hidden: Annotated[bool, option("--hidden", "With --patient: also what the patient hid.")] = False,
     older: Annotated[
-        bool, typer.Option("--older", help="What was corrected since, too; else its newest version.")
+        bool, option("--older", "What was corrected since, too; else its newest version.")
     ] = False,
     linked: Annotated[
-        bool, typer.Option("--linked", help="With --patient: also the accounts that it is linked with.")
+        bool, option("--linked", "With --patient: also the accounts that it is linked with.")
     ] = False,
     own: Annotated[
         bool,
-        typer.Option(
+        option(
             "--own",
-            help="What the node's institution recorded, without asking the ledger; --record chooses some of it.",
+            "What the node's institution recorded, without asking the ledger; --record chooses some of it.",
         ),
     ] = False,
     speaks_for: options.As = None,
     passphrase_file: options.PassphraseFile = None,
-    as_json: options.Json = False,
 ) -> None:
     """Ask the ledger to read, and fetch and open what it allows.
 
@@ -132,37 +117,36 @@ def read(
     With --own a practitioner reads at once what the own institution recorded. The node writes down who read what and
     why before anything opens, and the patient sees it in the accounting.
     """
-    with reporting(as_json) as report:
-        if own:
-            if patient is None or wallet_file is None or custodian or application or automated:
-                raise typer.BadParameter(
-                    "with --own give --patient and the practitioner's --wallet, no --custodian"
-                )
-            chosen = target(node)
-            purpose_code(purpose)
-            named = [hexadecimal(one, 16, "a record's id") for one in record or []]
-            who = anybody(chosen, wallet_file, speaks_for, passphrase_file)
-            private_folder(out)
-            found = complete(
-                _read_own(chosen, who, purpose, identity_id(patient), named or None, out, older=older)
+    if own:
+        if patient is None or wallet_file is None or custodian or application or automated:
+            raise typer.BadParameter(
+                "with --own give --patient and the practitioner's --wallet, no --custodian"
             )
-            _tell(report, found, out)
-            return
-        if (not record) == (patient is None):
-            raise typer.BadParameter("give either --record or --patient")
-        named = [hexadecimal(one, 16, "a record's id") for one in record or []]
-        whose = identity_id(patient) if patient is not None else None
         chosen = target(node)
-        targets = custodian_targets(custodian)
         purpose_code(purpose)
-        by = None if application is None else identity_id(application)
-        asker = charts.Asker(by, automated)
+        named = [hexadecimal(one, 16, "a record's id") for one in record or []]
         who = anybody(chosen, wallet_file, speaks_for, passphrase_file)
         private_folder(out)
         found = complete(
-            _read(report, chosen, targets, who, purpose, named, whose, out, asker, hidden, older, linked)
+            _read_own(chosen, who, purpose, identity_id(patient), named or None, out, older=older)
         )
         _tell(report, found, out)
+        return
+    if (not record) == (patient is None):
+        raise typer.BadParameter("give either --record or --patient")
+    named = [hexadecimal(one, 16, "a record's id") for one in record or []]
+    whose = identity_id(patient) if patient is not None else None
+    chosen = target(node)
+    targets = custodian_targets(custodian)
+    purpose_code(purpose)
+    by = None if application is None else identity_id(application)
+    asker = charts.Asker(by, automated)
+    who = anybody(chosen, wallet_file, speaks_for, passphrase_file)
+    private_folder(out)
+    found = complete(
+        _read(report, chosen, targets, who, purpose, named, whose, out, asker, hidden, older, linked)
+    )
+    _tell(report, found, out)
 
 
 def keep_shared(

@@ -464,9 +464,7 @@ async def statement(
             options.Until, "To this day, which belongs to it (UTC).", parser=parsers.until, show_default="now"
         ),
     ] = UINT_MAX,
-    out: Annotated[
-        Path | None, option("--out FILE", "Write it for a spreadsheet: CSV.", parser=free_path)
-    ] = None,
+    out: Annotated[Path | None, variant(options.OutFile, "Write it for a spreadsheet: CSV.")] = None,
 ) -> Answer:
     """Show what was booked on an account, and what there was before and after.
 

@@ -7,16 +7,17 @@ from typing import Annotated, Any
 
 from msgspec.structs import asdict
 
+from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, ExitStatus, example, table
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, variant
 from consilium.appkit.cli.signing import unsigned
 from consilium.applications.claims.model import figures as yearly
 from consilium.applications.claims.model.figures import FILE_BYTES_MAX, Figures, Row
 from consilium.client.session import Session
-from consilium.client.user_files import free_path, read_given, write_new
+from consilium.client.user_files import read_given, write_new
 
 app = group()
 
@@ -44,11 +45,7 @@ async def figures(
     ] = None,
     out: Annotated[
         Path | None,
-        option(
-            "--out FILE",
-            "Write them to publish: as JSON where the name ends so, else as CSV.",
-            parser=free_path,
-        ),
+        variant(options.OutFile, "Write them to publish: as JSON where the name ends so, else as CSV."),
     ] = None,
 ) -> Answer:
     """Count how a payer answered requests for authorisations in a year, and how long it took.

@@ -9,7 +9,7 @@ from typing import Annotated
 
 import msgspec
 
-from consilium.appkit.cli import naming
+from consilium.appkit.cli import naming, options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id
 from consilium.appkit.cli.output import Answer, example, one_line
@@ -123,7 +123,7 @@ def _statements(found: Sequence[Mine]) -> bytes:
 async def slip(
     session: Session,
     provider: Annotated[bytes, option("--for WHO", "Who treated you.", parser=identity_id)],
-    out: Annotated[Path, option("--out FILE", "Where it goes.", parser=free_path)],
+    out: options.OutFile,
     card: OwnCard = None,
     day: Annotated[
         date | None, option("--day DAY", "When it was.", parser=parsers.day, show_default="today")

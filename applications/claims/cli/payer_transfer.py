@@ -14,7 +14,7 @@ from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, example, table
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.signing import anybody, signed, unsigned
 from consilium.applications.claims import client
 from consilium.applications.claims.cli.context import BookOption, ClaimArgument, opened, whole_card
@@ -30,7 +30,7 @@ from consilium.ledger.receipt_format import RECEIPT_BYTES_MAX
 
 app = group()
 
-Out = Annotated[Path, option("--out FILE", "The file to write.", parser=free_path)]
+Out = Annotated[Path, variant(options.OutFile, "The file to write.")]
 File = Annotated[Path, argument("FILE", "The file that came.")]
 Coverage = Annotated[str, argument("COVERAGE", "The patient's coverage here, as its document calls it.")]
 
@@ -114,8 +114,7 @@ async def authorised(
     chosen: Node,
     coverage: Coverage,
     out: Annotated[
-        Path | None,
-        option("--out FILE", "Write all that the last payer told, as a FHIR Bundle.", parser=free_path),
+        Path | None, variant(options.OutFile, "Write all that the last payer told, as a FHIR Bundle.")
     ] = None,
     book: BookOption = None,
 ) -> Answer:

@@ -10,10 +10,11 @@ from typing import Annotated, NamedTuple
 
 from msgspec.structs import replace
 
+from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, example
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.signing import Made, anybody, committed, signed
 from consilium.applications.claims import client
 from consilium.applications.claims.cli import batches, context, parsers, tables
@@ -33,7 +34,7 @@ from consilium.applications.claims.workflows.billing import used_on
 from consilium.applications.claims.workflows.confirmations import SLIP_BYTES_MAX, Handed
 from consilium.applications.claims.workflows.coverage_match import as_payer_names, called as called_in, meant
 from consilium.client.session import Session
-from consilium.client.user_files import free_path, read_given, write_new
+from consilium.client.user_files import read_given, write_new
 from consilium.ledger.errors import Refused
 
 app = group()
@@ -154,11 +155,7 @@ async def eligible(
     ] = None,
     out: Annotated[
         Path | None,
-        option(
-            "--out FILE",
-            "Write the answer for your system: FHIR CoverageEligibilityResponse.",
-            parser=free_path,
-        ),
+        variant(options.OutFile, "Write the answer for your system: FHIR CoverageEligibilityResponse."),
     ] = None,
     *,
     book: BookOption = None,

@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 from typing import Annotated
 
+from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id, when
 from consilium.appkit.cli.output import Answer, example
@@ -18,7 +19,6 @@ from consilium.applications.datasets.cli.parsers import (
     Diseases,
     OfferArgument,
     OrderArgument,
-    Out,
     RequestArgument,
     WordArgument,
 )
@@ -96,7 +96,7 @@ async def deliver(
     session: Session,
     order: OrderArgument,
     data: Annotated[Path, argument("DATA", "A CSV file with the offered fields, and a column `patient`.")],
-    out: Out,
+    out: options.OutFile,
     leave_out: Annotated[
         bool, option("--leave-out", "Deliver without those who do not let their data be used.")
     ] = False,
@@ -128,7 +128,7 @@ async def accept(
     session: Session,
     order: OrderArgument,
     file: Annotated[Path, argument("FILE", "What was delivered.")],
-    out: Out,
+    out: options.OutFile,
 ) -> Answer:
     """Open what was delivered, and accept it if it is the very file, with what was offered."""
     sealed = read_given(file, delivery.SEALED_BYTES_MAX)

@@ -10,7 +10,7 @@ from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Made
 from consilium.applications.datasets.model import ontology
 from consilium.applications.datasets.model.ontology import Ontology
-from consilium.client.user_files import free_path, read_given
+from consilium.client.user_files import read_given
 
 OfferArgument = Annotated[
     bytes, argument("OFFER", "As `offers` lists it.", parser=identifier("an offer's id"))
@@ -22,7 +22,6 @@ RequestArgument = Annotated[
     Path, argument("REQUEST", "For what the data are wanted: a JSON file, as the README has one.")
 ]
 IssuersOption = Annotated[Path, option("--issuers FILE", "Whose visas count here, with their keys.")]
-Out = Annotated[Path, option("--out FILE", "Where it goes.", parser=free_path)]
 
 
 def _diseases(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated
 
+from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identifier, identity_id, when
 from consilium.appkit.cli.output import Answer, example
@@ -16,7 +17,6 @@ from consilium.applications.datasets.cli.parsers import (
     Diseases,
     IssuersOption,
     OfferArgument,
-    Out,
     RequestArgument,
 )
 from consilium.applications.datasets.contract import FORBIDDEN, duo
@@ -73,7 +73,7 @@ async def check(
         bytes, option("--for WHO", "Which institution orders for the researcher.", parser=identity_id)
     ],
     issuers: IssuersOption,
-    out: Out,
+    out: options.OutFile,
     terms: Annotated[
         Path | None,
         option(

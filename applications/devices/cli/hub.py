@@ -14,7 +14,7 @@ from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import digits, duration, identity_id, passphrase
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, Report, example, say
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.signing import anybody, committed, institution, nobody, signed
 from consilium.applications.devices import client
 from consilium.applications.devices.cli import output
@@ -203,7 +203,7 @@ async def prove(
     chosen: Node,
     device: DeviceArgument,
     number: Annotated[int, argument("NUMBER", "Of the reading.", min=0)],
-    out: Annotated[Path, option("--out FILE", "Where the proof goes.", parser=free_path)],
+    out: Annotated[Path, variant(options.OutFile, "Where the proof goes.")],
     run: Annotated[
         int | None, option("--run RUN", "Of the device's counter.", min=0, show_default="the newest")
     ] = None,

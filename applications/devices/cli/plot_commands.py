@@ -15,7 +15,7 @@ from consilium.appkit.cli import options
 from consilium.appkit.cli.inputs import wall_ms
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import anybody, signed
 from consilium.applications.devices.cli import plot_selection, plots
@@ -28,7 +28,7 @@ from consilium.applications.devices.model.timestamps import HOUR_MS, at, day_of
 from consilium.applications.devices.store import assignments, days
 from consilium.applications.devices.store.days import Kept, Mark
 from consilium.client.session import Session
-from consilium.client.user_files import free_path, read_given, write_new
+from consilium.client.user_files import read_given, write_new
 from consilium.ledger.errors import Refused
 
 FILE_BYTES_MAX: Final = 32 * 1024 * 1024
@@ -37,9 +37,7 @@ HOURS_ALONE_MS: Final = 6 * HOUR_MS
 
 _TARGET: Final = re.compile(r"([0-9]{1,4}(?:\.[0-9])?) ?- ?([0-9]{1,4}(?:\.[0-9])?)")
 
-OutOption = Annotated[
-    Path, option("--out FILE", "Where the picture goes: .png, or .svg for a page.", parser=free_path)
-]
+OutOption = Annotated[Path, variant(options.OutFile, "Where the picture goes: .png, or .svg for a page.")]
 WhatOption = Annotated[
     str, option("--what WHAT", "Such as glucose, pressure, pulse.", show_default="what was measured most")
 ]

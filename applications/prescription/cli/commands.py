@@ -506,7 +506,7 @@ async def allow(
     pharmacy: PharmacyArgument,
     slip: Asked,
     until: options.Until,
-    out: Annotated[Path, option("--out FILE", "Where it goes.", parser=free_path)],
+    out: options.OutFile,
     *,
     slips: Slips = None,
 ) -> Answer:

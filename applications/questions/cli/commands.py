@@ -24,7 +24,7 @@ from consilium.applications.questions.model.rows import Row
 from consilium.applications.questions.operations import charts, queries
 from consilium.applications.questions.store import Shelf
 from consilium.client.session import Session
-from consilium.client.user_files import SECRET_MODE, free_path, read_given, write_new
+from consilium.client.user_files import SECRET_MODE, read_given, write_new
 from consilium.ledger.crypto import DIGEST_BYTES
 
 SHELF_FOLDER = "questions"
@@ -342,7 +342,7 @@ async def extract(
         Path, argument("PROMISE", "Columns, and how alike persons are: JSON, as the README has it.")
     ],
     people: People,
-    out: Annotated[Path, option("--out FILE", "Where it goes.", parser=free_path)],
+    out: options.OutFile,
 ) -> Answer:
     """Take an extract for work in this institution, if it is still as anonymous as promised.
 

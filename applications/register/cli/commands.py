@@ -6,6 +6,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Annotated
 
+from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import digits, wall_ms, when
 from consilium.appkit.cli.output import Answer, ExitStatus, example
@@ -41,7 +42,6 @@ CodeOption = Annotated[
         parser=digits(commitments.CODE_BYTES, "a code"),
     ),
 ]
-Out = Annotated[Path, option("--out FILE", "Where it goes.", parser=free_path)]
 
 
 def _files(paths: list[Path]) -> list[bytes]:
@@ -150,7 +150,7 @@ async def check(
 async def export(
     session: Session,
     trial: TrialArgument,
-    out: Out,
+    out: options.OutFile,
     form: Annotated[
         Form,
         option(
@@ -184,7 +184,9 @@ async def export(
     epilog=example("consilium register receipt NCT04523987 1 --out first.receipt --node demo/node-1"),
 )
 @unsigned
-async def receipt(session: Session, trial: TrialArgument, version: VersionArgument, out: Out) -> Answer:
+async def receipt(
+    session: Session, trial: TrialArgument, version: VersionArgument, out: options.OutFile
+) -> Answer:
     """Get a proof of what was said when, with the file's SHA-256. Anybody checks it offline: `consilium receipt
     verify`."""
     known = await parsers.trial(session.rpc, trial)
@@ -212,7 +214,7 @@ async def receipt(session: Session, trial: TrialArgument, version: VersionArgume
 )
 @reported
 def draft(
-    out: Out,
+    out: options.OutFile,
     source: Annotated[Path | None, option("--from FILE", "Take what is not said here from this one.")] = None,
     title: Annotated[str | None, option("--title", "What the trial is called.")] = None,
     sponsor: Annotated[str | None, option("--sponsor", "The institution that answers for it.")] = None,

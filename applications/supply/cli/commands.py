@@ -380,7 +380,6 @@ TableOption = Annotated[
         "--names CSV", "What products and institutions are called: code,name,strength,form,container,address."
     ),
 ]
-OutOption = Annotated[Path, option("--out FILE", "Where it goes.", parser=free_path)]
 
 
 @app.command(
@@ -394,7 +393,7 @@ async def statement(
     session: Session,
     chosen: Node,
     sent: Annotated[str, argument("CODE", "A pack or case that was sent last with it.")],
-    out: OutOption,
+    out: options.OutFile,
     names: TableOption = None,
     *,
     book: BookOption = None,
@@ -418,7 +417,7 @@ async def trace(
     session: Session,
     chosen: Node,
     asked: Annotated[str, argument("CODE", "The pack or lot that somebody asks about.")],
-    out: OutOption,
+    out: options.OutFile,
     names: TableOption = None,
     *,
     book: BookOption = None,

@@ -12,6 +12,7 @@ import typer
 from consilium.appkit.cli import completion
 from consilium.appkit.cli.inputs import identifier, identity_id
 from consilium.appkit.cli.nodes import Node, folder_of
+from consilium.appkit.cli.parameters import argument, option
 from consilium.applications.trials.contract.trial import UNKNOWN
 from consilium.applications.trials.operations import national_identifiers
 from consilium.applications.trials.operations.national_identifiers import Tagger
@@ -27,48 +28,31 @@ FOLDER: Final = "trials"
 """Beside a node's own files."""
 NUMBER_BYTES_MAX: Final = 1_000
 
-TrialArgument = Annotated[
-    bytes,
-    typer.Argument(
-        metavar="TRIAL", parser=identifier("a trial's id"), show_default=False, help="The trial's id."
-    ),
-]
-PersonArgument = Annotated[
-    str,
-    typer.Argument(
-        metavar="WHO", show_default=False, help="A participant: as the site's book has them, or their id."
-    ),
-]
+TrialArgument = Annotated[bytes, argument("TRIAL", "The trial's id.", parser=identifier("a trial's id"))]
+PersonArgument = Annotated[str, argument("WHO", "A participant: as the site's book has them, or their id.")]
 ParticipantArgument = Annotated[
-    bytes,
-    typer.Argument(
-        metavar="ID", parser=identifier("a participant's id"), show_default=False, help="A participant's id."
-    ),
+    bytes, argument("ID", "A participant's id.", parser=identifier("a participant's id"))
 ]
-CodeArgument = Annotated[
-    str, typer.Argument(metavar="CODE", show_default=False, help="As it stands on your slip: TRIAL-….")
-]
+CodeArgument = Annotated[str, argument("CODE", "As it stands on your slip: TRIAL-….")]
 BookOption = Annotated[
     Path | None,
-    typer.Option(
-        "--book",
-        metavar="FILE",
+    option(
+        "--book FILE",
+        "The site's book, with its participants and data. Keep it like a chart.",
         show_default="in the node's folder",
-        help="The site's book, with its participants and data. Keep it like a chart.",
     ),
 ]
 FormOption = Annotated[
     int | None,
-    typer.Option(
-        "--form",
-        metavar="N",
+    option(
+        "--form N",
+        "The version that was read and signed: refused unless it is the one in force.",
         min=1,
         show_default="the one in force",
-        help="The version that was read and signed: refused unless it is the one in force.",
     ),
 ]
-Text = Annotated[Path, typer.Argument(metavar="FILE", show_default=False, help="The file.")]
-Reason = Annotated[str, typer.Option("--reason", metavar="TEXT", show_default=False, help="Why.")]
+Text = Annotated[Path, argument("FILE", "The file.")]
+Reason = Annotated[str, option("--reason TEXT", "Why.")]
 
 
 def who_option(name: str, text: str) -> typer.models.OptionInfo:

@@ -5,10 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated, Any
 
+from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import identity_id, when
 from consilium.appkit.cli.output import Answer, example, table
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.signing import anybody, committed, signed, unsigned
 from consilium.applications.trials.cli import output
 from consilium.applications.trials.cli.parsers import CodeArgument, FormOption, TrialArgument
@@ -19,7 +20,7 @@ from consilium.applications.trials.model import audit_trail, participant_key, ra
 from consilium.applications.trials.operations import data_entry, queries, results, safety, unblinded
 from consilium.client.operations.identity.carrying import carry
 from consilium.client.session import Session
-from consilium.client.user_files import free_path, write_new
+from consilium.client.user_files import write_new
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
 
@@ -106,11 +107,7 @@ async def check(
     trial: TrialArgument,
     out: Annotated[
         Path | None,
-        option(
-            "--out FILE",
-            "Write seeds and arms, and how they follow: for a program of your own.",
-            parser=free_path,
-        ),
+        variant(options.OutFile, "Write seeds and arms, and how they follow: for a program of your own."),
     ] = None,
 ) -> Answer:
     """Run a randomisation again, from what everybody can read: whether seeds, list and places fit."""

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Annotated
 
 from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import digits, when
+from consilium.appkit.cli.inputs import digits, identity_id, when
 from consilium.appkit.cli.nodes import Node
 from consilium.appkit.cli.output import Answer, example, table
 from consilium.appkit.cli.parameters import argument, option
@@ -129,7 +129,7 @@ async def answer(
     ] = "",
     no: Annotated[bool, option("--no", "No, or no more. Saying nothing is no too.")] = False,
     site: Annotated[
-        bytes | None, parsers.who_option("--site", "Which site is told, if not who asks you.")
+        bytes | None, option("--site WHO", "Which site is told, if not who asks you.", parser=identity_id)
     ] = None,
 ) -> Answer:
     """Say whether you would take part in a trial for which you are asked. It is no consent yet: the site tells you

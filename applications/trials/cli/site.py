@@ -6,12 +6,12 @@ import asyncio
 from pathlib import Path
 from typing import Annotated
 
-import typer
-
+from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import beginning, open_wallet
+from consilium.appkit.cli.inputs import beginning, identity_id, open_wallet
 from consilium.appkit.cli.nodes import FindNode, Node
 from consilium.appkit.cli.output import Answer, example
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.signing import Made, anybody, committed, signed
 from consilium.applications.trials import client
 from consilium.applications.trials.cli import output, parsers
@@ -24,7 +24,7 @@ from consilium.applications.trials.model import participant_key
 from consilium.applications.trials.operations import data_entry, data_import, queries
 from consilium.applications.trials.store import Person
 from consilium.client.session import Session
-from consilium.client.user_files import SECRET_MODE, free_path, read_given, write_new
+from consilium.client.user_files import SECRET_MODE, read_given, write_new
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.formats.national_identifiers import OfficialNumber
@@ -34,34 +34,21 @@ app = group()
 
 Custodians = Annotated[
     list[str] | None,
-    typer.Option(
-        "--custodian",
-        metavar="DIR|URL",
+    variant(
+        options.Custodian,
+        "A node of an institution that makes a part of the tag; again for each.",
         show_default="all, through --node",
-        help="A node of an institution that makes a part of the tag; again for each.",
     ),
 ]
-By = Annotated[str, typer.Option("--by", metavar="NAME", show_default=False, help="Who enters it.")]
+By = Annotated[str, option("--by NAME", "Who enters it.")]
 
 
 def _signer(
     signer_file: Annotated[
-        Path | None,
-        typer.Option(
-            "--signer",
-            metavar="FILE",
-            show_default=False,
-            help="Their own wallet: then they sign what they enter.",
-        ),
+        Path | None, option("--signer FILE", "Their own wallet: then they sign what they enter.")
     ] = None,
     signer_passphrase_file: Annotated[
-        Path | None,
-        typer.Option(
-            "--signer-passphrase-file",
-            metavar="FILE",
-            show_default=False,
-            help="As --passphrase-file, of --signer.",
-        ),
+        Path | None, option("--signer-passphrase-file FILE", "As --passphrase-file, of --signer.")
     ] = None,
 ) -> Wallet | None:
     return None if signer_file is None else open_wallet(signer_file, signer_passphrase_file)
@@ -73,11 +60,9 @@ Signer = Annotated[Wallet | None, Made(_signer)]
 def _number(
     number: Annotated[
         Path | None,
-        typer.Option(
-            "--number",
-            metavar="FILE",
-            show_default=False,
-            help="A file with their official number, such as gb-nhs:943 476 5919. It does not leave this computer.",
+        option(
+            "--number FILE",
+            "A file with their official number, such as gb-nhs:943 476 5919. It does not leave this computer.",
         ),
     ] = None,
 ) -> OfficialNumber | None:
@@ -96,22 +81,17 @@ async def consent(
     session: Session,
     chosen: Node,
     trial: TrialArgument,
-    name: Annotated[
-        str, typer.Argument(metavar="NAME", show_default=False, help="What your site calls them.")
-    ],
+    name: Annotated[str, argument("NAME", "What your site calls them.")],
     of_age: Annotated[
         int | None,
-        typer.Option(
-            "--of-age",
-            metavar="DATE",
+        option(
+            "--of-age DATE",
+            "A parent signs: from that day on their child must consent in person. It stays in the book.",
             parser=beginning,
-            show_default=False,
-            help="A parent signs: from that day on their child must consent in person. It stays in the book.",
         ),
     ] = None,
     lost: Annotated[
-        bool,
-        typer.Option("--lost", help="They have consented, and lost their slip: another takes its place."),
+        bool, option("--lost", "They have consented, and lost their slip: another takes its place.")
     ] = False,
     form: parsers.FormOption = None,
     book_file: BookOption = None,
@@ -183,9 +163,7 @@ async def randomise(
     chosen: Node,
     trial: TrialArgument,
     who: PersonArgument,
-    stratum: Annotated[
-        int, typer.Option("--stratum", metavar="N", min=0, help="As the protocol's annex numbers them.")
-    ] = 0,
+    stratum: Annotated[int, option("--stratum N", "As the protocol's annex numbers them.", min=0)] = 0,
     book_file: BookOption = None,
 ) -> Answer:
     """Give a participant the next place in the list. The keeper tells the pharmacy what stands there."""
@@ -234,8 +212,8 @@ async def enter(
     chosen: Node,
     trial: TrialArgument,
     who: PersonArgument,
-    what: Annotated[str, typer.Argument(metavar="WHAT", show_default=False, help="Which value.")],
-    value: Annotated[str, typer.Argument(metavar="VALUE", show_default=False, help="What it is.")],
+    what: Annotated[str, argument("WHAT", "Which value.")],
+    value: Annotated[str, argument("VALUE", "What it is.")],
     by: By,
     signer: Signer = None,
     book_file: BookOption = None,
@@ -261,8 +239,8 @@ async def correct(
     session: Session,
     chosen: Node,
     trial: TrialArgument,
-    number: Annotated[int, typer.Argument(metavar="ENTRY", min=1, show_default=False, help="Its number.")],
-    value: Annotated[str, typer.Argument(metavar="VALUE", show_default=False, help="What is right.")],
+    number: Annotated[int, argument("ENTRY", "Its number.", min=1)],
+    value: Annotated[str, argument("VALUE", "What is right.")],
     by: By,
     reason: Reason = "",
     signer: Signer = None,
@@ -300,7 +278,7 @@ async def hand_over(
     session: Session,
     chosen: Node,
     trial: TrialArgument,
-    who: Annotated[list[str], typer.Argument(metavar="WHO...", show_default=False, help="Who came of age.")],
+    who: Annotated[list[str], argument("WHO...", "Who came of age.")],
     book_file: BookOption = None,
 ) -> Answer:
     """Let the own slips of those speak who came of age, in the place of their parents'. Do it for all of them on the
@@ -356,11 +334,10 @@ async def import_(
 async def export(
     session: Session,
     trial: TrialArgument,
-    out: Annotated[
-        Path,
-        typer.Option("--out", metavar="FILE", parser=free_path, show_default=False, help="Where it goes."),
-    ],
-    site: Annotated[bytes | None, parsers.who_option("--site", "Whose data, if not your own.")] = None,
+    out: options.OutFile,
+    site: Annotated[
+        bytes | None, option("--site WHO", "Whose data, if not your own.", parser=identity_id)
+    ] = None,
 ) -> Answer:
     """Write a site's data with its whole trail, as CDISC ODM: what was handed in, held against the ledger."""
     whose = site or session.identity

@@ -10,7 +10,7 @@ from consilium.appkit.cli.output import Answer, example
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.signing import Made, anybody, committed, signed
 from consilium.applications.trials import client
-from consilium.applications.trials.cli.parsers import Text, TrialArgument, who_option
+from consilium.applications.trials.cli.parsers import Text, TrialArgument
 from consilium.applications.trials.contract.trial import Apart, Design, Drawing
 from consilium.applications.trials.errors import BAD_FILE
 from consilium.applications.trials.formats import spreadsheet
@@ -36,12 +36,18 @@ ReactionArgument = Annotated[
 
 
 def _drawing(
-    seed: Annotated[list[str] | None, who_option("--seed", "Who gives a seed; twice.")] = None,
-    keeper: Annotated[
-        bytes | None, who_option("--keeper", "Who keeps the list: the one who knows it.")
+    seed: Annotated[
+        list[str] | None, option("--seed WHO", "Who gives a seed; twice.", parser=identity_id)
     ] = None,
-    desk: Annotated[bytes | None, who_option("--desk", "Who opens the blind in an emergency.")] = None,
-    monitors: Annotated[bytes | None, who_option("--monitors", "Who sees interim results by arm.")] = None,
+    keeper: Annotated[
+        bytes | None, option("--keeper WHO", "Who keeps the list: the one who knows it.", parser=identity_id)
+    ] = None,
+    desk: Annotated[
+        bytes | None, option("--desk WHO", "Who opens the blind in an emergency.", parser=identity_id)
+    ] = None,
+    monitors: Annotated[
+        bytes | None, option("--monitors WHO", "Who sees interim results by arm.", parser=identity_id)
+    ] = None,
     shares: Annotated[str, option("--arms N:N", "How many of a block each arm gets.")] = "1:1",
     block: Annotated[
         list[int] | None, option("--block N", "How long blocks are.", min=2, show_default="4 and 6")
@@ -97,7 +103,7 @@ Content = Annotated[tuple[bytes, MediaType], Made(_content)]
 @signed(by=anybody)
 async def begin(
     session: Session,
-    committee: Annotated[bytes, who_option("--committee", "The ethics committee.")],
+    committee: Annotated[bytes, option("--committee WHO", "The ethics committee.", parser=identity_id)],
     drawn: Annotated[Drawing | None, Made(_drawing)] = None,
     apart: Annotated[list[Apart], Made(_apart)] = [],  # noqa: B006
     any_person: Annotated[
@@ -119,7 +125,8 @@ async def admit(
     trial: TrialArgument,
     site: Annotated[bytes, argument("SITE", "Which institution.", parser=identity_id)],
     pharmacy: Annotated[
-        bytes | None, who_option("--pharmacy", "Who is told its people's arms, if not the site.")
+        bytes | None,
+        option("--pharmacy WHO", "Who is told its people's arms, if not the site.", parser=identity_id),
     ] = None,
 ) -> Answer:
     """Let a site take part. In a blind trial somebody else is told the arms, and gives what belongs to them."""

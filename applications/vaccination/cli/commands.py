@@ -12,7 +12,7 @@ from consilium.appkit.cli import options, qr
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import exact, identity_id, when
 from consilium.appkit.cli.output import Answer, Report, example
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, anybody, committed, institution, signed, unsigned
 from consilium.applications.vaccination import client
@@ -38,9 +38,11 @@ CertificateArgument = Annotated[
 EntryOptions = Annotated[parsers.Given, Made(parsers.given)]
 Out = Annotated[
     Path | None,
-    option(
-        "--out FILE|DIR",
+    variant(
+        options.OutFile,
         "Where the certificate goes; for several a folder.",
+        metavar="FILE|DIR",
+        parser=None,
         show_default="here, named after person and day",
     ),
 ]
@@ -196,10 +198,9 @@ def show(
     ),
     out: Annotated[
         Path | None,
-        option(
-            "--out FILE",
+        variant(
+            options.OutFile,
             "A picture (.png, .svg), a page (.html), or a file to send.",
-            parser=free_path,
             show_default="here, as QR codes",
         ),
     ] = None,
@@ -224,7 +225,7 @@ def show(
 def check(
     shown: CertificateArgument,
     genesis_file: Annotated[
-        Path, option("--genesis FILE", "The network's genesis, or a node's folder with it.")
+        Path, variant(options.Genesis, "The network's genesis, or a node's folder with it.")
     ],
     trusted: Annotated[
         bytes | None,
@@ -255,8 +256,7 @@ async def refresh(
     report: Report,
     shown: CertificateArgument,
     out: Annotated[
-        Path | None,
-        option("--out FILE", "Write the certificate with the proof that it stands now.", parser=free_path),
+        Path | None, variant(options.OutFile, "Write the certificate with the proof that it stands now.")
     ] = None,
 ) -> Answer:
     """Ask a node whether a certificate still stands, and say what it proves now. Status 1: it was corrected or taken
@@ -273,9 +273,7 @@ async def refresh(
     epilog=example("consilium vaccination export ada.vaccination --out ada.json"),
 )
 @reported
-def export(
-    shown: CertificateArgument, out: Annotated[Path, option("--out FILE", "Where it goes.", parser=free_path)]
-) -> Answer:
+def export(shown: CertificateArgument, out: options.OutFile) -> Answer:
     """Write what a certificate says as an Immunization of FHIR R4, for a hospital's system."""
     write_new(out, fhir.write(certificate.vaccination_of(parsers.scanned(shown))), SECRET_MODE)
     return Answer({"file": str(out)}, f"written: {out}")

@@ -9,9 +9,8 @@ from datetime import date
 from pathlib import Path
 from typing import Annotated, Final
 
-import typer
-
 from consilium.appkit.cli.inputs import in_utf8
+from consilium.appkit.cli.parameters import option
 from consilium.applications.vaccination.errors import BAD_ENTRY
 from consilium.applications.vaccination.formats import cells, fhir, qr_codes, tables
 from consilium.applications.vaccination.formats.tables import Read
@@ -85,26 +84,22 @@ def _said(text: str | None, before: str) -> str:
     return before if text is None else " ".join(in_utf8(text).split())
 
 
-def _option(flag: str, metavar: str, help_: str, default: str | bool = False) -> typer.models.OptionInfo:
-    return typer.Option(flag, metavar=metavar, help=help_, show_default=default)  # type: ignore[no-any-return]
-
-
 def given(
-    name: Annotated[str | None, _option("--name", "NAME", "Who, as on an identity card.")] = None,
-    born: Annotated[str | None, _option("--born", "DAY", "The birth date: 1985-03-02.")] = None,
+    name: Annotated[str | None, option("--name NAME", "Who, as on an identity card.")] = None,
+    born: Annotated[str | None, option("--born DAY", "The birth date: 1985-03-02.")] = None,
     code: Annotated[
         str | None,
-        _option("--code", "CODE", "The vaccine's code of CVX, ATC or SNOMED CT: cvx|208, J07BN01."),
+        option("--code CODE", "The vaccine's code of CVX, ATC or SNOMED CT: cvx|208, J07BN01."),
     ] = None,
     vaccine: Annotated[
         str | None,
-        _option("--vaccine", "TEXT", "What the vaccine is called.", "the product, else the illness"),
+        option("--vaccine TEXT", "What the vaccine is called.", show_default="the product, else the illness"),
     ] = None,
-    dose: Annotated[str | None, _option("--dose", "N", "Which dose, and of how many: 2 of 3.")] = None,
-    day: Annotated[str | None, _option("--day", "DAY", "When it was given.", "today")] = None,
-    product: Annotated[str | None, _option("--product", "TEXT", "The trade name on the pack.")] = None,
-    lot: Annotated[str | None, _option("--lot", "TEXT", "The lot on the pack.")] = None,
-    place: Annotated[str | None, _option("--place", "TEXT", "Where it was given.")] = None,
+    dose: Annotated[str | None, option("--dose N", "Which dose, and of how many: 2 of 3.")] = None,
+    day: Annotated[str | None, option("--day DAY", "When it was given.", show_default="today")] = None,
+    product: Annotated[str | None, option("--product TEXT", "The trade name on the pack.")] = None,
+    lot: Annotated[str | None, option("--lot TEXT", "The lot on the pack.")] = None,
+    place: Annotated[str | None, option("--place TEXT", "Where it was given.")] = None,
 ) -> Given:
     """The options of a vaccination."""
     return Given(name, born, code, vaccine, dose, day, product, lot, place)
