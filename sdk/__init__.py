@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from consilium.appkit import plugins
 from consilium.client.custody import institutions
+from consilium.client.events import EventCursor, wait_until_visible
 from consilium.client.operations.charts import (
     access,
     accounting_export,
@@ -89,6 +90,7 @@ __all__ = [
     "NODES",
     "OPERATIONS",
     "SUBJECTS",
+    "EventCursor",
     "Refused",
     "RpcClient",
     "Session",
@@ -152,6 +154,7 @@ __all__ = [
     "teams",
     "treatment",
     "unlinking",
+    "wait_until_visible",
     "writing",
 ]
 
