@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final
 from urllib.parse import parse_qsl
 
@@ -29,7 +29,6 @@ from consilium.gateway.search.pages import search
 from consilium.gateway.search.parameters import parameters, types
 from consilium.gateway.search.query import IGNORED, PARAMETERS_MAX, Query, parse, patients_of, types_of
 from consilium.ledger.errors import Refused
-from consilium.runtime.clock import wall_ms
 
 FORM: Final = "application/x-www-form-urlencoded"
 CHARSETS: Final = {"utf-8": "utf-8", "us-ascii": "utf-8", "iso-8859-1": "latin-1"}
@@ -62,12 +61,11 @@ SERVED: Final = Served(
 def routes(
     askers: Askers,
     charts: Charts,
-    clock_ms: Callable[[], int] = wall_ms,
     *,
     only: str | None = None,
 ) -> list[web.RouteDef]:
-    """See the module. `clock_ms` is for dates that are to be near; `only` is the one type that these `charts` have."""
-    searcher = _Searcher(askers, charts, clock_ms)
+    """See the module. `only` is the one type that these `charts` have."""
+    searcher = _Searcher(askers, charts)
     kind = TYPE if only is None else f"{{type:{only}}}"
     return [
         web.get(f"{ROOT}/{kind}", searcher.search),
@@ -77,10 +75,9 @@ def routes(
 
 
 class _Searcher:
-    def __init__(self, askers: Askers, charts: Charts, clock_ms: Callable[[], int]) -> None:
+    def __init__(self, askers: Askers, charts: Charts) -> None:
         self._askers = askers
         self._charts = charts
-        self._clock_ms = clock_ms
         self._cursors = Cursors(secrets.token_bytes(KEY_BYTES))
 
     async def search(self, request: web.Request) -> web.StreamResponse:
@@ -99,7 +96,7 @@ class _Searcher:
             kind,
             given if after is None else after.given,
             base=base,
-            now_ms=self._clock_ms(),
+            now_ms=asker.session.clock_ms,
             lenient="handling=lenient" in request.headers.get("Prefer", "").replace(" ", ""),
         )
         for searched in types_of(query):

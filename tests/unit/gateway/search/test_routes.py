@@ -182,3 +182,11 @@ async def test_what_is_said_to_be_served_is_served(fhir_endpoint):
         for included in by_type[kind]["searchInclude"]:
             await fhir_endpoint.get(f"{kind}?_include={included}")
     assert {"_id", "patient", "status"} < {one["name"] for one in by_type["Consent"]["searchParam"]}
+
+
+async def test_an_approximate_date_is_measured_from_the_session_clock(fhir_endpoint, monkeypatch):
+    """The tolerance is a tenth of the distance between the date and now."""
+    query = f"{OF_PATIENT}&date=ap1500-01-01"
+    assert (await fhir_endpoint.get(query))["total"] == 0
+    monkeypatch.setattr(FakeSession, "clock_ms", 7_000 * 365 * 86_400_000)
+    assert (await fhir_endpoint.get(query))["total"] > 0
