@@ -1,11 +1,10 @@
-"""Dialling: from an address to a welcomed link, and how long to wait after a failure."""
+"""Dial a peer's address and complete the handshake."""
 
 from __future__ import annotations
 
 import asyncio
 import errno
 import os
-import random
 import socket
 import ssl
 from collections.abc import Sequence
@@ -27,26 +26,6 @@ PATH: Final = "/"
 OTHER_NODE: Final = "another node answers there"
 SHUT_OUT: Final = "it hangs up, as on nodes that it does not know"
 _UPGRADED: Final[ContextVar[aiohttp.ClientResponse | None]] = ContextVar("upgraded", default=None)
-
-
-class Backoff:
-    """Waiting times that double up to a limit; each is drawn from its upper half, so that nodes do not dial
-    in step.
-    """
-
-    def __init__(self, policy: MeshPolicy) -> None:
-        self._policy = policy
-        self._next_s = policy.backoff_first_s
-
-    def next_s(self) -> float:
-        """How long to wait now."""
-        wait_s = self._next_s * random.uniform(0.5, 1.0)
-        self._next_s = min(self._next_s * 2, self._policy.backoff_max_s)
-        return wait_s
-
-    def reset(self) -> None:
-        """Start again from the shortest."""
-        self._next_s = self._policy.backoff_first_s
 
 
 class Dialer:

@@ -33,7 +33,7 @@ from consilium.ledger.crypto import KEY_BYTES, SigningKey
 from consilium.ledger.errors import PeerFault, Refused
 from consilium.p2p.absences import Absences
 from consilium.p2p.connection import ABOUT_CHARS_MAX, Connection, heard
-from consilium.p2p.dialer import Backoff, Dialer
+from consilium.p2p.dialer import Dialer
 from consilium.p2p.frame import GARBAGE_WEIGHT, KIND_MAX, Lane, Message, check_limits
 from consilium.p2p.handshake import Verdict, judge, read_hello, welcome
 from consilium.p2p.listener import Host, Listener, Serve
@@ -283,13 +283,12 @@ class Mesh:
 
     async def _work(self, peer: Peer, port: Port) -> None:
         """Hand one lane's messages to the host, at the lane's pace."""
-        loop = asyncio.get_running_loop()
         handled = 0
         while True:
             kind, body = await port.inbox.get()
             if not self._authorized(peer.key):
                 continue
-            wait_s = port.pace.wait_s(loop.time())
+            wait_s = port.limiter.reserve()
             handled += 1
             if wait_s or handled % MESSAGES_PER_TURN_MAX == 0:
                 await asyncio.sleep(wait_s)
@@ -303,7 +302,7 @@ class Mesh:
     async def _keep(self, peer: Peer, port: Port) -> None:
         """Keep one lane connected, from this side."""
         loop = asyncio.get_running_loop()
-        backoff = Backoff(self.policy)
+        redial, failures = self.policy.redial, 0
         context = self._credentials.client_context(peer.key)
         grace_s = self.policy.grace_s if self.key > peer.key else 0.0
         while True:
@@ -311,7 +310,7 @@ class Mesh:
             port.wake.clear()
             if peer.address is None:
                 await port.wake.wait()
-                backoff.reset()
+                failures = 0
                 continue
             wait_s = peer.score.banned_s(loop.time()) or grace_s
             if wait_s and (await _woken(port, wait_s) or not port.vacant.is_set()):
@@ -319,9 +318,10 @@ class Mesh:
             began_s = loop.time()
             await self._dial(peer, port, peer.address, context)
             if loop.time() - began_s > self.policy.stable_s:
-                backoff.reset()
-            if await _woken(port, backoff.next_s()):
-                backoff.reset()
+                failures = 0
+            failures += 1
+            if await _woken(port, redial.delay_s(failures)):
+                failures = 0
 
     async def _dial(self, peer: Peer, port: Port, address: Address, context: ssl.SSLContext) -> None:
         """One attempt; when it succeeds, the whole life of the link."""

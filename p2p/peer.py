@@ -26,10 +26,12 @@ from consilium.p2p.box import Inbox, Outbox
 from consilium.p2p.connection import Connection
 from consilium.p2p.frame import Chunker, Lane, Message, Reassembler
 from consilium.p2p.metrics import LaneMetrics, MeshMetrics, PeerStatus
-from consilium.p2p.pace import Pace
 from consilium.p2p.policy import Address, MeshPolicy
 from consilium.p2p.score import Score
+from consilium.runtime.rate_limit import RateLimiter
 
+BURST_MESSAGES: Final = 256
+"""An idle lane may deliver this many messages at once, such as the votes of many heights after a pause."""
 FRAMES_PER_TURN_MAX: Final = 32
 """After so many frames in one go, everybody else on the event loop has a turn."""
 
@@ -53,7 +55,8 @@ class Port:
             metrics=metrics,
         )
         self.inbox = Inbox(limits.inbox_messages_max, limits.inbox_bytes_max)
-        self.pace = Pace(limits.messages_per_s_max)
+        self.limiter = RateLimiter(limits.messages_per_s_max, 1_000, burst=BURST_MESSAGES)
+        """Messages over the limit wait in the inbox, which slows down only their sender."""
         self.link: Link | None = None
         self.vacant = asyncio.Event()
         self.vacant.set()

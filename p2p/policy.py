@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from consilium.p2p.frame import Lane
+from consilium.runtime.retry import UPPER_HALF, Retry
 
 PROTOCOL_VERSION: Final = 2
 """Of what nodes say to each other, and of what they execute alike: it goes up when either changes, so that nodes that
@@ -74,6 +75,11 @@ class MeshPolicy:
     ban_first_s: float = 10.0
     ban_max_s: float = 600.0
     ban_memory_s: float = 3_600.0
+
+    @property
+    def redial(self) -> Retry:
+        """The backoff between dials. Its jitter keeps nodes from dialling in step."""
+        return Retry(first_s=self.backoff_first_s, max_s=self.backoff_max_s, jitter=UPPER_HALF)
 
     def lane(self, lane: Lane) -> LanePolicy:
         """The boxes of one lane."""

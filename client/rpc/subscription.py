@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import random
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
 from typing import Any, Final
@@ -42,12 +41,12 @@ from consilium.client.rpc.values import (
 )
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import Refused
+from consilium.runtime.retry import UPPER_HALF, Retry
 
 ANSWER_TIMEOUT_S: Final = 20.0
 SILENCE_S: Final = 2.0
 """Where there are other nodes, how long the first of them may take; each round over all of them is more patient."""
-RETRY_MIN_S: Final = 0.05
-RETRY_MAX_S: Final = 2.0
+RECONNECT: Final = Retry(first_s=0.05, max_s=2.0, jitter=UPPER_HALF)
 CLOSE_TIMEOUT_S: Final = 0.5
 TRANSIENT: Final = frozenset(
     {"rpc.busy", "rpc.internal", "rpc.shutting_down", "rpc.slow_subscriber", "rpc.timeout"}
@@ -67,7 +66,7 @@ async def follow(
     """All events after the cursor, for ever. Raises Refused: `rpc.unreachable` after `give_up_s` without any node."""
     stream = _Stream(session, after, kinds, subject)
     heard = monotonic()
-    delay_s = RETRY_MIN_S
+    failures = 0
     for attempt, url in enumerate(itertools.cycle(urls)):
         patience_s = ANSWER_TIMEOUT_S
         if len(urls) > 1:
@@ -84,11 +83,11 @@ async def follow(
                 raise
             reason = str(refusal)
         if stream.subscribed > subscribed:
-            heard, delay_s = monotonic(), RETRY_MIN_S
+            heard, failures = monotonic(), 0
         if monotonic() - heard >= give_up_s:
             raise Refused("rpc.unreachable", f"for {give_up_s:g} s; at last {reason}")
-        await asyncio.sleep(delay_s * random.uniform(0.5, 1.0))
-        delay_s = min(2 * delay_s, RETRY_MAX_S)
+        failures += 1
+        await asyncio.sleep(RECONNECT.delay_s(failures))
 
 
 class _Stream:

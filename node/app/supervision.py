@@ -16,10 +16,9 @@ import structlog
 from consilium.ledger.errors import InvariantBroken, Refused, sole_error
 from consilium.runtime.clock import monotonic_s
 from consilium.runtime.logging.throttle import LogThrottle
+from consilium.runtime.retry import RESTART
 from consilium.runtime.threads import own_threads
 
-AGAIN_FIRST_S: Final = 1.0
-AGAIN_MAX_S: Final = 60.0
 WELL_AFTER_S: Final = 30.0
 """What ran for so long since it failed works again."""
 PASSES_AFTER_S: Final = 300.0
@@ -64,7 +63,7 @@ class Supervisor:
     ) -> None:
         """Run a part until cancelled, again and again. With `halts`, a contradiction that it finds ends the node; with
         `ends`, it may be through by itself."""
-        wait_s = AGAIN_FIRST_S
+        failures = 0
         with own_threads(part):
             while True:
                 began_s = monotonic_s()
@@ -78,13 +77,12 @@ class Supervisor:
                     found = sole_error(error)
                     if halts and isinstance(found, InvariantBroken) and is_contradiction(found):
                         raise found from None
-                    if monotonic_s() - began_s > WELL_AFTER_S:
-                        wait_s = AGAIN_FIRST_S
+                    failures = 1 if monotonic_s() - began_s > WELL_AFTER_S else failures + 1
+                    wait_s = RESTART.delay_s(failures)
                     self.failed(part, found, wait_s)
                 finally:
                     well.cancel()
                 await asyncio.sleep(wait_s)
-                wait_s = min(2 * wait_s, AGAIN_MAX_S)
 
     @contextlib.contextmanager
     def apart(self, part: str, passes: tuple[type[Exception], ...] = ()) -> Iterator[None]:

@@ -38,7 +38,9 @@ from consilium.node.mempool.signature_process import (
     CLAIMS_MAX,
     COUNT_BYTES,
 )
+from consilium.runtime.clock import monotonic_s
 from consilium.runtime.hardening import SECRETS
+from consilium.runtime.retry import RESTART
 from consilium.runtime.threads import checked, entered
 
 PROGRAM: Final = (sys.executable, "-P", "-m", "consilium.node.mempool.signature_process")
@@ -58,9 +60,8 @@ OPENED_EACH_BYTES: Final = 128
 ANSWER_TIMEOUT_S: Final = 20.0
 """A process that says nothing for so long, though it was asked, is replaced. It may share its core with many."""
 POLL_S: Final = 1.0
-RESTART_S: Final = 1.0
-RESTART_S_MAX: Final = 60.0
-"""One that ends sooner again and again, as one that cannot be imported, is started ever less often."""
+STABLE_S: Final = 60.0
+"""A process that ends sooner than this, for example because an import fails, is restarted with a growing delay."""
 ANSWERS: Final = b"\x00\x01"
 
 _log = structlog.get_logger("consilium.checking")
@@ -280,9 +281,9 @@ class Checker:
         return piece
 
     async def _keep_one(self) -> None:
-        wait_s, loop = RESTART_S, asyncio.get_running_loop()
+        failures = 1
         while True:
-            began_s = loop.time()
+            began_s = monotonic_s()
             try:
                 await self._attend()
             except (
@@ -291,8 +292,8 @@ class Checker:
                 subprocess.SubprocessError,
             ) as error:  # no file, no memory, no thread
                 _log.warning("checking.not_started", error=str(error))
-            wait_s = next_wait_s(wait_s, loop.time() - began_s)
-            await asyncio.sleep(wait_s)
+            failures = 1 if monotonic_s() - began_s >= STABLE_S else failures + 1
+            await asyncio.sleep(RESTART.delay_s(failures))
 
     async def _attend(self) -> None:
         """Start a process, and stay with it until it ends or falls silent.
@@ -322,11 +323,6 @@ class Checker:
 
 def _owed(process: _Process) -> int:
     return process.claims
-
-
-def next_wait_s(wait_s: float, ran_s: float) -> float:
-    """How long to wait before a process is started again: `wait_s` was waited before this one, which ran so long."""
-    return RESTART_S if ran_s >= RESTART_S_MAX else min(2 * wait_s, RESTART_S_MAX)
 
 
 def _lose(piece: _Piece) -> None:

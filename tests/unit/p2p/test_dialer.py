@@ -21,7 +21,7 @@ from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import PeerFault
 from consilium.p2p import tls
 from consilium.p2p.absences import Absences
-from consilium.p2p.dialer import SHUT_OUT, Backoff, Dialer
+from consilium.p2p.dialer import SHUT_OUT, Dialer
 from consilium.p2p.frame import Lane
 from consilium.p2p.handshake import Verdict, welcome
 from consilium.p2p.policy import Address, MeshPolicy
@@ -166,15 +166,9 @@ async def test_a_redirect_is_not_followed(fast: MeshPolicy) -> None:
 
 def test_backoff_doubles_with_jitter_up_to_its_limit() -> None:
     policy = MeshPolicy(backoff_first_s=0.1, backoff_max_s=1.0)
-    backoff = Backoff(policy)
-    for top_s in (0.1, 0.2, 0.4, 0.8, 1.0, 1.0):
-        assert top_s / 2 <= backoff.next_s() <= top_s
-    backoff.reset()
-    assert backoff.next_s() <= 0.1
-    drawn = set()
-    for _ in range(20):
-        backoff.reset()
-        drawn.add(backoff.next_s())
+    for failures, top_s in enumerate((0.1, 0.2, 0.4, 0.8, 1.0, 1.0), 1):
+        assert top_s / 2 <= policy.redial.delay_s(failures) <= top_s
+    drawn = {policy.redial.delay_s(1) for _ in range(20)}
     assert len(drawn) > 1, "without jitter all nodes dial in step"
 
 

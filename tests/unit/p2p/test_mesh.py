@@ -14,7 +14,7 @@ from consilium.ledger.errors import PeerFault, Refused
 from consilium.p2p.connection import ABOUT_CHARS_MAX, heard
 from consilium.p2p.frame import CHUNK_BYTES_MAX, HEADER_BYTES, Chunker, Lane, Message
 from consilium.p2p.mesh import MESSAGES_PER_TURN_MAX, Address, Mesh, MeshPolicy
-from consilium.p2p.pace import BURST_MESSAGES
+from consilium.p2p.peer import BURST_MESSAGES
 from consilium.p2p.score import Score
 
 pytestmark = pytest.mark.integration

@@ -140,7 +140,7 @@ async def test_a_refusal_ends_the_stream() -> None:
 
 
 async def test_without_any_node_the_stream_gives_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(subscription, "RETRY_MIN_S", 0.001)
+    monkeypatch.setattr(subscription, "RECONNECT", subscription.RECONNECT._replace(first_s=0.001))
     async with RpcClient([await dead_url(), await dead_url()]) as rpc:
         with pytest.raises(Refused, match=r"rpc\.unreachable"):
             await anext(rpc.subscribe(give_up_s=0.05))

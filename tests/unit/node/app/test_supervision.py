@@ -29,7 +29,7 @@ class Part:
 
 @pytest.fixture(autouse=True)
 def soon(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(supervision, "AGAIN_FIRST_S", 0.001)
+    monkeypatch.setattr(supervision, "RESTART", supervision.RESTART._replace(first_s=0.001))
 
 
 async def test_a_part_that_fails_starts_again_and_is_said() -> None:

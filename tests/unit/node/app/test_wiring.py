@@ -245,7 +245,7 @@ def unable(*given: object) -> None:
 async def test_what_fails_beside_agreement_is_said_and_tried_again(
     folder: NodeFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(supervision, "AGAIN_FIRST_S", 0.01)
+    monkeypatch.setattr(supervision, "RESTART", supervision.RESTART._replace(first_s=0.01))
     with monkeypatch.context() as broken:
         for part in (Housekeeper, Oversight, Eraser, Replicator, Checker, RuleWatch):
             broken.setattr(part, "run", unable)

@@ -10,6 +10,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Iterator
+from types import SimpleNamespace
 
 import psutil  # type: ignore[import-untyped]
 import pytest
@@ -125,7 +126,7 @@ async def test_a_batch_is_opened_whole_or_refused() -> None:
 
 
 async def test_what_a_lost_process_was_asked_is_checked_all_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(signatures, "RESTART_S", 0.0)
+    monkeypatch.setattr(signatures, "RESTART", signatures.RESTART._replace(first_s=0.0))
     async with running(1) as checker:
         (first,) = children()
         await stop(first)
@@ -141,7 +142,7 @@ async def test_what_a_lost_process_was_asked_is_checked_all_the_same(monkeypatch
 
 
 async def test_a_silent_process_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(signatures, "RESTART_S", 0.0)
+    monkeypatch.setattr(signatures, "RESTART", signatures.RESTART._replace(first_s=0.0))
     monkeypatch.setattr(signatures, "POLL_S", 0.01)
     monkeypatch.setattr(signatures, "ANSWER_TIMEOUT_S", 0.2)
     async with running(1) as checker:
@@ -253,7 +254,7 @@ async def test_nothing_that_keeps_a_process_from_starting_ends_the_node(
         yield
 
     monkeypatch.setattr(signatures, "_running", failing)
-    monkeypatch.setattr(signatures, "RESTART_S", 0.0)
+    monkeypatch.setattr(signatures, "RESTART", signatures.RESTART._replace(first_s=0.0))
     task = asyncio.create_task(Checker(1).run())
     try:
         async with asyncio.timeout(TIMEOUT_S):
@@ -266,13 +267,22 @@ async def test_nothing_that_keeps_a_process_from_starting_ends_the_node(
         await asyncio.gather(task, return_exceptions=True)
 
 
-def test_what_ends_at_once_is_started_less_and_less_often() -> None:
-    waits = [signatures.RESTART_S]
-    while waits[-1] < signatures.RESTART_S_MAX:
-        waits.append(signatures.next_wait_s(waits[-1], 0.2))
-        assert waits[-1] > waits[-2]
-    assert signatures.next_wait_s(waits[-1], 0.2) == signatures.RESTART_S_MAX
-    assert signatures.next_wait_s(waits[-1], signatures.RESTART_S_MAX) == signatures.RESTART_S
+async def test_what_ends_at_once_is_started_less_and_less_often(monkeypatch: pytest.MonkeyPatch) -> None:
+    lifetimes_s, delays_s, now_s = [0.2] * 7 + [signatures.STABLE_S], [], [0.0]
+
+    async def attend() -> None:
+        if not lifetimes_s:
+            raise EOFError
+        now_s[0] += lifetimes_s.pop(0)
+
+    async def sleep(delay_s: float) -> None:
+        delays_s.append(delay_s)
+
+    monkeypatch.setattr(signatures, "monotonic_s", lambda: now_s[0])
+    with monkeypatch.context() as patched, pytest.raises(EOFError):  # noqa: PT012
+        patched.setattr(asyncio, "sleep", sleep)
+        await signatures.Checker._keep_one(SimpleNamespace(_attend=attend))
+    assert delays_s == [2, 4, 8, 16, 32, 60, 60, 1]
 
 
 async def test_a_process_that_does_not_start_leaves_the_threads(monkeypatch: pytest.MonkeyPatch) -> None:
