@@ -49,8 +49,7 @@ async def test_an_entry_follows_the_one_before_it(tmp_path: Path) -> None:
 
 
 async def test_two_programs_do_not_write_at_once(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    monkeypatch.setattr(books, "LOCK_TRIES", 2)
-    monkeypatch.setattr(books, "LOCK_PAUSE_S", 0)
+    monkeypatch.setattr(books, "LOCAL_WAIT", books.LOCAL_WAIT._replace(attempts=2, first_s=0))
     async with Book(tmp_path / "south.book"):
         assert await code_of(Book(tmp_path / "south.book").__aenter__()) == "trials.bad_book"
 
