@@ -8,7 +8,6 @@ code, as a refusal at the door.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, TypeVar
 
@@ -35,6 +34,7 @@ from consilium.ledger.transaction import (
     Verified,
     sign_transaction,
 )
+from consilium.runtime.clock import network_ms
 
 VALIDITY_MS: Final = VALIDITY_MAX_MS // 2
 """Half of what is allowed: leaves room for a clock that is fast, or a chain that was idle."""
@@ -82,7 +82,7 @@ class Session:
         genesis: Genesis,
         wallet: Wallet,
         *,
-        clock_ms: Callable[[], int] = lambda: int(time.time() * 1000),
+        clock_ms: Callable[[], int] = network_ms,
         sender: bytes | None = None,
         certified: bool = False,
     ) -> None:
@@ -102,7 +102,7 @@ class Session:
 
     @property
     def clock_ms(self) -> int:
-        """This computer's wall time, in milliseconds since 1970."""
+        """Milliseconds since 1970: by default this machine's time, or that of the test network in the environment."""
         return self._clock_ms()
 
     async def act(self, name: str, body: codec.Wire, *, certified: bool = False) -> Committed:

@@ -181,3 +181,8 @@ def named_clock(chain_id: bytes | None, environment: Mapping[str, str] = os.envi
     """The clock that the environment names, if it names one."""
     path = environment.get(CLOCK_VARIABLE)
     return ForwardClock(Path(path), chain_id) if path else None
+
+
+def network_ms() -> int:
+    """Return the time of the test network that the environment names, or otherwise this machine's time."""
+    return (named_clock(None) or wall_ms)()

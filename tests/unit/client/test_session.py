@@ -27,6 +27,7 @@ from consilium.ledger.transaction import (
     Operation,
     verify_transaction,
 )
+from consilium.runtime import clock
 from tests.unit.node.care import Ward, ward
 from tests.unit.node.harness import START_MS, Harness, enrolment, wallet_of
 
@@ -379,3 +380,11 @@ async def test_what_a_node_admits_and_cannot_have_decided_is_handed_to_others(
     node: Any = CutOff()
     opened = Session(node, HARNESS.genesis, wallet_of("somebody"), clock_ms=lambda: START_MS)
     assert (await opened.submit([OPERATION])).height == 3
+
+
+def test_a_session_follows_the_test_clock_that_the_environment_names(monkeypatch, tmp_path) -> None:
+    talk = Session(ScriptedRpc(), HARNESS.genesis, wallet_of("somebody"))
+    assert abs(talk.clock_ms - clock.wall_ms()) < HOUR_MS
+    clock.begin_clock(tmp_path / "clock.json", talk.chain_id, clock.wall_ms() + 48 * HOUR_MS)
+    monkeypatch.setenv(clock.CLOCK_VARIABLE, str(tmp_path / "clock.json"))
+    assert abs(talk.clock_ms - (clock.wall_ms() + 48 * HOUR_MS)) < HOUR_MS
