@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Any
@@ -31,6 +30,7 @@ from consilium.node.membership.genesis import ceremony, terms
 from consilium.node.membership.invitations.invitation import NodeRole, to_json
 from consilium.node.membership.invitations.invitee_store import Visitor, VisitorsBook
 from consilium.node.membership.invitations.issuing import issue, proposals_of, rules_of, taken_up
+from consilium.runtime.clock import wall_ms
 
 app = group()
 
@@ -76,7 +76,7 @@ def found(
         authorities=tuple(_founder(one, known) for one in authorities or ()),
         settings=_settings(settings_file, len(known)),
     )
-    genesis = ceremony.found(name, known, time.time_ns() // 1_000_000, agreed)
+    genesis = ceremony.found(name, known, wall_ms(), agreed)
     if not agreed.issuers:
         report.note(
             "nobody issues credentials in this network: no glass can be broken until a vote changes that"
@@ -185,7 +185,7 @@ def invite(
     if name is None or out is None:
         raise typer.BadParameter("give --name and --out, or --take-back")
     require_free(out)
-    ends_ms = moment(until, time.time_ns() // 1_000_000)
+    ends_ms = moment(until, wall_ms())
     wanted: list[Any] = sorted({role.value for role in roles}) if roles else sorted(terms.ROLES)
     role: NodeRole = "observer" if observer else "validator"
     rules = asyncio.run(rules_of(config))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -20,6 +19,7 @@ from consilium.client.rpc.streaming import download
 from consilium.config.loader import Config
 from consilium.ledger.errors import Refused
 from consilium.runtime import files
+from consilium.runtime.clock import wall_ms
 
 PART_SUFFIX: Final = ".part"
 MIB: Final = 1024 * 1024
@@ -141,7 +141,7 @@ def _copy(config: Config, folder: Path, file: BinaryIO, progress: Callable[[int]
 
     size = 0
     try:
-        for piece in backup_stopped(config, time.time_ns() // 1_000_000):
+        for piece in backup_stopped(config, wall_ms()):
             file.write(piece)
             size += len(piece)
             progress(size)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import deque
 from collections.abc import Mapping
 from typing import Annotated, Any, Final
@@ -18,7 +17,7 @@ from consilium.appkit.cli.runner import reported
 from consilium.cli.context.nodes import target
 from consilium.cli.node.commands import summary
 from consilium.ledger.errors import Refused
-from consilium.runtime.clock import wall_ms
+from consilium.runtime.clock import monotonic_s, wall_ms
 from consilium.runtime.display_names import cleaned
 
 EPILOG = example("consilium top demo/node-0")
@@ -103,7 +102,7 @@ async def _follow(node: str, console: Console) -> None:
     pace, said = Pace(), await _ask(node)
     with Live(console=console, auto_refresh=False, screen=True) as live:
         while True:
-            pace.note(time.monotonic(), int(said["height"]))
+            pace.note(monotonic_s(), int(said["height"]))
             live.update(view(said, pace), refresh=True)
             await asyncio.sleep(LOOK_S)
             try:

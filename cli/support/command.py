@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import shlex
 import sys
-import time
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -17,6 +16,7 @@ from consilium.appkit.cli.output import Report, example, say, table
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported_lookup
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import utc_now
 
 if TYPE_CHECKING:
     from consilium.cli.support.bundle import Part
@@ -56,7 +56,7 @@ def support(
         from consilium.config.layout import require_node
 
         require_node(folder)
-        path = out or Path(time.strftime("consilium-support-%Y%m%d-%H%M%S.tar.gz", time.gmtime()))
+        path = out or Path(utc_now().strftime("consilium-support-%Y%m%d-%H%M%S.tar.gz"))
         with report.progress("gathered") as progress:
             parts = bundle.gather(Node(folder, _log(log, stack)), progress)
         raw = bundle.packed(parts)
