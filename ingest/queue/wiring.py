@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from typing import Final
@@ -25,6 +24,7 @@ from consilium.ingest.queue.pipeline import Receiving, Recorders
 from consilium.ingest.queue.recorder import Recording
 from consilium.ingest.queue.splitter import Sorting
 from consilium.ingest.queue.withdrawals import Withdrawing
+from consilium.runtime.clock import monotonic_s
 
 LOCK_FOLDER: Final = "receiving"
 """In the node's `data`, locked by whoever records."""
@@ -86,10 +86,10 @@ class _Custodians:
 
     async def answering(self) -> Mapping[bytes, RpcClient]:
         """Return those that answered recently. Raises Refused `rpc.*` if the own node does not answer."""
-        if time.monotonic() >= self._expires_s:
+        if monotonic_s() >= self._expires_s:
             session = self._session
             clients = self._named or list((await institutions.discover(session.rpc, CUSTODIAN)).values())
             found, errors = await institutions.probe(clients)
             self._known = {one: client for one, client in found.items() if one != session.identity}
-            self._expires_s = time.monotonic() + (INCOMPLETE_S if errors else KNOWN_S)
+            self._expires_s = monotonic_s() + (INCOMPLETE_S if errors else KNOWN_S)
         return self._known

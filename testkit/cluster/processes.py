@@ -23,6 +23,7 @@ import msgspec
 from consilium.config.layout import LOG_FILE as LOG_FILE
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import stopwatch_s
 from consilium.runtime.files import read_bounded, write_atomically
 from consilium.runtime.hardening import SECRETS
 
@@ -65,9 +66,9 @@ class ProcessMark(msgspec.Struct, frozen=True):
 
         The process may be nobody's child by now, so there is nothing to wait on but the list of processes.
         """
-        deadline = time.monotonic() + timeout_s
+        deadline = stopwatch_s() + timeout_s
         while self.alive:
-            if time.monotonic() >= deadline:
+            if stopwatch_s() >= deadline:
                 return False
             time.sleep(POLL_S)
         return True

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -44,6 +43,7 @@ from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, Tag
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import RESULT_BYTES_MAX
+from consilium.runtime.clock import monotonic_s
 
 _RELEASE_TAG: Final = Tag("consilium/release-request/1")
 COPIED_S: Final = 15.0
@@ -259,7 +259,7 @@ async def collect(
     custodians = custodians or tuple(await institutions.all_nodes(session.rpc))
     known = _Known(session)
     opening = cache(opening)  # runs once, however many custodians answer
-    deadline_s = time.monotonic() + COPIED_S
+    deadline_s = monotonic_s() + COPIED_S
     while True:
         try:
             found = await _collect(known, asked, custodians, envelope_bytes_max, opening)
@@ -279,7 +279,7 @@ async def collect(
 async def wait_for_copy(asked: Asked, missing: Iterable[records.Record | None], deadline_s: float) -> bool:
     """Pause and return True if a missing record is so new that custodians may still be copying it from its author."""
     since_ms = asked.decision.time_ms - COPIED_S * 1_000
-    if time.monotonic() >= deadline_s or not any(one and one.anchored_ms > since_ms for one in missing):
+    if monotonic_s() >= deadline_s or not any(one and one.anchored_ms > since_ms for one in missing):
         return False
     await asyncio.sleep(COPIED_POLL_S)
     return True

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -30,6 +29,8 @@ from consilium.contracts.access import access
 from consilium.contracts.records import records
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import identity_of
+from consilium.runtime.clock import monotonic_s
+from consilium.runtime.retry import Retry
 
 Custodians = RpcClient | Sequence[RpcClient]
 """The node of one custodian, or those of several: sensitive records take several to open."""
@@ -217,7 +218,7 @@ class _Ahead:
         if self._released is part:
             self._begin()
         asked, slice_ = await running
-        is_late = time.monotonic() - begun_s > AHEAD_S
+        is_late = monotonic_s() - begun_s > AHEAD_S
         if is_late and isinstance(slice_, Slice) and slice_.files:
             return await self._read(part, partial(self._opening, part))
         return asked, slice_
@@ -231,7 +232,7 @@ class _Ahead:
         part = self._following()
         if self._next is None and part is not None:
             running = asyncio.create_task(self._read(part, partial(self._opening, part)))
-            self._next = part, running, time.monotonic()
+            self._next = part, running, monotonic_s()
 
     async def __aenter__(self) -> _Ahead:
         return self
@@ -383,17 +384,13 @@ async def _fetched(
         return Slice(asked, ())
     several = custodian if isinstance(custodian, Sequence) else (custodian,)
     bytes_max = WHOLE_BYTES_MAX if with_files else None
-    deadline = time.monotonic() + patience_s
-    while True:
-        found = await reading.collect(session, asked, *several, envelope_bytes_max=bytes_max, opening=opening)
-        is_copying = any(one.refusal.code == reading.NOT_COPIED for one in found.withheld)
-        if not is_copying or time.monotonic() >= deadline:
-            large = [
-                one for one in found.withheld if one.refusal.code == reading.LARGE and one.record is not None
-            ]
-            if not with_files or not large:
-                return Slice(asked, found.opened, found.withheld)
-            files = tuple(dict.fromkeys(one.record for one in large if one.record is not None))
-            withheld = tuple(one for one in found.withheld if one.record not in files)
-            return Slice(asked, found.opened, withheld, files=files)
-        await asyncio.sleep(COPIED_POLL_S)
+    found = await Retry(first_s=COPIED_POLL_S, within_s=patience_s).poll(
+        lambda: reading.collect(session, asked, *several, envelope_bytes_max=bytes_max, opening=opening),
+        until=lambda read: all(one.refusal.code != "vault.unknown" for one in read.withheld),
+    )
+    large = [one for one in found.withheld if one.refusal.code == reading.LARGE and one.record is not None]
+    if not with_files or not large:
+        return Slice(asked, found.opened, found.withheld)
+    files = tuple(dict.fromkeys(one.record for one in large if one.record is not None))
+    withheld = tuple(one for one in found.withheld if one.record not in files)
+    return Slice(asked, found.opened, withheld, files=files)

@@ -16,7 +16,6 @@ import asyncio
 import contextlib
 import mimetypes
 import stat
-import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -47,15 +46,16 @@ from consilium.contracts.writing import writing
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import Transaction, Verified
+from consilium.runtime.clock import monotonic_s
+from consilium.runtime.retry import Retry
 
 FILE_BYTES_MAX: Final = 60 * 1024**3
 """Sealed, and padded so that its length says little, it is no longer than vaults take (`STREAM_BYTES_MAX`)."""
 ATTEMPTS_MAX: Final = 8
 """So often in a row a transfer is begun again without that anything came through."""
-ATTEMPT_PAUSE_S: Final = 0.5
+BACKOFF: Final = Retry(first_s=0.5, max_s=8.0)
 ANCHOR_WAIT_S: Final = 5.0
 TYPES: Final = {".dcm": "application/dicom", ".ndjson": "application/fhir+ndjson"}
-ATTEMPT_PAUSE_S_MAX: Final = 8.0
 
 Progress = Callable[[int, int], None]
 """Told of bytes that are done, and of all."""
@@ -220,7 +220,7 @@ async def _upload(rpc: RpcClient, digest: bytes, sealed: SealedFile, progress: P
         except Refused as refusal:
             if refusal.code not in ("rpc.unreachable", "rpc.timeout", "rpc.busy") or failures == ATTEMPTS_MAX:
                 raise
-            await asyncio.sleep(min(ATTEMPT_PAUSE_S * 2**failures, ATTEMPT_PAUSE_S_MAX))
+            await asyncio.sleep(BACKOFF.delay_s(failures + 1))
 
 
 async def read(
@@ -299,7 +299,7 @@ async def fetch(
         raise problem
 
     custodians = custodians or await institutions.all_nodes(session.rpc)
-    deadline_s = time.monotonic() + reading.COPIED_S
+    deadline_s = monotonic_s() + reading.COPIED_S
     while True:
         try:
             sources, others = await _sources(asked, custodians, record, signature, key.threshold, opening)
@@ -405,7 +405,7 @@ class _Download(NamedTuple):
             if failures >= (len(self.custodians) if is_damaged else ATTEMPTS_MAX):
                 raise problem
             if not is_damaged:
-                await asyncio.sleep(min(ATTEMPT_PAUSE_S * 2 ** (failures - 1), ATTEMPT_PAUSE_S_MAX))
+                await asyncio.sleep(BACKOFF.delay_s(failures))
         await asyncio.to_thread(opening.finish)
 
     async def _from(self, custodian: RpcClient, opening: ResumedOpening, part: PartFile) -> None:

@@ -81,7 +81,7 @@ def small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(streams, "BUFFER_BYTES", PIECE)
     monkeypatch.setattr(streaming, "LARGE_PIECE_BYTES", PIECE)
     monkeypatch.setattr(encrypted_files, "READ_BYTES", PIECE)
-    monkeypatch.setattr(files, "ATTEMPT_PAUSE_S", 0.0)
+    monkeypatch.setattr(files, "BACKOFF", files.BACKOFF._replace(first_s=0.0))
 
 
 @asynccontextmanager
