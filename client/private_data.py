@@ -14,7 +14,6 @@ are asked too where that one fails. Which fields name a letter and its readers, 
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Collection, Coroutine, Sequence
 from typing import Any, Final
 
@@ -32,13 +31,13 @@ from consilium.client.session import Session
 from consilium.contracts.kernel.letters import LetterKind
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
+from consilium.runtime.retry import Retry
 
 __all__ = ["LETTER_BYTES_MAX", "fetch", "leave", "letter_digest"]
 
 HEAD_START_S: Final = 0.5
 """So long a node is waited for before the next one is asked too."""
-LOOKS: Final = 5
-LOOK_PAUSE_S: Final = 0.5
+BEHIND_RETRY: Final = Retry(attempts=5, first_s=0.5)
 """The session's node may be a moment behind the one where the thing was made."""
 
 
@@ -100,14 +99,7 @@ async def fetch(
             raise Refused("letters.damaged", named.hex())
         return sealed
 
-    for _ in range(LOOKS - 1):
-        try:
-            return await _first(_nodes(session, clients), ask)
-        except Refused as refusal:
-            if refusal.code != "custodian.stale":
-                raise
-        await asyncio.sleep(LOOK_PAUSE_S)  # a busy node lacks the newest block for a moment
-    return await _first(_nodes(session, clients), ask)
+    return await BEHIND_RETRY.call(lambda: _first(_nodes(session, clients), ask), "custodian.stale")
 
 
 async def _first(waiting: list[RpcClient], ask: Callable[[RpcClient], Coroutine[Any, Any, bytes]]) -> bytes:
@@ -131,13 +123,13 @@ async def _first(waiting: list[RpcClient], ask: Callable[[RpcClient], Coroutine[
 
 async def _named(session: Session, kind: LetterKind, place: bytes) -> bytes:
     """The letter's digest. Raises Refused `letters.not_named`."""
-    for left in reversed(range(LOOKS)):
+
+    async def read() -> bytes | None:
         time_ms = await session.tip_ms()
-        digest = await CertifiedState(session.rpc).judge(lambda state: kind.named(state, place, time_ms))  # noqa: B023
-        if digest is not None:
-            return digest
-        if left:
-            await asyncio.sleep(LOOK_PAUSE_S)
+        return await CertifiedState(session.rpc).judge(lambda state: kind.named(state, place, time_ms))
+
+    if digest := await BEHIND_RETRY.poll(read):
+        return digest
     raise Refused("letters.not_named", place.hex())
 
 

@@ -22,9 +22,9 @@ from consilium.gateway.subscriptions.requests import Asked
 from consilium.gateway.subscriptions.store import Store
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
+from consilium.runtime.retry import Retry
 
-PAUSE_S_MIN: Final = 1.0
-PAUSE_S_MAX: Final = 3_600.0
+BACKOFF: Final = Retry(first_s=1.0, max_s=3_600.0)
 TRIES_MAX: Final = 16
 """Some five hours."""
 AWAY_S: Final = 1.0
@@ -205,8 +205,7 @@ class Sending:
         else:
             if courier.failures == 1:
                 _log.info("gateway.hook_tried_again", subscription=one.id, detail=failure)
-            pause_s = min(PAUSE_S_MAX, PAUSE_S_MIN * 2 ** (courier.failures - 1))
-            await self._pause(one, courier, pause_s)
+            await self._pause(one, courier, BACKOFF.delay_s(courier.failures))
         return False
 
     async def _pause(self, one: Subscription, courier: _Courier, within_s: float) -> None:

@@ -23,7 +23,7 @@ from consilium.client import private_data
 from consilium.client.certified_state import CertifiedState, Remembering
 from consilium.client.events import wait_until_visible
 from consilium.client.operations.network.history import in_parts
-from consilium.client.private_data import LOOK_PAUSE_S, LOOKS, letter_digest
+from consilium.client.private_data import BEHIND_RETRY, letter_digest
 from consilium.client.rpc import BEFORE_ALL, RpcClient
 from consilium.client.session import Session
 from consilium.client.transactions.error_origin import reading
@@ -174,12 +174,12 @@ async def _letter(session: Session, found: Found, kind: LetterKind, others: Sequ
     key = found.slip.signing if isinstance(found.slip, Slip) else None
     digest = kind.named_by(found.state, 0)
     place = found.place
-    for _ in range(LOOKS - 1):
+    for failures in range(1, BEHIND_RETRY.attempts or 1):
         try:
             return await private_data.fetch(session, others, kind, place, key, digest=digest)
         except Refused as refusal:
             if refusal.code in _MOVING:
-                await asyncio.sleep(LOOK_PAUSE_S)
+                await asyncio.sleep(BEHIND_RETRY.delay_s(failures))
             elif refusal.code != "letters.not_named":
                 raise
             asked, place = place, (await look(session, found.slip)).place

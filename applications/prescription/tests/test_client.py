@@ -136,7 +136,7 @@ async def test_the_rest_is_given_elsewhere_once_the_first_pharmacy_lets_go() -> 
 async def test_who_reads_a_slip_while_another_fills_it_is_told_that_it_is_filled(
     monkeypatch: pytest.MonkeyPatch, at_first: str | None
 ) -> None:
-    monkeypatch.setattr(queries, "LOOK_PAUSE_S", 0.0)
+    monkeypatch.setattr(queries, "BEHIND_RETRY", queries.BEHIND_RETRY._replace(first_s=0.0))
     async with town() as here:
         code = (await here.issue()).slip.code
         fetch = private_data.fetch

@@ -56,9 +56,9 @@ async def test_a_node_that_lacks_the_newest_block_is_asked_once_more(
     nodes: list[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     here = nodes[0]
-    monkeypatch.setattr(private_data, "LOOK_PAUSE_S", 0)
+    monkeypatch.setattr(private_data, "BEHIND_RETRY", private_data.BEHIND_RETRY._replace(first_s=0))
     await leave(here.session(NORTH), [], slips.LETTER, SLIP, TEXT)
-    ask, stale = here.ask, [Refused("custodian.stale")] * (private_data.LOOKS - 1)
+    ask, stale = here.ask, [Refused("custodian.stale")] * (private_data.BEHIND_RETRY.attempts - 1)
 
     async def behind(*question: Any) -> Any:
         if stale:
@@ -67,7 +67,7 @@ async def test_a_node_that_lacks_the_newest_block_is_asked_once_more(
 
     here.ask = behind
     assert await fetch(here.session(NORTH), [], slips.LETTER, SLIP) == TEXT
-    stale += [Refused("custodian.stale")] * private_data.LOOKS
+    stale += [Refused("custodian.stale")] * private_data.BEHIND_RETRY.attempts
     assert await refused(fetch(here.session(NORTH), [], slips.LETTER, SLIP)) == "custodian.stale"
 
 
@@ -103,7 +103,7 @@ async def test_it_is_enough_that_the_own_node_and_one_more_take_it(
 async def test_what_no_thing_names_is_said_to_be_so(
     nodes: list[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(private_data, "LOOK_PAUSE_S", 0)
+    monkeypatch.setattr(private_data, "BEHIND_RETRY", private_data.BEHIND_RETRY._replace(first_s=0))
     session = nodes[0].session(NORTH)
     assert await refused(fetch(session, [], slips.LETTER, bytes(16))) == "letters.not_named"
     long = bytes(LETTER_BYTES_MAX + 1)

@@ -26,7 +26,7 @@ from consilium.gateway.charts.chart import Entry, OpenChart
 from consilium.gateway.consent.drafts import Drafts
 from consilium.gateway.core.requester import Asker
 from consilium.gateway.core.subscribers import Subscriber
-from consilium.gateway.subscriptions import requests, topics, wiring
+from consilium.gateway.subscriptions import requests, sender, topics, wiring
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import Event
@@ -271,7 +271,7 @@ async def desk(
         taker, address = at or await stack.enter_async_context(hook())
         one = Desk(folder, rpc, ledger, taker, address)
         monkeypatch.setattr(wiring, "Ledger", lambda _: ledger)
-        monkeypatch.setattr("consilium.gateway.subscriptions.sender.PAUSE_S_MIN", 0.01)
+        monkeypatch.setattr(sender, "BACKOFF", sender.BACKOFF._replace(first_s=0.01))
 
         def parts(askers: FakeAskers, charts: Any) -> Any:
             async def identity_of(_: bytes) -> Any:
