@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from collections.abc import Callable, Sequence
 from typing import Final
 
@@ -34,6 +33,7 @@ from consilium.gateway.charts.cache import OpenCharts
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.validators import Validator, ValidatorSet
+from consilium.runtime.clock import monotonic_s
 
 LOST_S: Final = 1.0
 """So long the events may stay away before others' records are closed."""
@@ -77,7 +77,7 @@ class Watch:
         rpc: RpcClient,
         chain_id: bytes,
         charts: OpenCharts,
-        monotonic: Callable[[], float] = time.monotonic,
+        monotonic: Callable[[], float] = monotonic_s,
     ) -> None:
         self._rpc = rpc
         self._chain_id = chain_id

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-import time
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager
@@ -28,6 +27,7 @@ from consilium.ingest.queue.recorder import Arrived, Recording
 from consilium.ingest.queue.splitter import Sorting
 from consilium.ingest.queue.withdrawals import Withdrawing
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import monotonic_s, wall_ms
 from consilium.runtime.locks import folder_lock
 from consilium.runtime.logging.throttle import LogThrottle
 from consilium.runtime.threads import own_threads
@@ -169,7 +169,7 @@ class Receiving:
         """Why deliveries have waited in the last seconds, in words, as far as this process knows."""
         if not self._records:
             return "another process beside this node records, such as the FHIR endpoint: its log says why"
-        if self._hindered is not None and time.monotonic() - self._hindered[0] <= within_s:
+        if self._hindered is not None and monotonic_s() - self._hindered[0] <= within_s:
             return f"recording was last put off with {self._hindered[1]}"
         return "nothing was refused: the network is slow, or what came earlier goes first"
 
@@ -220,8 +220,8 @@ class Receiving:
             await _heard(self._news)
 
     async def _sweep(self) -> None:
-        if time.monotonic() - self._swept_s > SWEEP_EVERY_S:
-            self._swept_s = time.monotonic()
+        if monotonic_s() - self._swept_s > SWEEP_EVERY_S:
+            self._swept_s = monotonic_s()
             await asyncio.to_thread(self._inbox.sweep)
             await self._withdrawing.carry_out()
 
@@ -239,7 +239,7 @@ class Receiving:
             await self._next(person)
         except Refused as refusal:
             self._say("receiving.put_off", refusal)
-            until_ms = int(time.time() * 1000) + TRY_AGAIN_MS
+            until_ms = wall_ms() + TRY_AGAIN_MS
             with contextlib.suppress(Refused):
                 await asyncio.to_thread(self._inbox.put_off, person, until_ms)
             # a place that is held meanwhile keeps a network that is away from being asked by thousands at once
@@ -250,7 +250,7 @@ class Receiving:
 
     def _say(self, event: str, refusal: Refused) -> None:
         """Whatever hinders one patient's records hinders thousands, and again every moment."""
-        self._hindered = time.monotonic(), f"{refusal.code}: {refusal.detail}"
+        self._hindered = monotonic_s(), f"{refusal.code}: {refusal.detail}"
         if (unsaid := self._throttle.due((event, refusal.code))) is not None:
             _log.warning(event, code=refusal.code, detail=refusal.detail, unsaid=unsaid)
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -31,6 +30,7 @@ from consilium.ingest.queue.patients import document
 from consilium.ingest.queue.withdrawals import Withdrawing
 from consilium.ingest.validation.bundle import Bundle, Entry
 from consilium.ledger.errors import Refused
+from consilium.runtime.clock import monotonic_s
 
 RUN_ITEMS_MAX: Final = 1_000
 RUN_BYTES_MAX: Final = 32 * 1024 * 1024
@@ -85,7 +85,7 @@ class Recording:
         self._systems = tuple(systems)
         self._table = table
         self._welcomed: dict[bytes, ClassMap] = {}
-        self._since_s = time.monotonic()
+        self._since_s = monotonic_s()
 
     async def catch_up(self) -> None:
         """Wait until certified state has all that the node has committed. What this process records it finds anyhow,
@@ -161,9 +161,9 @@ class Recording:
 
     async def _intake(self, share: Share, identity: bytes) -> Intake:
         others = await self._custodians()
-        if time.monotonic() - self._since_s > WELCOMED_S:
+        if monotonic_s() - self._since_s > WELCOMED_S:
             self._welcomed.clear()
-            self._since_s = time.monotonic()
+            self._since_s = monotonic_s()
         return Intake(
             self._session.rpc,
             self._session.genesis,

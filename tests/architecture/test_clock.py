@@ -1,0 +1,71 @@
+"""Only `runtime.clock` reads the machine's clocks."""
+
+from __future__ import annotations
+
+import ast
+import re
+
+import pytest
+
+from tests.architecture.rules import PROJECT, product_files
+
+READS_CLOCK = re.compile(
+    r"time\.(time|monotonic|perf_counter|process_time|thread_time|clock_gettime)(_ns)?"
+    r"|datetime\.(datetime|date)\.(now|utcnow|today)"
+)
+# These functions read the clock if the call has at most this many arguments.
+DEFAULTS_TO_NOW = {
+    "time.gmtime": 0,
+    "time.localtime": 0,
+    "time.ctime": 0,
+    "time.asctime": 0,
+    "time.strftime": 1,
+}
+
+
+def clock_reads(source):
+    """Return the numbers of the lines that read a clock directly, whichever way they import it."""
+    nodes = list(ast.walk(ast.parse(source)))
+    imported = {}
+    for node in nodes:
+        if isinstance(node, ast.Import | ast.ImportFrom):
+            prefix = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
+            imported |= {alias.asname or alias.name: prefix + alias.name for alias in node.names}
+
+    def name_of(node):
+        if isinstance(node, ast.Attribute):
+            return f"{name_of(node.value)}.{node.attr}"
+        return imported.get(node.id, "") if isinstance(node, ast.Name) else ""
+
+    def reads_clock(node):
+        if isinstance(node, ast.Call):
+            return len(node.args) <= DEFAULTS_TO_NOW.get(name_of(node.func), -1)
+        return READS_CLOCK.fullmatch(name_of(node))
+
+    return sorted({node.lineno for node in nodes if reads_clock(node)})
+
+
+def test_the_product_reads_the_time_only_through_the_clock_module():
+    found = [
+        f"{path.relative_to(PROJECT)}:{line}"
+        for path in product_files()
+        if path != PROJECT / "runtime" / "clock.py"
+        and re.search(r"(import|from) (date)?time\b", source := path.read_text(encoding="utf-8"))
+        for line in clock_reads(source)
+    ]
+    assert not found, f"Use consilium.runtime.clock in: {', '.join(found)}"
+
+
+@pytest.mark.parametrize(
+    ("source", "lines"),
+    [
+        ("import time\nclock = time.monotonic", [2]),
+        ("import time as t\nt.time_ns()", [2]),
+        ("from time import perf_counter as now\nnow()", [2]),
+        ("import datetime\ndatetime.date.today()", [2]),
+        ("from datetime import datetime\ndatetime.now()", [2]),
+        ("import time\ntime.gmtime()\ntime.gmtime(0)\ntime.sleep(1)\nloop.time()", [2]),
+    ],
+)
+def test_the_rule_finds_each_spelling(source, lines):
+    assert clock_reads(source) == lines
