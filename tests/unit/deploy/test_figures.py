@@ -103,6 +103,7 @@ def test_a_remedy_exists(rule: dict[str, Any]) -> None:
     assert not heading or heading in anchors_of(PROJECT / page)
 
 
+@pytest.mark.integration
 def test_each_cause_rings_its_own_alert(tmp_path: Path) -> None:
     promtool = program("promtool")
     alerts = [rule["alert"] for rule in _rules()]
@@ -125,6 +126,7 @@ def test_each_cause_rings_its_own_alert(tmp_path: Path) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.integration
 def test_prometheus_takes_the_configuration() -> None:
     config = str(DEPLOY / "prometheus" / "prometheus.yml")
     done = subprocess.run([program("promtool"), "check", "config", config], capture_output=True, text=True)

@@ -21,6 +21,8 @@ from consilium.testkit.cluster.folder import open_cluster
 from tests.unit.client.rpc.test_failover import silent as frozen
 from tests.unit.node.fake_node import FakeNode, served
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Path:
@@ -34,14 +36,12 @@ def cluster(tmp_path: Path) -> Path:
 URLS = ["http://127.0.0.1:7000", "http://127.0.0.1:7001"]
 
 
-@pytest.mark.integration
 def test_a_clusters_folder_means_its_running_nodes(cluster: Path) -> None:
     found = custodians.custodian_targets([str(cluster)])
     assert [one.url for one in found] == URLS
     assert all(one.token for one in found)
 
 
-@pytest.mark.integration
 def test_custodians_are_named_one_by_one_and_counted_once(cluster: Path) -> None:
     named = ["https://a.example", str(cluster / "node-1"), "https://a.example"]
     found = custodians.custodian_targets(named)
@@ -55,7 +55,6 @@ def test_custodians_are_named_one_by_one_and_counted_once(cluster: Path) -> None
         custodians.custodian_targets([f"http://{n}" for n in range(65)])
 
 
-@pytest.mark.integration
 async def test_a_frozen_custodian_is_reported_soon(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

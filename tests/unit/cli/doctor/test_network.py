@@ -26,6 +26,8 @@ from consilium.testkit.cluster.folder import NodeFolder, create_cluster
 from tests.unit.cli.doctor.conftest import call_nobody
 from tests.unit.cli.doctor.peers import HOST, answering
 
+pytestmark = pytest.mark.integration
+
 
 class Two:
     """The sick node, and another founder of its network."""
