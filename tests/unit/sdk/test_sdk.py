@@ -12,9 +12,8 @@ from consilium.ledger.errors import Refused
 from tests.architecture.rules import PROJECT
 from tests.unit.node.fake_node import GENESIS, served
 
-pytestmark = pytest.mark.integration
 
-
+@pytest.mark.integration
 async def test_connect_gives_a_session_of_the_wallet() -> None:
     wallet = Wallet.create("ada")
     async with served() as running:
@@ -24,6 +23,7 @@ async def test_connect_gives_a_session_of_the_wallet() -> None:
             assert session.identity == bytes([7]) * 16
 
 
+@pytest.mark.integration
 async def test_another_network_is_refused() -> None:
     async with served() as running:
         with pytest.raises(Refused, match=r"genesis\.wrong_network"):

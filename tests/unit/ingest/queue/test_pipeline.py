@@ -234,6 +234,7 @@ class Ended(Exception):
     """The process is no more."""
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("cut", ["put_envelopes", "submit", "wait"])
 async def test_what_was_cut_off_is_there_once(
     opened: Opened, cut: str, monkeypatch: pytest.MonkeyPatch
