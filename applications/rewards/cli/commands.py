@@ -7,15 +7,15 @@ from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Annotated, cast
 
-import typer
-
 from consilium.appkit import plugins
-from consilium.appkit.cli import completion, options
+from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.idempotency import Keep, Once, Retyped
 from consilium.appkit.cli.inputs import duration, identity_id
 from consilium.appkit.cli.nodes import Node, folder_of
-from consilium.appkit.cli.output import Answer, Report, example, reporting
+from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.parameters import argument, option, variant
+from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import anybody, committed, signed, unsigned
 from consilium.appkit.hooks import FindCurrency
 from consilium.applications.rewards import client, contract
@@ -33,51 +33,21 @@ FOLDER = "rewards"
 
 app = group()
 
-ProgrammeArgument = Annotated[
-    str, typer.Argument(metavar="PROGRAMME", show_default=False, help="Its name, or its id.")
-]
+ProgrammeArgument = Annotated[str, argument("PROGRAMME", "Its name, or its id.")]
 Of = Annotated[
     bytes | None,
-    typer.Option(
-        "--of",
-        metavar="WHO",
-        parser=identity_id,
-        autocompletion=completion.names,
-        show_default="whoever has one of this name",
-        help="Whose programme it is.",
+    option(
+        "--of WHO", "Whose programme it is.", parser=identity_id, show_default="whoever has one of this name"
     ),
 ]
 MemberArgument = Annotated[
     Member,
-    typer.Argument(
-        metavar="MEMBER",
-        parser=parsers.member,
-        show_default=False,
-        help="Your own code, MEMBER-…, or a file in which it stands.",
-    ),
+    argument("MEMBER", "Your own code, MEMBER-…, or a file in which it stands.", parser=parsers.member),
 ]
 Print = Annotated[
     Path | None,
-    typer.Option(
-        "--print",
-        metavar="FILE",
-        parser=free_path,
-        show_default=False,
-        help="Write what there is to hand out, as a page for browsers.",
-    ),
+    option("--print FILE", "Write what there is to hand out, as a page for browsers.", parser=free_path),
 ]
-
-
-def _institutions(option: str, about: str) -> typer.models.OptionInfo:
-    found: typer.models.OptionInfo = typer.Option(
-        option,
-        metavar="WHO",
-        parser=identity_id,
-        autocompletion=completion.names,
-        show_default=False,
-        help=f"{about}; give it again for each.",
-    )
-    return found
 
 
 # --- anybody --------------------------------------------------------------------------------------------------------
@@ -110,52 +80,49 @@ async def show(session: Session, programme: ProgrammeArgument, of: Of = None) ->
 @signed(by=anybody)
 async def open_(
     session: Session,
-    name: Annotated[str, typer.Argument(metavar="NAME", show_default=False, help="What everybody calls it.")],
+    name: Annotated[str, argument("NAME", "What everybody calls it.")],
     rewards: Annotated[
         list[Reward],
-        typer.Option(
-            "--for",
-            metavar="KIND=AMOUNT",
+        option(
+            "--for KIND=AMOUNT",
+            "So much for what was seen: rewards.kept=5, or at most 20 times a year, rewards.kept=5x20.",
             parser=parsers.reward,
-            show_default=False,
-            help="So much for what was seen: rewards.kept=5, or at most 20 times a year, rewards.kept=5x20.",
         ),
     ],
-    year_max: Annotated[
-        str,
-        typer.Option(
-            "--year-max", metavar="AMOUNT", show_default=False, help="So much a year for one person."
+    year_max: Annotated[str, option("--year-max AMOUNT", "So much a year for one person.")],
+    seen_by: Annotated[
+        list[bytes],
+        option(
+            "--seen-by WHO", "Whose word counts, as a clinic's; give it again for each.", parser=identity_id
         ),
     ],
-    seen_by: Annotated[list[bytes], _institutions("--seen-by", "Whose word counts, as a clinic's")],
     until: options.Until,
     at: Annotated[
-        list[bytes] | None, _institutions("--at", "Who takes the vouchers; needed when it begins")
+        list[bytes] | None,
+        option(
+            "--at WHO",
+            "Who takes the vouchers; needed when it begins; give it again for each.",
+            parser=identity_id,
+        ),
     ] = None,
     admitted_by: Annotated[
-        list[bytes] | None, _institutions("--admitted-by", "Who admits people, if not all with --seen-by")
+        list[bytes] | None,
+        option(
+            "--admitted-by WHO",
+            "Who admits people, if not all with --seen-by; give it again for each.",
+            parser=identity_id,
+        ),
     ] = None,
     again: Annotated[
-        int,
-        typer.Option(
-            "--again",
-            metavar="TIME",
-            parser=duration,
-            show_default="at once",
-            help="The same again after so long.",
-        ),
+        int, option("--again TIME", "The same again after so long.", parser=duration, show_default="at once")
     ] = 0,
-    lifetime: Annotated[
-        int, typer.Option("--lifetime", metavar="TIME", parser=duration, help="So long a voucher lasts.")
-    ] = "90d",  # type: ignore[assignment]
+    lifetime: Annotated[int, option("--lifetime TIME", "So long a voucher lasts.", parser=duration)] = "90d",  # type: ignore[assignment]
     number: Annotated[
         str | None,
-        typer.Option(
-            "--number",
-            metavar="KIND",
+        option(
+            "--number KIND",
+            "Ask for an official number, so that nobody has two memberships: us-ssn, gb-nhs.",
             parser=parsers.scheme,
-            show_default=False,
-            help="Ask for an official number, so that nobody has two memberships: us-ssn, gb-nhs.",
         ),
     ] = None,
 ) -> Answer:
@@ -219,36 +186,33 @@ async def admit(
     programme: ProgrammeArgument,
     card: Annotated[
         bytes | None,
-        typer.Argument(
-            metavar="CARD",
+        argument(
+            "CARD",
+            "What the person shows, JOIN-…, or a file with it.",
             parser=parsers.card,
             show_default="a new code is made, to hand out",
-            help="What the person shows, JOIN-…, or a file with it.",
         ),
     ] = None,
     of: Of = None,
     number: Annotated[
         OfficialNumber | None,
-        typer.Option(
-            "--number",
-            metavar="FILE|-",
+        option(
+            "--number FILE|-",
+            "Their official number, where the programme asks for one: a file, or - to type it.",
             parser=parsers.number,
-            show_default=False,
-            help="Their official number, where the programme asks for one: a file, or - to type it.",
         ),
     ] = None,
     institution: Annotated[
         list[str] | None,
-        typer.Option(
-            "--institution",
-            metavar="DIR|URL",
+        option(
+            "--institution DIR|URL",
+            "The node of another institution that makes the mark of the number; give it again for each.",
             callback=parsers.nodes,
             show_default="all, through --node",
-            help="The node of another institution that makes the mark of the number; give it again for each.",
         ),
     ] = None,
     instead: Annotated[
-        bool, typer.Option("--instead", help="They have lost their code: this one takes its place.")
+        bool, option("--instead", "They have lost their code: this one takes its place.")
     ] = False,
     print_to: Print = None,
 ) -> Answer:
@@ -288,9 +252,7 @@ async def confirm(
     session: Session,
     chosen: Node,
     report: Report,
-    count: Annotated[
-        int, typer.Option("--count", metavar="N", min=1, max=client.CONFIRMED_MAX, help="For so many people.")
-    ] = 1,
+    count: Annotated[int, option("--count N", "For so many people.", min=1, max=client.CONFIRMED_MAX)] = 1,
     print_to: Print = None,
 ) -> Answer:
     """Make codes for people who came to your desk. Whoever gets one earns by it, once.
@@ -326,36 +288,23 @@ async def _once(
 
 
 @app.command("join", epilog=example("consilium rewards join --out my.member --card my.card"))
+@reported
 def join(
-    out: Annotated[
-        Path | None,
-        typer.Option(
-            "--out", metavar="FILE", parser=free_path, show_default=False, help="Keep your code in a file."
-        ),
-    ] = None,
+    out: Annotated[Path | None, variant(options.OutFile, "Keep your code in a file.")] = None,
     card: Annotated[
-        Path | None,
-        typer.Option(
-            "--card",
-            metavar="FILE",
-            parser=free_path,
-            show_default=False,
-            help="Write the card to show, too.",
-        ),
+        Path | None, option("--card FILE", "Write the card to show, too.", parser=free_path)
     ] = None,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Make a code of your own, with which you earn in one programme, and a card to show where you are admitted.
 
     Nobody else ever has the code. Make another one for each programme: so nobody sees that you are in both.
     """
-    with reporting(as_json) as report:
-        made = codes.new_member()
-        if out is not None:
-            write_new(out, f"{made.code}\n".encode(), SECRET_MODE)
-        if card is not None:
-            write_new(card, f"{made.card}\n".encode())
-        report.answer(output.member(made))
+    made = codes.new_member()
+    if out is not None:
+        write_new(out, f"{made.code}\n".encode(), SECRET_MODE)
+    if card is not None:
+        write_new(card, f"{made.card}\n".encode())
+    return output.member(made)
 
 
 @app.command(
@@ -371,22 +320,19 @@ async def earn(
     member: MemberArgument,
     thing: Annotated[
         SigningKey,
-        typer.Argument(
-            metavar="CODE|FILE",
+        argument(
+            "CODE|FILE",
+            "What you earn by: the code of an appointment or a visit, a certificate's file.",
             parser=parsers.thing,
-            show_default=False,
-            help="What you earn by: the code of an appointment or a visit, a certificate's file.",
         ),
     ],
     carrier: Annotated[
         bytes | None,
-        typer.Option(
-            "--by",
-            metavar="WHO",
+        option(
+            "--by WHO",
+            "Which institution hands it in.",
             parser=identity_id,
-            autocompletion=completion.names,
             show_default="the one whose node it is",
-            help="Which institution hands it in.",
         ),
     ] = None,
 ) -> Answer:

@@ -7,10 +7,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Annotated, Final
 
-import typer
-
-from consilium.appkit.cli import completion
-from consilium.appkit.cli.inputs import identifier, identity_id
+from consilium.appkit.cli.inputs import identifier
 from consilium.appkit.cli.nodes import Node, folder_of
 from consilium.appkit.cli.parameters import argument, option
 from consilium.applications.trials.contract.trial import UNKNOWN
@@ -53,19 +50,6 @@ FormOption = Annotated[
 ]
 Text = Annotated[Path, argument("FILE", "The file.")]
 Reason = Annotated[str, option("--reason TEXT", "Why.")]
-
-
-def who_option(name: str, text: str) -> typer.models.OptionInfo:
-    """An option that names an institution."""
-    found: typer.models.OptionInfo = typer.Option(
-        name,
-        metavar="WHO",
-        parser=identity_id,
-        autocompletion=completion.names,
-        show_default=False,
-        help=text,
-    )
-    return found
 
 
 def book_of(chosen: Node, trial: bytes, path: Path | None) -> Book:

@@ -6,14 +6,13 @@ from contextlib import aclosing
 from pathlib import Path
 from typing import Annotated
 
-import typer
-
 from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import identifier, wall_ms
+from consilium.appkit.cli.inputs import identifier, identity_id, wall_ms
 from consilium.appkit.cli.output import Answer, Report, example
+from consilium.appkit.cli.parameters import option
 from consilium.appkit.cli.signing import anybody, committed, signed
 from consilium.applications.trials import client
-from consilium.applications.trials.cli.parsers import ParticipantArgument, Reason, TrialArgument, who_option
+from consilium.applications.trials.cli.parsers import ParticipantArgument, Reason, TrialArgument
 from consilium.applications.trials.contract.randomisation import RANDOMISED
 from consilium.applications.trials.formats.randomisation_file import letters
 from consilium.applications.trials.operations import emergency, unblinded
@@ -22,9 +21,7 @@ from consilium.client.session import Session
 
 app = group()
 
-Folder = Annotated[
-    Path, typer.Option("--folder", metavar="DIR", show_default=False, help="The emergency desk's folder.")
-]
+Folder = Annotated[Path, option("--folder DIR", "The emergency desk's folder.")]
 
 
 @app.command("commit", epilog=example("consilium trials commit 9f3e… --node demo/node-0"))
@@ -48,12 +45,9 @@ async def assign(
     session: Session,
     report: Report,
     trial: TrialArgument,
-    again: Annotated[
-        list[str] | None,
-        typer.Option("--again", metavar="ID", show_default=False, help="For whom it was lost."),
-    ] = None,
+    again: Annotated[list[str] | None, option("--again ID", "For whom it was lost.")] = None,
     follow: Annotated[
-        bool, typer.Option("--follow", help="Go on, and tell each arm within moments, until you stop it.")
+        bool, option("--follow", "Go on, and tell each arm within moments, until you stop it.")
     ] = False,
 ) -> Answer:
     """Tell pharmacies and emergency desk the arms of those who were randomised since the last time, as the keeper."""
@@ -81,7 +75,7 @@ async def reveal(
     session: Session,
     trial: TrialArgument,
     seeder: Annotated[
-        bytes | None, who_option("--of", "Whose seed, as the keeper, where they do not.")
+        bytes | None, option("--of WHO", "Whose seed, as the keeper, where they do not.", parser=identity_id)
     ] = None,
 ) -> Answer:
     """Reveal your seed, once the data is locked and the plan final. With both, anybody runs the randomisation again."""
