@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
 from typing import Final
 
+from consilium.appkit.demo_actors import PATIENT
 from consilium.appkit.demo_output import Stage
 from consilium.applications.accounts import client
 from consilium.applications.accounts.contract import Part
@@ -17,7 +17,6 @@ from consilium.ledger.errors import Refused
 INSTITUTIONS: Final = ("North Hospital", "Linden Pharmacy", "Harbour Pharmacy", "Trust Bank")
 HOSPITAL, LINDEN, HARBOUR, BANK = range(4)
 CODE: Final = "EUR"
-PATIENT: Final = "Ada Example"
 LIMIT: Final = 1_000_000_00
 PAID_IN: Final = 5_000_00
 BILL: Final = 1_234_50
@@ -40,7 +39,9 @@ async def tell(stage: Stage) -> None:
     await client.transfer(hospital, euros.id, [Part(linden.identity, BILL, None)])
     teller.answer(f"{euros.written(BILL)} went to {INSTITUTIONS[LINDEN]}", True)
     teller.tell(f"{INSTITUTIONS[LINDEN]} types a sum wrong, and would pay more than it has:")
-    await _refused(stage, client.transfer(linden, euros.id, [Part(hospital.identity, PAID_IN, None)]))
+    await stage.refused(
+        client.transfer(linden, euros.id, [Part(hospital.identity, PAID_IN, None)]), "accounts"
+    )
 
     teller.heading("People get vouchers")
     until_ms = await hospital.tip_ms() + 90 * DAY_MS
@@ -54,7 +55,7 @@ async def tell(stage: Stage) -> None:
     await client.take(linden, shown)
     teller.answer(f"{INSTITUTIONS[LINDEN]} takes it", True)
     teller.tell(f"Somebody shows a copy of it at {INSTITUTIONS[HARBOUR]}:")
-    await _refused(stage, client.take(harbour, shown))
+    await stage.refused(client.take(harbour, shown), "accounts")
 
     teller.heading("It adds up")
     teller.tell(
@@ -68,19 +69,6 @@ async def tell(stage: Stage) -> None:
     if total:
         raise Refused("demo.failed", f"{total} minor units are too many")
     teller.row(f"{'together':<{NAME_CHARS}}{euros.written(total):>16}")
-    teller.say("")
-    teller.say("`consilium accounts --help` has a command for each step.")
-
-
-async def _refused(stage: Stage, act: Awaitable[object]) -> None:
-    try:
-        await act
-    except Refused as refusal:
-        if not refusal.code.startswith("accounts."):
-            raise
-        stage.teller.answer(f"No. {refusal.entry.cause}", False)
-    else:
-        raise Refused("demo.failed", "it was not refused")
 
 
 async def _has(session: Session, who: bytes, euros: Currency) -> int:

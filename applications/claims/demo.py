@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import json
-import tempfile
-from collections.abc import AsyncIterator, Awaitable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from importlib.resources import files
-from pathlib import Path
 from typing import Final, NamedTuple
 
 from nacl.utils import random
 
+from consilium.appkit import demo_actors
+from consilium.appkit.demo_actors import PATIENT
 from consilium.appkit.demo_output import Stage, Teller
 from consilium.applications.claims.cli import parsers
 from consilium.applications.claims.cli.context import Office, opened_with
@@ -21,7 +19,7 @@ from consilium.applications.claims.model import explanations
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.model.documents import Bill
 from consilium.applications.claims.model.totals import in_words
-from consilium.applications.claims.store import BOOK_FILE, Book, KnownClaim
+from consilium.applications.claims.store import Book, KnownClaim
 from consilium.applications.claims.workflows import patient_claims
 from consilium.client.operations.network import documents
 from consilium.client.session import Session
@@ -29,7 +27,6 @@ from consilium.ledger.errors import Refused
 
 INSTITUTIONS: Final = ("Hill Clinic", "North Health Plan", "South Mutual", "West Hospital")
 CLINIC, NORTH, SOUTH, WEST = range(4)
-PATIENT: Final = "Ada Example"
 PLAN: Final = "employer"
 SERVICE: Final = "VISIT"
 BILLED: Final = "150 USD"
@@ -38,7 +35,7 @@ BILLED: Final = "150 USD"
 async def tell(stage: Stage) -> None:
     """The whole story. Each sentence is printed after its act."""
     teller = stage.teller
-    async with _books(stage.sessions) as books:
+    async with demo_actors.temporary_stores(Book, WEST) as books:
         clinic, north, south = (Party(*pair) for pair in zip(stage.sessions[:WEST], books, strict=True))
         person, today = random(16), datetime.fromtimestamp(stage.sessions[0].clock_ms / 1000, UTC).date()
 
@@ -60,7 +57,7 @@ async def tell(stage: Stage) -> None:
 
         teller.heading("Nobody pays twice")
         teller.tell(f"The clinic bills the same visit to {INSTITUTIONS[SOUTH]}, as if nobody had paid:")
-        await _refused(teller, _send(clinic, await _bill(clinic, cards[1], today)))
+        await stage.refused(_send(clinic, await _bill(clinic, cards[1], today)), "claims")
         teller.tell("It sends the first answer along, and asks for the rest:")
         known = await (await clinic.office()).billing.take(cards[1].shown)
         await _settle(teller, clinic, south, await _send(clinic, parsers.onwards(first, known, today)))
@@ -71,8 +68,6 @@ async def tell(stage: Stage) -> None:
         )
         for card, payer in zip(cards, INSTITUTIONS[NORTH:WEST], strict=True):
             await _read(stage, card, payer)
-        teller.say("")
-        teller.say("`consilium claims --help` has a command for each step.")
 
 
 class Party(NamedTuple):
@@ -84,16 +79,6 @@ class Party(NamedTuple):
     async def office(self) -> Office:
         """What it knows now."""
         return await opened_with(self.session, self.book)
-
-
-@asynccontextmanager
-async def _books(sessions: Sequence[Session]) -> AsyncIterator[list[Book]]:
-    async with AsyncExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        yield [
-            await stack.enter_async_context(Book(folder / f"{number}-{BOOK_FILE}"))
-            for number, _ in enumerate(sessions[:WEST])
-        ]
 
 
 async def _cover(payer: Party, person: bytes, today: date) -> Card:
@@ -133,17 +118,6 @@ async def _settle(teller: Teller, clinic: Party, payer: Party, sent: KnownClaim)
     if settled is None or await book.paid(sent.id) != remittance.total:
         raise Refused("demo.failed", "the clinic did not receive the payment")
     return settled
-
-
-async def _refused(teller: Teller, act: Awaitable[object]) -> None:
-    try:
-        await act
-    except Refused as refusal:
-        if not refusal.code.startswith("claims."):
-            raise
-        teller.answer(f"No. {refusal.entry.cause}", False)
-    else:
-        raise Refused("demo.failed", "it was not refused")
 
 
 async def _read(stage: Stage, card: Card, payer: str) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
 from datetime import date, timedelta
 from typing import Any, Final
 
@@ -13,10 +12,11 @@ from consilium.applications.register.model import dates, registration
 from consilium.applications.register.model.registration import Registration
 from consilium.applications.register.operations import commitments
 from consilium.client.operations.network import documents
-from consilium.ledger.errors import Refused
 
 INSTITUTIONS: Final = ("North Hospital", "Ethics Committee", "Harbour Clinic", "Open Journal")
 SPONSOR, COMMITTEE, OTHER, JOURNAL = range(4)
+EXPECTED_ERRORS: Final = ("documents", "register")
+"""The groups of the error codes that the demo shows."""
 TITLE: Final = "Walking after a stroke"
 PROTOCOL: Final = (
     b"Walking after a stroke. 120 people. Primary outcome: distance in 6 minutes, after 12 weeks."
@@ -50,7 +50,7 @@ async def tell(stage: Stage) -> None:
     )
     (known,) = await client.look(sponsor.rpc, [taken.trial])
     first = known.said(taken.version).version.document
-    await _refused(stage, documents.withdraw(sponsor, first or b""))
+    await stage.refused(documents.withdraw(sponsor, first or b""), *EXPECTED_ERRORS)
 
     teller.heading("Anybody sees what was said when")
     (known,) = await client.find(journal.rpc, TITLE)
@@ -61,11 +61,11 @@ async def tell(stage: Stage) -> None:
         for line in sentence.splitlines():
             teller.row(line)
     teller.tell("After the trial the protocol is published. Another one does not pass for it:")
-    await _refused(stage, client.open(sponsor, taken.trial, closed.version, PROTOCOL + b" ", "text/plain"))
+    await stage.refused(
+        client.open(sponsor, taken.trial, closed.version, PROTOCOL + b" ", "text/plain"), *EXPECTED_ERRORS
+    )
     await client.open(sponsor, taken.trial, closed.version, PROTOCOL, "text/plain")
     teller.answer("The right one is open, and everybody sees since when it stood.", True)
-    teller.say("")
-    teller.say("`consilium register --help` has a command for each step.")
 
 
 def _registration(today: date, when: str, status: str = "NOT_YET_RECRUITING") -> Registration:
@@ -83,14 +83,3 @@ def _registration(today: date, when: str, status: str = "NOT_YET_RECRUITING") ->
         },
     }
     return registration.made({"protocolSection": value})
-
-
-async def _refused(stage: Stage, act: Awaitable[object]) -> None:
-    try:
-        await act
-    except Refused as refusal:
-        if not refusal.code.startswith(("documents.", "register.")):
-            raise
-        stage.teller.answer(f"No. {refusal.entry.cause}", False)
-    else:
-        raise Refused("demo.failed", "it was not refused")

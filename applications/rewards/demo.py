@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from nacl.utils import random
 
 from consilium import applications
+from consilium.appkit import demo_actors
+from consilium.appkit.demo_actors import PATIENT
 from consilium.appkit.demo_output import Stage
 from consilium.appkit.hooks import Issue, Payments, TakeVoucher
 from consilium.applications.rewards import client, contract
@@ -15,7 +17,6 @@ from consilium.applications.rewards.cli.output import written
 from consilium.applications.rewards.client import Places
 from consilium.applications.rewards.model import codes
 from consilium.client.session import Session
-from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.earning import programme_of
 from consilium.contracts.kernel.operation import ID_BYTES
@@ -23,7 +24,8 @@ from consilium.ledger.errors import Refused
 
 INSTITUTIONS: Final = ("Health Fund", "North Clinic", "Linden Pharmacy", "Trust Bank")
 FUND, CLINIC, PHARMACY, BANK = range(4)
-PATIENT: Final = "Ada Example"
+EXPECTED_ERRORS: Final = ("accounts", "rewards")
+"""The groups of the error codes that the demo shows."""
 NAME: Final = "Kept appointments"
 LIMIT: Final = 1_000_000_00
 BUDGET: Final = 12_00
@@ -56,27 +58,25 @@ async def tell(stage: Stage) -> None:
         "admitted her, and gave her this when she came:"
     )
     teller.row(first)
-    home = Session(clinic.rpc, clinic.genesis, Wallet.create("at home"), clock_ms=lambda: clinic.clock_ms)
+    home = demo_actors.visitor(clinic)
     reward = await client.earn(home, me, codes.read_kept(first))
     teller.tell("At home she types it, with her own code. She has no account, and gets a voucher:")
     teller.row(reward.code)
     teller.tell("Somebody else has a photo of the clinic's paper, and a membership:")
     other = codes.new_member()
     await client.admit(clinic, programme, other.id)
-    await _refused(stage, client.earn(home, other, codes.read_kept(first)))
+    await stage.refused(client.earn(home, other, codes.read_kept(first)), *EXPECTED_ERRORS)
 
     teller.heading("It is spent where the fund said")
     take: TakeVoucher = applications.offered("take")
     teller.tell(f"She shows the voucher at {INSTITUTIONS[BANK]}:")
-    await _refused(stage, take(bank, reward.code))
+    await stage.refused(take(bank, reward.code), *EXPECTED_ERRORS)
     await take(pharmacy, reward.code)
     teller.answer(f"{INSTITUTIONS[PHARMACY]} takes it", True)
     left = await client.programme(clinic, programme)
     if left is None or left.budget is None or left.budget.left != BUDGET - REWARD:
         raise Refused("demo.failed", "the programme has another sum left")
     teller.tell(f"{written(left.budget.left, left.budget)} are left for others who come.")
-    teller.say("")
-    teller.say("`consilium rewards --help` has a command for each step.")
 
 
 async def _fund(sessions: Sequence[Session]) -> None:
@@ -97,14 +97,3 @@ async def _fund(sessions: Sequence[Session]) -> None:
     )
     await client.open(fund, rules, Places([pharmacy.identity], 90 * DAY_MS))
     await pay(bank, dollars.id, [(programme_of(fund.identity, NAME), BUDGET, random(ID_BYTES))])
-
-
-async def _refused(stage: Stage, act: Awaitable[object]) -> None:
-    try:
-        await act
-    except Refused as refusal:
-        if not refusal.code.startswith(("accounts.", "rewards.")):
-            raise
-        stage.teller.answer(f"No. {refusal.entry.cause}", False)
-    else:
-        raise Refused("demo.failed", "it was not refused")

@@ -3,20 +3,19 @@ patient whom nobody knows."""
 
 from __future__ import annotations
 
-import tempfile
-from collections.abc import AsyncIterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 from typing import Final, NamedTuple
 
+from consilium.appkit import demo_actors
+from consilium.appkit.demo_actors import PATIENT
 from consilium.appkit.demo_output import Stage, Teller
 from consilium.applications.supply import client
 from consilium.applications.supply.cli import context, output, selling
 from consilium.applications.supply.formats.codes import scanned
 from consilium.applications.supply.model.events import Commissioning, Receiving, Shipping
 from consilium.applications.supply.model.pack_receipts import Note
-from consilium.applications.supply.store.database import BOOK_FILE, Book
+from consilium.applications.supply.store.database import Book
 from consilium.applications.supply.workflows import inventory, recalls, typed_events
 from consilium.applications.supply.workflows.verify import verify
 from consilium.client.session import Session
@@ -25,7 +24,6 @@ from consilium.ledger.errors import Refused
 
 INSTITUTIONS: Final = ("Northwind Medicines", "Linden Pharmacy", "Harbour Pharmacy", "Medicines Agency")
 MAKER, LINDEN, HARBOUR, AGENCY = range(4)
-PATIENT: Final = "Ada Example"
 MEDICINE: Final = "Amoxicillin 500 mg"
 PREFIX: Final = "9521001"
 GTIN: Final = "09521001123457"
@@ -44,7 +42,8 @@ class Trader(NamedTuple):
 async def tell(stage: Stage) -> None:
     """The whole story. Each sentence is printed after its act."""
     teller = stage.teller
-    async with _traders(stage.sessions) as traders:
+    async with demo_actors.temporary_stores(Book, len(stage.sessions)) as books:
+        traders = [Trader(*pair) for pair in zip(stage.sessions, books, strict=True)]
         maker, linden, harbour, _ = traders
         teller.heading("A lot goes from its maker to two pharmacies")
         await _deliver(traders)
@@ -87,18 +86,6 @@ async def tell(stage: Stage) -> None:
             f"{PATIENT}'s phone reads the list of all recalls, as everybody's does, and finds her note in it: bring "
             "the pack back. No pharmacy, maker or node knows that she has it."
         )
-        teller.say("")
-        teller.say("`consilium supply --help` has a command for each step.")
-
-
-@asynccontextmanager
-async def _traders(sessions: Sequence[Session]) -> AsyncIterator[list[Trader]]:
-    async with AsyncExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        yield [
-            Trader(session, await stack.enter_async_context(Book(folder / f"{number}-{BOOK_FILE}")))
-            for number, session in enumerate(sessions)
-        ]
 
 
 async def _deliver(traders: Sequence[Trader]) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import tempfile
-from collections.abc import Awaitable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -21,10 +21,11 @@ from consilium.applications.trials.store import Book, Person
 from consilium.client.operations.identity.carried import Carried
 from consilium.client.session import Session
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.ledger.errors import Refused
 
 INSTITUTIONS: Final = ("Harbour Research", "North Hospital", "Ethics Committee", "Trial Pharmacy")
 SPONSOR, SITE, COMMITTEE, KEEPER = range(4)
+EXPECTED_ERRORS: Final = ("letters", "trials")
+"""The groups of the error codes that the demo shows."""
 FORM: Final = b"I take part in a trial of two pain medicines. I can leave at any time, without a reason."
 OUTCOME: Final = "Pain on a 0-10 scale, after 12 weeks"
 PAIN: Final = {"Ada": "4", "Ben": "6", "Cleo": "3", "Dan": "5"}
@@ -43,7 +44,7 @@ async def tell(stage: Stage) -> None:
         "Nobody can change it from now on, and neither sponsor nor hospital can foresee an arm."
     )
     own = participant_key.new()
-    await _refused(stage, client.consent(site, await _consent(site, own, trial, form=2)))
+    await stage.refused(client.consent(site, await _consent(site, own, trial, form=2)), *EXPECTED_ERRORS)
     teller.tell("That was a form that nobody has approved.")
 
     with tempfile.TemporaryDirectory() as folder:
@@ -56,7 +57,7 @@ async def tell(stage: Stage) -> None:
     teller.heading("The data is locked, then the arms are known, then there is a report")
     await client.register(sponsor, trial, b"{}", [OUTCOME])
     await client.lock(sponsor, trial)
-    await _refused(stage, client.reveal(sponsor, trial))
+    await stage.refused(client.reveal(sponsor, trial), *EXPECTED_ERRORS)
     await client.plan(sponsor, trial, b"We compare the means.")
     for session in (sponsor, committee):
         await client.reveal(session, trial)
@@ -66,11 +67,11 @@ async def tell(stage: Stage) -> None:
     for row in await results.look(sponsor, trial):
         for arm, one in row.arms.items():
             teller.row(f"{row.what}, arm {letters([arm])}: {one.values} participants, mean {one.mean}")
-    await _refused(stage, client.report(sponsor, trial, b"They sleep better.", ["Hours of sleep"]))
+    await stage.refused(
+        client.report(sponsor, trial, b"They sleep better.", ["Hours of sleep"]), *EXPECTED_ERRORS
+    )
     await client.report(sponsor, trial, b"One of them helps more.", [OUTCOME])
     teller.answer("The report answers the question that was registered.", True)
-    teller.say("")
-    teller.say("`consilium trials --help` has a command for each step.")
 
 
 async def _begin(sessions: Sequence[Session]) -> bytes:
@@ -104,7 +105,7 @@ async def _enrol(stage: Stage, trial: bytes, book: Book) -> dict[str, Slip]:
         f"gets the next place of the list. The {INSTITUTIONS[KEEPER]} hands out the packs; {INSTITUTIONS[SITE]} is "
         "told no arm:"
     )
-    await _refused(stage, unblinded.arm(site, slips["Ada"].participant))
+    await stage.refused(unblinded.arm(site, slips["Ada"].participant), *EXPECTED_ERRORS)
     return slips
 
 
@@ -138,8 +139,10 @@ async def _leave(stage: Stage, book: Book, slips: dict[str, Slip]) -> None:
     stage.teller.tell(
         "He leaves with his own key, and nobody asks why. What was recorded stays. Nothing is added:"
     )
-    await _refused(stage, data_entry.enter(site, book, slips["Dan"].participant, "pain", "4", by="Dr Lee"))
-    await _refused(stage, data_entry.correct(site, book, 1, "5", by="Dr Lee", reason=""))
+    await stage.refused(
+        data_entry.enter(site, book, slips["Dan"].participant, "pain", "4", by="Dr Lee"), *EXPECTED_ERRORS
+    )
+    await stage.refused(data_entry.correct(site, book, 1, "5", by="Dr Lee", reason=""), *EXPECTED_ERRORS)
     await data_entry.correct(site, book, 1, "5", by="Dr Lee", reason="misread")
     stage.teller.tell("A correction takes a reason, and leaves what was there.")
 
@@ -147,14 +150,3 @@ async def _leave(stage: Stage, book: Book, slips: dict[str, Slip]) -> None:
 async def _consent(site: Session, own: Slip, trial: bytes, form: int = 1) -> Carried[Consent]:
     until_ms = await site.tip_ms() + DAY_MS
     return own.consent(site.chain_id, trial, site.identity, form, until_ms=until_ms)
-
-
-async def _refused(stage: Stage, act: Awaitable[object]) -> None:
-    try:
-        await act
-    except Refused as refusal:
-        if not refusal.code.startswith(("letters.", "trials.")):
-            raise
-        stage.teller.answer(f"No. {refusal.entry.cause}", False)
-    else:
-        raise Refused("demo.failed", "it was not refused")

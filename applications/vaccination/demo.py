@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
 from datetime import date, timedelta
 from typing import Final
 
 import msgspec
 
+from consilium.appkit.demo_actors import PATIENT
 from consilium.appkit.demo_output import Stage
 from consilium.applications.vaccination import client
 from consilium.applications.vaccination.cli import output
@@ -21,7 +21,6 @@ from consilium.ledger.errors import Refused
 
 INSTITUTIONS: Final = ("North Hospital", "Harbour Clinic", "Linden Practice", "Health Office")
 HOSPITAL, CLINIC, _, OFFICE = range(4)
-PATIENT: Final = "Ada Example"
 BORN: Final = date(1985, 3, 2)
 
 
@@ -45,7 +44,7 @@ async def tell(stage: Stage) -> None:
         raise Refused("demo.failed", "the same vaccination was certified twice")
     teller.answer("The same certificate: a programme rewards her once.", True)
     teller.tell(f"{INSTITUTIONS[CLINIC]} has no such permission:")
-    await _refused(stage, client.certify(clinic, given))
+    await stage.refused(client.certify(clinic, given), "vaccination")
 
     teller.heading("She shows what a door has to know")
     door = certificate.show(issued.certificate, fields.ENTRY)
@@ -57,45 +56,20 @@ async def tell(stage: Stage) -> None:
     for sentence in output.sentences(checked, clinic.genesis.network):
         teller.tell(sentence)
     teller.tell("Somebody else writes another name into it:")
-    _refuses(stage, lambda: verification.check(_renamed(door, "Eve Example"), clinic.genesis))
+    with stage.refusal("vaccination"):
+        verification.check(_renamed(door, "Eve Example"), clinic.genesis)
 
     teller.heading("What was wrong is taken back")
     await client.withdraw(hospital, checked.key)
     teller.tell(
         f"{INSTITUTIONS[HOSPITAL]} mixed two patients up, and takes the certificate back. Who asks a node is told:"
     )
-    await _refused(stage, client.refresh(clinic, door))
+    await stage.refused(client.refresh(clinic, door), "vaccination")
     teller.tell(
         "Without a connection nobody can know that: the sentence above says so, and as of when it holds."
     )
-    teller.say("")
-    teller.say("`consilium vaccination --help` has a command for each step.")
 
 
 def _renamed(door: Certificate, name: str) -> Certificate:
     first, *others = door.shown
     return msgspec.structs.replace(door, shown=[msgspec.structs.replace(first, text=name), *others])
-
-
-def _refuses(stage: Stage, act: Callable[[], object]) -> None:
-    try:
-        act()
-    except Refused as refusal:
-        _tell(stage, refusal)
-    else:
-        raise Refused("demo.failed", "it was not refused")
-
-
-async def _refused(stage: Stage, act: Awaitable[object]) -> None:
-    try:
-        await act
-    except Refused as refusal:
-        _tell(stage, refusal)
-    else:
-        raise Refused("demo.failed", "it was not refused")
-
-
-def _tell(stage: Stage, refusal: Refused) -> None:
-    if not refusal.code.startswith("vaccination."):
-        raise refusal
-    stage.teller.answer(f"No. {refusal.entry.cause}", False)

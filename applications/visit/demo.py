@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
 from typing import Any, Final, NamedTuple
 
 from consilium import applications
+from consilium.appkit import demo_actors
 from consilium.appkit.cli.local_times import written
+from consilium.appkit.demo_actors import DOCTOR, PATIENT
 from consilium.appkit.demo_output import Stage
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.cli import parsers
 from consilium.applications.visit.client import Hours, Letter, Slip, desk_of
 from consilium.client.operations.network import credentials, documents
-from consilium.client.operations.records import records
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -20,8 +20,6 @@ from consilium.ledger.errors import Refused
 
 INSTITUTIONS: Final = ("Hill Clinic", "Lake Clinic", "Harbour Hospital", "Medical Board")
 HILL, LAKE, HARBOUR, BOARD = range(4)
-PATIENT: Final = "Ada Example"
-DOCTOR: Final = "Dr Lee"
 FORM: Final = b"I agree to be seen by video. The clinic calls me where the picture fails."
 FEE: Final = "40.00 EUR"
 GIFT: Final = "100.00"
@@ -41,9 +39,7 @@ async def tell(stage: Stage) -> None:
     """The whole story. Each sentence is printed after its act."""
     teller, sessions = stage.teller, stage.sessions
     hill, lake, board = sessions[HILL], sessions[LAKE], sessions[BOARD]
-    home = Session(
-        sessions[HARBOUR].rpc, hill.genesis, Wallet.create("somebody at home"), clock_ms=lambda: hill.clock_ms
-    )
+    home = demo_actors.visitor(sessions[HARBOUR])
     doctor = await _licensed(hill, board)
     form, _ = await documents.publish(hill, FORM, "consent.to-video", 1, "text/plain")
     await client.form(hill, form)
@@ -57,7 +53,7 @@ async def tell(stage: Stage) -> None:
         f"{DOCTOR} of {INSTITUTIONS[HILL]} sees patients by video from {written(begins_ms)} on. The licence's own key "
         f"signed for these hours, so no employer invents them. {INSTITUTIONS[LAKE]} offers the same hours:"
     )
-    await _refused(stage, client.offer(lake, *doctor, begins_ms, minutes=MINUTES, places=1))
+    await stage.refused(client.offer(lake, *doctor, begins_ms, minutes=MINUTES, places=1), "visit")
 
     teller.heading("A patient books from home")
     own = await client.book(
@@ -67,8 +63,8 @@ async def tell(stage: Stage) -> None:
         f"{PATIENT}, an invented patient, has no account here. She has a slip, made for this one visit, and {FEE} of "
         "her voucher wait. Who she is and why she comes, only the clinic reads. She presents the slip a second time:"
     )
-    await _refused(
-        stage, client.book(home, hours, 1, Letter(PATIENT), region="DE-BY", voucher=voucher, own=own)
+    await stage.refused(
+        client.book(home, hours, 1, Letter(PATIENT), region="DE-BY", voucher=voucher, own=own), "visit"
     )
 
     teller.heading("Both sign that they came, so silence decides who pays")
@@ -77,7 +73,7 @@ async def tell(stage: Stage) -> None:
     teller.tell(
         f"She is there, and agrees to the clinic's form by that. {DOCTOR} is not, and says that they met:"
     )
-    await _refused(stage, client.end(hill, desk, own.visit))
+    await stage.refused(client.end(hill, desk, own.visit), "visit")
     await client.join(hill, desk, visit=own.visit)
     agreed = client.confirming(home, own, hill.clock_ms + DAY_MS)
     await client.end(hill, desk, own.visit, confirmed=agreed)
@@ -89,13 +85,11 @@ async def tell(stage: Stage) -> None:
     await _left(stage, home, voucher, "She books again, and another 40 euros wait.")
     await client.cancel(hill, second.visit)
     await _left(stage, home, voucher, "The clinic cancels, and they are hers again.")
-    teller.say("")
-    teller.say("`consilium visit --help` has a command for each step. The talk itself is in the portal.")
+    teller.tell("The video call itself takes place in the portal.")
 
 
 async def _licensed(clinic: Session, board: Session) -> Doctor:
-    wallet, until_ms = Wallet.create(DOCTOR, "practitioner"), clinic.clock_ms + 365 * DAY_MS
-    await clinic.submit([records.enrolment(clinic, "practitioner", wallet)])
+    wallet, until_ms = await demo_actors.practitioner(clinic), clinic.clock_ms + 365 * DAY_MS
     licence, _ = await credentials.issue(board, wallet.identity, "licence", until_ms, holder=wallet)
     await client.permit(board, wallet.identity, "DE", until_ms)
     return Doctor(wallet, licence)
@@ -113,14 +107,3 @@ async def _offer(stage: Stage, clinic: Session, doctor: Doctor, begins_ms: int) 
 async def _left(stage: Stage, home: Session, voucher: str, what: str) -> None:
     funds: Any = await applications.offered("funds")(home, voucher)
     stage.teller.answer(f"{what} Her voucher has {funds.amount // 100}.{funds.amount % 100:02} EUR.", True)
-
-
-async def _refused(stage: Stage, act: Awaitable[object]) -> None:
-    try:
-        await act
-    except Refused as refusal:
-        if not refusal.code.startswith("visit."):
-            raise
-        stage.teller.answer(f"No. {refusal.entry.cause}", False)
-    else:
-        raise Refused("demo.failed", "it was not refused")
