@@ -13,6 +13,8 @@ if TYPE_CHECKING:
     from consilium.appkit.cli.commands import group
     from consilium.appkit.cli.listing import listing
     from consilium.appkit.cli.output import Answer, example, table
+    from consilium.appkit.cli.parameters import argument, option, variant
+    from consilium.appkit.cli.runner import reported
     from consilium.appkit.cli.signing import committed, institution, signed, unsigned
     from consilium.appkit.cli.timestamps import when
     from consilium.appkit.manifest import Application, Store
@@ -23,16 +25,20 @@ __all__ = [
     "Answer",
     "Application",
     "Store",
+    "argument",
     "committed",
     "example",
     "group",
     "institution",
     "listing",
+    "option",
     "options",
     "plugins",
+    "reported",
     "signed",
     "table",
     "unsigned",
+    "variant",
     "when",
 ]
 
