@@ -43,7 +43,7 @@ app = group()
 def found(
     report: Report,
     cards: Annotated[list[Path], argument("CARD...", "A card of each founder.")],
-    out: Annotated[Path, option("--out FILE", "Where the genesis goes.")],
+    out: Annotated[Path, variant(options.OutFile, "Where the genesis goes.", parser=None)],
     name: Annotated[str, option("--name", "What people call the network.")] = "consilium",
     issuers: Annotated[
         list[str] | None,
@@ -154,7 +154,7 @@ def invite(
     report: Report,
     folder: Annotated[Path, argument("DIR", "The folder of your institution's node.")],
     name: Annotated[str | None, option("--name", "What the newcomer is called.")] = None,
-    out: Annotated[Path | None, option("--out FILE", "Where the invitation goes.")] = None,
+    out: Annotated[Path | None, variant(options.OutFile, "Where the invitation goes.", parser=None)] = None,
     observer: Annotated[
         bool, option("--observer", "Its node is to follow the chain, and not to vote.")
     ] = False,

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Annotated, BinaryIO, Final
 
 from rich.console import Console
 
+from consilium.appkit.cli import options
 from consilium.appkit.cli.output import Report, example, say, table
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit.cli.parameters import argument, option, variant
 from consilium.appkit.cli.runner import reported_lookup
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import utc_now
@@ -34,7 +35,10 @@ def support(
         Path, argument("[NODE]", "The node's folder.", show_default="the one where you are", readable=False)
     ] = Path(),
     out: Annotated[
-        Path | None, option("--out FILE", "The file to write.", show_default="consilium-support-TIME.tar.gz")
+        Path | None,
+        variant(
+            options.OutFile, "The file to write.", parser=None, show_default="consilium-support-TIME.tar.gz"
+        ),
     ] = None,
     log: Annotated[
         Path | None,
