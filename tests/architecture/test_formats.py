@@ -8,7 +8,6 @@ PARSING = re.compile(r"^\s*(?:import|from) csv\b|\.(?:strptime|fromisoformat)\b"
 EXCEPTIONS = {
     # The runtime is a lower layer than `formats`, and this module only reads the timestamps of its own log.
     "runtime/logging/console.py",
-    "applications/accounts/operations/statement.py",
 }
 
 

@@ -6,8 +6,6 @@ one up, is found out: by a gap, by a sum, or by the balance in certified state, 
 
 from __future__ import annotations
 
-import csv
-import io
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -22,7 +20,7 @@ from consilium.client.events import first_position
 from consilium.client.rpc import BEFORE_ALL, EventAt
 from consilium.client.session import Session
 from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.formats import money
+from consilium.formats import csv_writer, money
 from consilium.ledger.codec import UINT_MAX
 
 COLUMNS: Final = (
@@ -45,7 +43,6 @@ LOOKED_BACK_MS: Final = (DAY_MS // 24, 7 * DAY_MS, 90 * DAY_MS, UINT_MAX)
 """So long before a period the entry is looked for that it follows on."""
 FAULTS_MAX: Final = 5
 """So many are told."""
-_FORMULA: Final = ("=", "+", "-", "@", "\t", "\r")
 
 
 What = Literal["came back", "held", "paid", "received", "taken"]
@@ -108,33 +105,25 @@ async def statement(
 def to_csv(found: Statement, name: Callable[[bytes], str], note: Callable[[bytes], str]) -> bytes:
     """One row an entry, oldest first (RFC 4180, UTF-8). `name` says what somebody is called, `note` what was written
     down of a transaction; empty where nothing is known."""
-    text = io.StringIO(newline="")
-    writer = csv.writer(text, lineterminator="\r\n")
-    writer.writerow(COLUMNS)
     digits = found.currency.digits
-    for one in found.entries:
-        writer.writerow(
-            (
-                one.number,
-                datetime.fromtimestamp(one.time_ms / 1000, UTC).isoformat(timespec="seconds"),
-                one.what,
-                money.written(one.change, digits),
-                money.written(one.balance, digits),
-                found.currency.code,
-                _text(name(one.other) if one.other else VOUCHERS),
-                one.other.hex() if one.other else "",
-                one.hold.hex() if one.hold else "",
-                one.payment.hex() if one.payment else "",
-                _text(note(one.transaction)),
-                one.transaction.hex(),
-            )
+    rows = (
+        (
+            one.number,
+            datetime.fromtimestamp(one.time_ms / 1000, UTC).isoformat(timespec="seconds"),
+            one.what,
+            money.written(one.change, digits),
+            money.written(one.balance, digits),
+            found.currency.code,
+            name(one.other) if one.other else VOUCHERS,
+            one.other.hex() if one.other else "",
+            one.hold.hex() if one.hold else "",
+            one.payment.hex() if one.payment else "",
+            note(one.transaction),
+            one.transaction.hex(),
         )
-    return text.getvalue().encode()
-
-
-def _text(value: str) -> str:
-    """What a spreadsheet would take for a formula is text."""
-    return f"'{value}" if value.startswith(_FORMULA) else value
+        for one in found.entries
+    )
+    return csv_writer.write([COLUMNS, *rows])
 
 
 # --- whether it is whole --------------------------------------------------------------------------------------------

@@ -17,8 +17,9 @@ from consilium.applications.devices.model.series import (
     interval_ms,
     overview,
 )
-from consilium.applications.devices.model.timestamps import DAY_MS, HOUR_MS, day_of
+from consilium.applications.devices.model.timestamps import DAY_MS, HOUR_MS
 from consilium.applications.devices.model.units import shown
+from consilium.formats.dates import day_of
 
 DETAILED_MS: Final = 3 * DAY_MS
 """Up to so much time each reading is drawn, beyond that each day."""
