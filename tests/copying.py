@@ -20,11 +20,11 @@ PROJECT = Path(__file__).resolve().parent.parent
 RELEASED = "499cb9f"
 
 
-def released(folder: Path) -> Path:
-    """The program of the first release, out of this project's history. Returns what goes on its path."""
-    known = subprocess.run(["git", "archive", RELEASED], cwd=PROJECT, capture_output=True, check=False)
+def released(folder: Path, commit: str = RELEASED) -> Path:
+    """Unpack a release (by default the first) from this project's history, and return its import path."""
+    known = subprocess.run(["git", "archive", commit], cwd=PROJECT, capture_output=True, check=False)
     if known.returncode != 0:
-        pytest.skip(f"this checkout has no history back to {RELEASED}: {known.stderr.decode()[:200]}")
+        pytest.skip(f"this checkout has no history back to {commit}: {known.stderr.decode()[:200]}")
     with tarfile.open(fileobj=io.BytesIO(known.stdout)) as archive:
         unpack(archive, folder)
     return folder / "src"

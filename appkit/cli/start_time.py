@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
+import time  # Not `runtime.clock`, whose imports would delay every help page and the start time itself.
 from contextvars import ContextVar
 from typing import Final
-
-from consilium.runtime.clock import wall_s
 
 _BEGAN: Final[ContextVar[float | None]] = ContextVar("began", default=None)
 
 
 def begin() -> None:
     """It begins here: the first thing that its process does."""
-    _BEGAN.set(wall_s())
+    _BEGAN.set(time.time())
 
 
 def began_s() -> float:
     """In seconds since 1970, as files say when they were written. Where no process began for it, it is typed now."""
-    return _BEGAN.get() or wall_s()
+    return _BEGAN.get() or time.time()

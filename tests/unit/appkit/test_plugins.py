@@ -2,6 +2,7 @@
 
 import importlib.metadata
 import json
+import shutil
 import subprocess
 import sys
 import tomllib
@@ -16,7 +17,7 @@ from consilium.cli import main
 from consilium.cli.inspect import reading, shapes
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from tests.copying import PROJECT, program_with
+from tests.copying import PROJECT, program_with, released
 from tests.plugin_packages import edit, install_scaffold, site  # noqa: F401
 
 MANIFEST = "consilium_notary/manifest.py"
@@ -69,8 +70,8 @@ def test_entry_points_are_those_that_the_standard_library_finds(notary, tmp_path
 @pytest.mark.integration
 def test_help_imports_manifests_and_no_other_module_of_an_application():
     program = (
-        "import sys; from consilium.cli.main import app; app(['--help'], standalone_mode=False); "
-        "print(*sys.modules, file=sys.stderr)"
+        "import atexit, sys; atexit.register(lambda: print(*sys.modules, file=sys.stderr)); "
+        "sys.argv[1:] = ['--help']; from consilium.cli.start import run; run()"
     )
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     loaded = set(done.stderr.split())
@@ -182,8 +183,10 @@ def test_the_released_name_for_hooks_still_works():
 def test_a_folder_without_a_manifest_is_read_by_its_released_file_names(tmp_path):
     source = program_with(tmp_path, "remedy")
     folder = source / "consilium" / "applications" / "remedy"
-    (folder / "manifest.py").unlink()
-    (folder / "cli.py").rename(folder / "commands.py")
+    shutil.rmtree(folder)
+    folder.mkdir()
+    for path in (released(tmp_path / "old", "ef180154") / "consilium/applications/recovery").glob("*.py"):
+        (folder / path.name).write_text(path.read_text("utf-8").replace("recovery", "remedy"), "utf-8")
     (folder / "offers.py").write_text("def greeting():\n    return 'hello'\n")
     (folder / "staff.py").write_text("ACTS = {}\n")
     (folder / "refusals.py").write_text(
