@@ -43,7 +43,8 @@ def program_with(folder: Path, name: str, *, source: str = "recovery", version: 
     for path in (package / "applications" / name).rglob("*"):
         if path.is_file():
             text = path.read_text(encoding="utf-8").replace(source, name)
-            text = text.replace(f'name="{name}",\n', f'name="{name}",\n    version={version},\n')
+            if path.name == "contract.py":
+                text = text.replace(f'name="{name}",\n', f'name="{name}",\n    version={version},\n')
             path.write_text(text, encoding="utf-8")
     for path in sorted((package / "applications" / name / "golden").iterdir()):
         path.rename(path.with_name(path.name.replace(source, name)))
