@@ -1,4 +1,4 @@
-"""A pytest plugin that stops tests of the default tier from using network sockets or starting subprocesses."""
+"""A pytest plugin that runs the default tier on virtual time, without network sockets, subprocesses or real sleeps."""
 
 from __future__ import annotations
 
@@ -7,11 +7,13 @@ import multiprocessing.process
 import os
 import socket
 import subprocess
+import time
 import traceback
 from collections.abc import Iterator
 
 import pytest
 
+from consilium.testkit.virtual_time import virtual_time
 from tests.tiers import DEFAULT, tier_of
 
 FORBIDDEN = (
@@ -19,6 +21,7 @@ FORBIDDEN = (
     ("started a subprocess", subprocess.Popen, ("__init__",)),
     ("started a subprocess", multiprocessing.process.BaseProcess, ("start",)),
     ("started a subprocess", os, ("fork", "forkpty", "posix_spawn", "posix_spawnp", "system")),
+    ("slept in real time", time, ("sleep",)),
 )
 """Each row holds the description of a violation, an object, and the names of its functions that commit it."""
 ADVICE = (
@@ -62,7 +65,8 @@ def pytest_runtest_protocol(item: pytest.Item):
         return (yield)
     item.config.stash[VIOLATIONS] = []
     try:
-        return (yield)
+        with virtual_time():
+            return (yield)
     finally:
         del item.config.stash[VIOLATIONS]
 

@@ -27,7 +27,7 @@ markers =
     smoke
     soak
 """
-IMPORTS = "import asyncio, multiprocessing, os, socket, subprocess, sys, pytest\n"
+IMPORTS = "import asyncio, multiprocessing, os, socket, subprocess, sys, time, pytest\n"
 
 
 def run_pytest(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -117,7 +117,7 @@ def test_two_tiers_on_one_test_are_an_error(sample) -> None:
     assert "test_both is marked for several tiers: safety, soak" in done.stderr
 
 
-def test_the_default_tier_has_no_sockets_and_no_subprocesses(sample) -> None:
+def test_the_default_tier_has_no_sockets_subprocesses_or_real_sleeps(sample) -> None:
     sample("with socket.socket() as probe: probe.bind(('127.0.0.1', 0))", "probing_library.py")
     folder = sample(
         """
@@ -132,6 +132,7 @@ async def test_bad_asyncio(): await asyncio.create_subprocess_exec(sys.executabl
 def test_bad_subprocess(): subprocess.run([sys.executable, "-V"])
 def test_bad_multiprocessing(): multiprocessing.get_context("spawn").Process().start()
 def test_bad_system(): os.system("true")
+def test_bad_sleep(): time.sleep(0.001)
 def test_bad_although_caught():
     try: listen()
     except BaseException: pass
@@ -146,7 +147,7 @@ def test_good_smoke(): listen()
     )
     output = run_pytest(folder, "-rA", "test_sample.py").stdout
     outcomes = re.findall(r"^(PASSED|FAILED|ERROR) \S+::test_(good|bad)", output, re.MULTILINE)
-    assert Counter(outcomes) == {("PASSED", "good"): 4, ("FAILED", "bad"): 6, ("ERROR", "bad"): 1}
+    assert Counter(outcomes) == {("PASSED", "good"): 4, ("FAILED", "bad"): 7, ("ERROR", "bad"): 1}
     assert (
         "This test opened a network socket (socket.bind). Tests of the default tier must not do that."
         in output

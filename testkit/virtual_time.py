@@ -1,0 +1,98 @@
+"""An event loop on virtual time: timers fire in order, and nothing waits for them.
+
+The clock jumps to the next timer only if no callback is ready and no thread is working for the loop. Computation
+therefore takes no time, and a timeout cannot fire because the machine is busy. The wall clock is not affected.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import selectors
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from typing import Any, Final
+from unittest.mock import patch
+
+START_S: Final = 100_000.0
+"""Every loop starts at the same time, so that deadlines round the same way in every run."""
+
+_Ready = list[tuple[selectors.SelectorKey, int]]
+
+
+class _Selector(selectors.DefaultSelector):
+    """Skips the time for which the loop would block, unless `skip` declines."""
+
+    def __init__(self, skip: Callable[[float], bool]) -> None:
+        super().__init__()
+        self._skip = skip
+
+    def select(self, timeout: float | None = None) -> _Ready:
+        ready = super().select(0)
+        if ready or timeout == 0 or (timeout is not None and self._skip(timeout)):
+            return ready
+        return super().select(None)
+
+
+class VirtualTimeLoop(asyncio.SelectorEventLoop):
+    """The event loop that `virtual_time` installs."""
+
+    def __init__(self) -> None:
+        self._now_s = START_S
+        self._holds = 0
+        super().__init__(_Selector(self._skip))
+
+    def time(self) -> float:
+        """Return the virtual time in seconds."""
+        return self._now_s
+
+    def hold_for(self, future: asyncio.Future[Any] | concurrent.futures.Future[Any]) -> None:
+        """Stop the clock until a future is done."""
+        self._holds += 1
+        future.add_done_callback(self._release_from_any_thread)
+
+    async def shutdown_default_executor(self, *timeout: Any) -> None:
+        """Join the default threads. Newer Python versions limit that wait with a timer, which must not fire early."""
+        joined = self.create_future()
+        self.hold_for(joined)
+        try:
+            await super().shutdown_default_executor(*timeout)
+        finally:
+            joined.set_result(None)
+
+    def _release_from_any_thread(self, _future: object) -> None:
+        with suppress(RuntimeError):  # The thread has outlived the loop.
+            self.call_soon_threadsafe(self._release)
+
+    def _release(self) -> None:
+        self._holds -= 1
+
+    def _skip(self, seconds: float) -> bool:
+        if not self._holds:
+            self._now_s += seconds
+        return not self._holds
+
+
+@contextmanager
+def virtual_time() -> Iterator[None]:
+    """Make every event loop that is created in this context, such as by `asyncio.run`, a `VirtualTimeLoop`.
+
+    A loop knows the threads that it awaits through `to_thread`, `run_in_executor` or `wrap_future`. If such a thread
+    waits for something that only a timer brings about, it waits forever.
+    """
+    wrap_future = asyncio.wrap_future
+
+    def wrap_and_hold(future: Any, *, loop: asyncio.AbstractEventLoop | None = None) -> asyncio.Future[Any]:
+        wrapped = wrap_future(future, loop=loop)
+        owner = wrapped.get_loop()
+        if isinstance(owner, VirtualTimeLoop) and wrapped is not future:
+            owner.hold_for(future)  # The thread keeps working if its caller is cancelled.
+            owner.hold_for(wrapped)  # The result reaches the loop a moment after the thread is done.
+        return wrapped
+
+    with ExitStack() as stack:
+        for module in (asyncio, asyncio.events):
+            stack.enter_context(patch.object(module, "new_event_loop", VirtualTimeLoop))
+        for module in (asyncio, asyncio.futures):
+            stack.enter_context(patch.object(module, "wrap_future", wrap_and_hold))
+        yield
