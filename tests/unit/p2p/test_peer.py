@@ -135,6 +135,7 @@ async def test_beats_are_life_and_silence_is_death(fast: MeshPolicy, socket: Scr
     assert await asyncio.wait_for(running, TIMEOUT_S) == "silent"
 
 
+@pytest.mark.integration
 async def test_who_spoke_while_this_side_stood_still_is_not_silent(
     fast: MeshPolicy, socket: ScriptedSocket
 ) -> None:

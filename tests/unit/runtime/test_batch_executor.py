@@ -11,6 +11,7 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.batch_executor import Rounds, each
 
 
+@pytest.mark.integration
 async def test_what_comes_meanwhile_goes_together_and_one_refusal_is_nobody_elses():
     rounds, go_on = [], threading.Event()
 

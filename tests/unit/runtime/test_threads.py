@@ -26,6 +26,7 @@ def test_the_interpreter_is_shared_in_small_pieces() -> None:
         sys.setswitchinterval(before)
 
 
+@pytest.mark.integration
 async def test_what_was_being_entered_is_left_again_though_its_user_has_gone() -> None:
     """Such as a file that takes an upload: its client may go while it is opened."""
     begun, go_on = threading.Event(), threading.Event()
@@ -63,6 +64,7 @@ async def test_what_cannot_be_entered_says_why() -> None:
             pass
 
 
+@pytest.mark.integration
 async def test_what_is_stuck_beside_agreement_keeps_no_threads_of_others(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -84,6 +86,7 @@ async def test_what_is_stuck_beside_agreement_keeps_no_threads_of_others(
         await asyncio.gather(*stuck)
 
 
+@pytest.mark.integration
 async def test_so_many_wait_for_a_thing_and_no_more() -> None:
     go_on = threading.Event()
     loop = asyncio.get_running_loop()
@@ -98,6 +101,7 @@ async def test_so_many_wait_for_a_thing_and_no_more() -> None:
     await asyncio.gather(*stuck)
 
 
+@pytest.mark.integration
 async def test_whoever_waits_for_what_does_not_answer_is_told_in_time() -> None:
     go_on = threading.Event()
     disk = threads.Bulkhead("disk", "rpc.timeout", timeout_s=0.05, waiting_max=1)

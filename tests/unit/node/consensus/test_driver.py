@@ -319,6 +319,7 @@ async def test_a_store_that_cannot_serve_ends_the_node(
         await asyncio.wait_for(node.driver.run(), 10)
 
 
+@pytest.mark.integration
 async def test_only_so_many_peers_are_served_at_a_time(
     four: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -378,6 +379,7 @@ async def test_signals_coalesce_to_the_newest_and_lose_no_kind(four: Harness) ->
     assert machine.of(WorkPending) == [WorkPending(False)]
 
 
+@pytest.mark.integration
 async def test_a_signal_that_comes_while_its_like_is_handled_is_not_lost(four: Harness) -> None:
     node, machine = scripted(four, PeerHeight=[Persist(no_promise(1))])
     inside, go = threading.Event(), threading.Event()
@@ -510,6 +512,7 @@ async def test_being_stopped_ends_all_waits(four: Harness) -> None:
         await asyncio.wait_for(node.inbox.deliver([second]), 10)
 
 
+@pytest.mark.integration
 async def test_being_stopped_waits_for_a_write_that_runs(
     four: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -107,6 +107,7 @@ async def test_a_timer_is_set_for_its_time_and_a_late_one_for_now(
     }
 
 
+@pytest.mark.integration
 async def test_the_end_stops_all_that_was_under_way(four: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing of a driver that has ended may run later: what it works on is closed next."""
     batch = four.batch([four.transaction(four.wallets[0])], author=1)

@@ -151,11 +151,8 @@ async def asking(network: Network, *indexes: int) -> AsyncIterator[None]:
 
 
 @pytest.fixture(autouse=True)
-def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(restarts, "ASK_EVERY_S", 0.01)
+def patient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(restarts, "GRACE_S", 30.0)
-    monkeypatch.setattr(restarts, "RETURN_PAUSE_S", 0.01)
-    monkeypatch.setattr(restarts, "ANSWER_EVERY_S", 0.0)
 
 
 @pytest.fixture

@@ -215,6 +215,7 @@ async def test_one_node_alone_is_not_enough(care: Ward, nodes: list[Node], remot
         Remote(care, nodes[:1])
 
 
+@pytest.mark.integration
 async def test_a_node_that_hangs_is_passed_over_once(
     care: Ward, nodes: list[Node], remote: Remote, monkeypatch: pytest.MonkeyPatch
 ) -> None:

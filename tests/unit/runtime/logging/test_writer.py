@@ -42,6 +42,7 @@ def test_lines_leave_in_their_order(pipe: tuple[int, int]) -> None:
     assert log.state() == log_writer.LogState()
 
 
+@pytest.mark.integration
 def test_a_reader_that_stands_still_holds_up_nobody(
     pipe: tuple[int, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
