@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import threading
 
+import pytest
+
 from consilium.node.sync.read_throttle import (
     VALIDATORS_AT_ONCE,
     ReadThrottle,
@@ -32,6 +34,7 @@ async def test_others_are_read_for_one_after_the_other() -> None:
     assert most == 1
 
 
+@pytest.mark.integration
 async def test_a_validator_is_read_for_while_others_rest() -> None:
     """A flood from those who do not vote holds back nobody else."""
     serving = ReadThrottle(rest_share=10_000.0)
