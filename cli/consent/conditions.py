@@ -174,5 +174,5 @@ def report_undelivered(report: Report, missing: Sequence[bytes]) -> None:
     """Tell the user which custodians did not receive a consent's conditions."""
     report.note(
         f"these custodians did not receive the conditions, and release nothing on this consent: "
-        f"{', '.join(one.hex() for one in missing)}. Grant the consent again when their nodes are reachable"
+        f"{', '.join(one.hex() for one in missing)}. Once their nodes are reachable, revoke this consent and grant it again"
     )

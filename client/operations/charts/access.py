@@ -319,7 +319,42 @@ async def _collect(
             tried = len(answers)
             if (found := await _early(known, asked, _in_order(answers))) is not None:
                 return found
-    return await _read(known, asked, _in_order(answers))
+    found = await _read(known, asked, _in_order(answers))
+    by_client = [(custodians[place], answers[place]) for place in sorted(answers)]
+    return replace(found, withheld=(*found.withheld, *await _unanswered(known, asked, by_client, found)))
+
+
+async def _unanswered(
+    known: _Known, asked: Asked, answers: Sequence[tuple[RpcClient, Answer | Refused]], found: Fetched
+) -> list[Withheld]:
+    """Return the allowed records that are missing because none of their own custodians gave an answer.
+
+    A custodian says nothing about records that it does not keep, and nothing about those that the patient's conditions
+    exclude. An omission is therefore deliberate only if a custodian of that record has answered.
+    """
+    heard = [(client, answer) for client, answer in answers if isinstance(answer, Answer)]
+    refusals = by_relevance([answer for _, answer in answers if isinstance(answer, Refused)])
+    if not refusals and all(one.record for _, answer in heard for one in answer.withheld):
+        return []
+    allowed = await known.allowed(asked)
+    released = {identifier for _, answer in heard for identifier in answer.partials}
+    served = {(one.compartment, one.epoch) for one in map(allowed.get, released) if one is not None}
+    reported = {(one.verdict, one.record) for one in found.withheld}
+    missing: dict[tuple[int, bytes, int], list[bytes]] = {}
+    for identifier, (record, verdict) in _decided(asked, allowed).items():
+        is_reported = (verdict, identifier) in reported or (verdict, None) in reported
+        if not is_reported and (record.compartment, record.epoch) not in served:
+            missing.setdefault((verdict, record.compartment, record.epoch), []).append(identifier)
+    clients = (await institutions.probe([client for client, _ in heard])).clients if missing else {}
+    withheld: list[Withheld] = []
+    for (verdict, compartment, number), identifiers in missing.items():
+        epoch = await known.session.state(records.EPOCHS, compartment, records.epoch_bytes(number))
+        keepers = [clients.get(one) for one in (epoch.custodians if epoch else ())]
+        own = [answer for client, answer in heard if client in keepers]
+        declined = [one.refusal for one in _said(verdict, own) if one.record is None]
+        if len(declined) == len(own) and (reasons := declined or refusals):
+            withheld += [Withheld(verdict, identifier, reasons[0]) for identifier in identifiers]
+    return withheld
 
 
 def by_relevance(refusals: Sequence[Refused]) -> list[Refused]:

@@ -8,11 +8,13 @@ from collections.abc import AsyncIterator
 import pytest
 
 from consilium.client.crypto.envelope import HeaderFields
+from consilium.client.crypto.release import RELEASE_VERSION, Release, seal_release
 from consilium.client.custody import institutions
 from consilium.client.operations.charts import access
 from consilium.client.operations.consent import consent as consenting
 from consilium.client.operations.records import records
 from consilium.client.operations.records.records import Imported, Payload
+from consilium.client.rpc import Released
 from consilium.client.rpc.proxy import ProxyClient
 from consilium.contracts.access import consent
 from consilium.contracts.kernel.conditions import Condition
@@ -104,6 +106,52 @@ async def test_a_custodian_without_the_conditions_releases_nothing(care: Ward) -
     care.custodian._wallet = care.south.wallet
     with pytest.raises(Refused, match="not_ours"):
         await access.fetch(care.south, asked, care.rpc)  # type: ignore[arg-type]
+
+
+class Offline:
+    async def release(self, *_: object, **__: object) -> Released:
+        raise Refused("rpc.unreachable", "the node is down")
+
+
+class OtherCustodian:
+    """Keeps another compartment of the patient, and has nothing to release from it."""
+
+    def __init__(self, care: Ward, asked: access.Asked) -> None:
+        self._institution, self._asked = care.west.identity, asked
+
+    async def status(self) -> dict[str, str]:
+        return {"institution": self._institution.hex()}
+
+    async def release(self, *_: object, **__: object) -> Released:
+        nothing = Release(RELEASE_VERSION, self._asked.transaction, ())
+        return Released(seal_release(nothing, self._asked.decision.ephemeral), (), (), None)
+
+
+@pytest.mark.parametrize(("conditional", "by_name"), [(True, True), (True, False), (False, False)])
+async def test_another_custodians_answer_does_not_hide_that_records_are_missing(
+    care: Ward, conditional: bool, by_name: bool
+) -> None:
+    made = await imported(care)
+    conditions = [Condition(0, resource_types=["Condition"])] if conditional else []
+    await consenting.grant_provisions(
+        care.patient, [provision(care, conditional=conditional)], conditions=conditions
+    )
+    wanted = {"record_ids": made.records} if by_name else {"compartments": [made.compartment]}
+    asked = await access.request(care.south, "TREAT", **wanted)
+    with pytest.raises(Refused, match="the node is down"):
+        await access.fetch(care.south, asked, Offline(), OtherCustodian(care, asked))
+
+
+@pytest.mark.parametrize(("kind", "count"), [("Condition", 1), ("Procedure", 0)])
+async def test_excluded_records_are_not_missing_if_their_custodian_answered(
+    care: Ward, kind: str, count: int
+) -> None:
+    made = await imported(care)
+    await consenting.grant_provisions(
+        care.patient, [provision(care, conditional=True)], conditions=[Condition(0, resource_types=[kind])]
+    )
+    asked = await access.request(care.south, "TREAT", record_ids=made.records)
+    assert len(await access.fetch(care.south, asked, Offline(), care.rpc)) == count
 
 
 async def test_a_custodian_accepts_only_the_conditions_that_a_consent_names(care: Ward) -> None:
