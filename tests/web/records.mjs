@@ -19,6 +19,6 @@ for (const language of ["en", "de"]) {
   said[language] = facts.map((one) => ({ date: one.date && dateOf(one.date), ...wordsOf(one, (reference) => named.get(reference)) }));
 }
 const series = seriesOf(facts).map(({ name, series: all }) => ({ name,
-  series: all.map(({ unit, points }) => ({ unit: unitOf(unit), values: points.map(({ value }) => Math.round(value * 100) / 100) })) }));
+  series: all.map(({ unit, points }) => ({ unit: unitOf(unit), values: points.map(({ value }) => value && Math.round(value * 100) / 100) })) }));
 const table = seriesOf(facts).flatMap((plot) => plot.series).flatMap(({ points }) => points.map(({ quantity }) => measured(quantity)));
 console.log(JSON.stringify({ said, series, table }));

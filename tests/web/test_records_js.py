@@ -305,3 +305,11 @@ def test_an_order_not_to_take_a_medication_keeps_its_warning(words: Words) -> No
 def test_the_table_of_a_series_shows_the_recorded_values(words: Words) -> None:
     results = [weight("2024-01-01", 0.044, "kg"), weight("2025-01-01", 45.5, "g")]
     assert words([{"resource": result} for result in results])["table"] == ["0,044 kg", "45,5 g"]
+
+
+def test_a_result_with_a_comparator_is_in_the_table_but_is_not_drawn(words: Words) -> None:
+    results = [weight(f"202{year}-01-01", 100 + year, "kg") for year in range(3)]
+    results[2]["valueQuantity"]["comparator"] = ">"
+    found = words([{"resource": result} for result in results])
+    assert found["series"][0]["series"][0]["values"] == [100, 101, None]
+    assert found["table"] == ["100 kg", "101 kg", "mehr als 102 kg"]

@@ -50,10 +50,12 @@ class Plot extends Part {
     const one = this.#one;
     if (!one) return nothing;
     const rows = one.series.flatMap((series) => series.points.map((point) => ({ series, point }))).sort((a, b) => b.point.ms - a.point.ms);
+    const undrawn = rows.filter(({ point }) => point.value === null).map(({ point }) => `${measured(point.quantity)} (${dateOf(point.date)})`);
     return html`<section class="plot">
       <label>${t("records.plot")} <select @change=${(event) => (this.chosen = event.target.value)}>
         ${this.all.map((each) => html`<option value=${idOf(each)} ?selected=${each === one}>${titleOf(each)}</option>`)}</select></label>
       <div class="drawing" role="img" aria-label=${t("records.plot.label", { what: titleOf(one) })}></div>
+      ${undrawn.length ? html`<p>${t("records.plot.undrawn", { results: undrawn.join("; ") })}</p>` : nothing}
       <details><summary>${t("records.plot.table")}</summary><div class="wide" tabindex="0" role="region" aria-label=${titleOf(one)}><table>
         <thead><tr><th scope="col">${t("records.plot.when")}</th><th scope="col">${titleOf(one)}</th></tr></thead>
         <tbody>${rows.map(({ series, point }) => html`<tr><td>${dateOf(point.date)}</td>

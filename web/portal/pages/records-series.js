@@ -32,7 +32,7 @@ function convert(value, from, to, code) {
 }
 
 /**
- * @typedef {{key: string, concept: import("./records-facts.js").Concept, unit: string, code: string, points: {ms: number, date: string, value: number,
+ * @typedef {{key: string, concept: import("./records-facts.js").Concept, unit: string, code: string, points: {ms: number, date: string, value: number | null,
  *   quantity: import("./records-facts.js").Quantity}[]}} Series
  *   `unit` is that of the newest value; values that cannot be told in it are series of their own
  * @param {import("./records-facts.js").Facts[]} all @returns {{name: string, series: Series[]}[]} drawn together, the usual first
@@ -43,17 +43,18 @@ export function seriesOf(all) {
   const dated = all.filter((one) => one.date.length >= 10 && one.numbers.length).sort((one, other) => Date.parse(other.date) - Date.parse(one.date));
   for (const { date, numbers } of dated) {
     for (const { concept, quantity } of numbers) {
-      if (quantity.below) continue; // "less than 5" is no point
       const name = thingOf(concept);
       const key = name === "pressure" ? concept.key : name;
       const those = found.get(key) ?? [];
       found.set(key, those);
       let series = those.find((one) => convert(quantity.value, quantity.code, one.code, concept.key) !== null);
       if (!series) those.push((series = { key, concept, unit: quantity.unit, code: quantity.code, points: [] }));
-      series.points.push({ ms: Date.parse(date), date, quantity, value: convert(quantity.value, quantity.code, series.code, concept.key) });
+      // A result such as "more than 50" has no place on the axis, but it belongs in the table.
+      const value = quantity.below ? null : convert(quantity.value, quantity.code, series.code, concept.key);
+      series.points.push({ ms: Date.parse(date), date, quantity, value });
     }
   }
-  const drawn = [...found.values()].flat().filter((one) => one.points.length >= POINTS_MIN);
+  const drawn = [...found.values()].flat().filter((one) => one.points.filter(({ value }) => value !== null).length >= POINTS_MIN);
   for (const one of drawn) one.points.reverse();
   const together = [...Map.groupBy(drawn, (one) => `${thingOf(one.concept)} ${one.code}`)].map(([, series]) => ({ name: thingOf(series[0].concept), series }));
   const place = ({ name }) => THINGS.findIndex(([known]) => known === name) >>> 0; // -1 comes last

@@ -113,6 +113,7 @@ export default {
   "records.plot": "Im Lauf der Zeit",
   "records.plot.label": "{what}, im Lauf der Zeit gezeichnet. Die Zahlen stehen in der Tabelle darunter.",
   "records.plot.table": "Die Zahlen als Tabelle",
+  "records.plot.undrawn": "Diese Ergebnisse sind nicht gezeichnet, weil sie keine genauen Zahlen sind: {results}",
   "records.plot.when": "Wann",
   "records.plot.pressure": "Blutdruck",
   "records.pressure": "{upper} zu {lower} {unit}",

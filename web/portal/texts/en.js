@@ -113,6 +113,7 @@ export default {
   "records.plot": "Over time",
   "records.plot.label": "{what}, drawn over time. The table below has the numbers.",
   "records.plot.table": "The numbers as a table",
+  "records.plot.undrawn": "These results are not drawn because they are not exact numbers: {results}",
   "records.plot.when": "When",
   "records.plot.pressure": "Blood pressure",
   "records.pressure": "{upper} over {lower} {unit}",
