@@ -113,7 +113,7 @@ async def issue_signed(
     keep: Keep | None = None,
 ) -> Found:
     """Prescribe what a doctor signed for this new slip, on a device of their own."""
-    fhir.require_dispensable(text.prescription)
+    fhir.require_dispensable(text.prescription, is_new=True)
     time_ms = await session.tip_ms()
     if time_ms >= text.limits.until_ms:
         raise contract.BAD_LIMITS("its last day is over")

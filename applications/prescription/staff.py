@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Annotated, Final
+from typing import Annotated, Any, Final
 
 import msgspec
 
@@ -65,7 +65,8 @@ class Nothing(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 class Shown(msgspec.Struct, frozen=True):
     """A prescription as the page shows it. `is_held`: this pharmacy is at work on it; `is_last`: it gave last, and can
-    take that back; `is_whole`: the code speaks for the patient. `how` is what the doctor says of taking it."""
+    take that back; `is_whole`: the code speaks for the patient. `how` is the dosage as text, and `dosage` has
+    its FHIR elements."""
 
     slip: str
     number: int
@@ -74,6 +75,7 @@ class Shown(msgspec.Struct, frozen=True):
     is_whole: bool
     is_held: bool
     is_last: bool
+    dosage: list[dict[str, Any]]
 
 
 class Waiting(msgspec.Struct, frozen=True):
@@ -175,4 +177,5 @@ async def _shown(here: Counter, slip: View) -> Shown:
         is_whole=isinstance(slip, slips.Slip),
         is_held=found.state.pharmacy == own,
         is_last=last is not None and last.pharmacy == own,
+        dosage=[] if found.text is None else display.dosage_of(found.text.prescription),
     )

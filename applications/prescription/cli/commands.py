@@ -16,7 +16,7 @@ from consilium.appkit.cli.signing import Made, committed, signed
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.cli import printout
 from consilium.applications.prescription.client import Found
-from consilium.applications.prescription.formats import orders, typed_orders
+from consilium.applications.prescription.formats import display, fhir, orders, typed_orders
 from consilium.applications.prescription.model import permits
 from consilium.applications.prescription.model.permits import PERMIT_BYTES_MAX, Permit
 from consilium.applications.prescription.model.slip import View, require_whole
@@ -165,8 +165,9 @@ async def issue(
     """
     here = counter(session, chosen, report, slips)
     before = None if replaces is None else here.folder.find(replaces)
+    skipped: list[fhir.Order] = []
     with naming_who(report):
-        wanted = await orders.ordered(session, prescribed, doctor.label, until, country)
+        wanted = await orders.ordered(session, prescribed, doctor.label, until, country, skipped.append)
     if before is not None and len(wanted) > 1:
         raise Refused(
             "cli.bad_value", f"{len(wanted)} medicines cannot take the place of one: issue them one by one"
@@ -175,13 +176,14 @@ async def issue(
         report.note(f"Rules: {wanted[0].source}")
     issued: list[printout.Issued] = []
     for one in wanted:
-        with naming_who(report, printout.answer(issued)):
+        with naming_who(report, printout.answer(issued, skipped)):
             found = await here.issue(partial(_issue, session, doctor, one, before))
         seen = await here.seen(found)
-        issued.append(printout.Issued(found.slip, seen, here.folder.keep(found.slip, seen)))
+        directions = display.directions_of(one.prescription)
+        issued.append(printout.Issued(found.slip, seen, here.folder.keep(found.slip, seen), directions))
     if print_to is not None:
         printout.write(print_to, issued, doctor.label)
-    return printout.answer(issued)
+    return printout.answer(issued, skipped)
 
 
 @app.command("hold", epilog=example("consilium prescription hold --node demo/node-0 --slip K7QM"))

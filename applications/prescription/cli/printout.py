@@ -8,9 +8,11 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from rich.console import Group, RenderableType
+from rich.text import Text
 
 from consilium.appkit.cli import qr
 from consilium.appkit.cli.output import Answer
+from consilium.applications.prescription.formats.fhir import Order
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.workflows.dispensing_point import value
 from consilium.applications.prescription.workflows.status_text import Seen, ordered
@@ -31,6 +33,7 @@ _SLIP: Final = """<section>
 {picture}
 <h1>{medicine}</h1>
 <p>{amount}</p>
+<p>{directions}</p>
 <p>Until {last_day}, at any pharmacy. Prescribed by {doctor}.</p>
 <p><code>{code}</code></p>
 <p>Whoever has this slip can fetch the medicine: keep it like money.</p>
@@ -43,14 +46,15 @@ class Issued(NamedTuple):
     slip: View
     seen: Seen
     called: str
+    directions: str
 
     def value(self) -> dict[str, Any]:
         """For programs."""
         return {"code": self.slip.code, "link": self.slip.link(), **value(self.called, self.seen)}
 
 
-def answer(issued: Sequence[Issued]) -> Answer:
-    """All slips that were made, on a terminal and for programs."""
+def answer(issued: Sequence[Issued], skipped: Sequence[Order] = ()) -> Answer:
+    """Describe the slips that were issued, and the ended requests that were skipped, for a terminal and as JSON."""
     parts: list[RenderableType] = []
     for one in issued:
         parts += [
@@ -61,7 +65,14 @@ def answer(issued: Sequence[Issued]) -> Answer:
         ]
     if parts:
         parts.append("Give it to the patient: whoever has the slip can fetch the medicine.")
-    return Answer({"slips": [one.value() for one in issued]}, Group(*parts))
+    ended = [
+        {"request": one.prescription.request, "medicine": one.prescription.medicine, "status": one.status}
+        for one in skipped
+    ]
+    parts += [
+        Text("Not issued: {medicine} ({request}), because it is {status}.".format_map(one)) for one in ended
+    ]
+    return Answer({"slips": [one.value() for one in issued], "skipped": ended}, Group(*parts))
 
 
 def write(path: Path, issued: Sequence[Issued], doctor: str) -> None:
@@ -71,6 +82,7 @@ def write(path: Path, issued: Sequence[Issued], doctor: str) -> None:
             picture=qr.inline(one.slip.link()),
             medicine=escape(one.seen.medicine),
             amount=escape(ordered(one.seen)),
+            directions=escape(one.directions),
             last_day=one.seen.last_day,
             doctor=escape(doctor),
             code=one.slip.code,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from consilium.applications.prescription.formats import fhir
 from consilium.applications.prescription.formats.fhir_values import document_of
 from consilium.applications.prescription.model.document import WORD_CHARS_MAX, Prescription
 from consilium.formats.fhir import values
@@ -27,19 +28,18 @@ def patient_of(prescription: Prescription) -> str:
     return ""
 
 
+def dosage_of(prescription: Prescription) -> list[dict[str, Any]]:
+    """Return the prescription's FHIR Dosage elements."""
+    requests = fhir.requests_of(prescription)
+    return [step for request in requests for step in values.parts(request.value.get("dosageInstruction"))]
+
+
 def directions_of(prescription: Prescription) -> str:
-    """How the medicine is taken, as the doctor wrote it; nothing where the document does not say it in words."""
-    try:
-        document = document_of(prescription.bundle)
-    except Refused:
-        return ""
-    asked = [one.value for one in document.of("MedicationRequest")]
-    said = [one for one in asked if one.get("id") == prescription.request]
-    texts = [
-        str(dosage.get("text") or "") for one in said for dosage in values.parts(one.get("dosageInstruction"))
-    ]
-    if any(texts) and not all(texts):
-        texts.append("(The prescription has further dosage instructions that are not shown here.)")
+    """Return the prescriber's dosage text, with a notice if a dosage step has no text."""
+    texts = [str(step.get("text") or "") for step in dosage_of(prescription)]
+    if not all(texts):
+        further = "further " if any(texts) else ""
+        texts.append(f"(The prescription has {further}dosage instructions that are not shown here.)")
     return " ".join(filter(None, texts))
 
 

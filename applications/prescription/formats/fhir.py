@@ -109,39 +109,46 @@ def read_prescription(raw: bytes, rules: Rules | None = None) -> Prescription:
     orders = read_orders(raw, rules)
     if len(orders) > 1:
         raise BAD_DOCUMENT(f"it has {len(orders)} prescriptions: issue each by itself")
-    require_dispensable(orders[0].prescription)
+    require_dispensable(orders[0].prescription, is_new=True)
     return orders[0].prescription
 
 
-def require_dispensable(prescription: Prescription) -> None:
+def require_dispensable(prescription: Prescription, *, is_new: bool = False) -> None:
     """Check that no modifier element of the prescription's MedicationRequest forbids dispensing.
 
-    A program may build a prescription without a FHIR document. Such a prescription passes.
+    A program may build a prescription without a FHIR document. Such a prescription passes. A new
+    prescription must also state that it is an active order. One that is already on the ledger need not, because earlier
+    releases did not ask for that, and its patient still needs the medication.
 
     Raises:
         Refused: `prescription.bad_document` or `prescription.bad_member`, naming the element.
     """
-    try:
-        document = document_of(prescription.bundle)
-    except Refused:
-        return
-    requests = [member_of(found.value, found.kind) for found in document.of("MedicationRequest")]
-    matching = [request for request in requests if _request_id(request) == prescription.request]
-    for request in matching or requests:
-        if reason := _reason_not_to_dispense(request):
+    for request in requests_of(prescription):
+        if reason := _reason_not_to_dispense(request, is_new):
             raise BAD_DOCUMENT(
                 f"MedicationRequest.{reason}, so {_request_id(request)!r} is not an order to dispense. "
                 "If the patient needs this medication, the prescriber must write an active order"
             )
 
 
-def _reason_not_to_dispense(request: Member) -> str | None:
+def requests_of(prescription: Prescription) -> list[Member]:
+    """Return the prescription's MedicationRequest, all in its document if none has its id, or none without FHIR."""
+    try:
+        document = document_of(prescription.bundle)
+    except Refused:
+        return []
+    requests = [member_of(found.value, found.kind) for found in document.of("MedicationRequest")]
+    return [request for request in requests if _request_id(request) == prescription.request] or requests
+
+
+def _reason_not_to_dispense(request: Member, is_new: bool) -> str | None:
     if request["doNotPerform"].truth():
         return "doNotPerform is true"
-    if (status := request["status"].word(ORDERED)) in NOT_DISPENSABLE:
-        return f"status is {status}"
-    if (intent := request["intent"].word(INTENTS)) and intent not in ORDER_INTENTS:
-        return f"intent is {intent}"
+    status, intent = request["status"].word(ORDERED), request["intent"].word(INTENTS)
+    if status in NOT_DISPENSABLE or (is_new and status != "active"):
+        return f"status is {status or 'missing'}"
+    if intent not in ORDER_INTENTS and (intent or is_new):
+        return f"intent is {intent or 'missing'}"
     # FHIR forbids acting on a resource whose modifiers the reader does not understand.
     if request["implicitRules"]:
         return "implicitRules names rules that this program does not know"

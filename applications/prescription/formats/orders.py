@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
@@ -32,10 +32,15 @@ class Ordered(NamedTuple):
 
 
 async def ordered(
-    session: Session, order: typed_orders.Order | Path, doctor: str, until_ms: int | None, country: str | None
+    session: Session,
+    order: typed_orders.Order | Path,
+    doctor: str,
+    until_ms: int | None,
+    country: str | None,
+    on_skipped: Callable[[fhir.Order], None] = lambda request: None,
 ) -> Sequence[Ordered]:
     """One for each medicine. The rules are those that are in force in the network: for the `country`, or for the one
-    that a document shows.
+    that a document shows. `on_skipped` is called with each request that is left out because it has ended.
 
     Raises Refused `prescription.*`, `bundle.*`, `cli.unreadable`.
     """
@@ -57,7 +62,10 @@ async def ordered(
     found = [one.prescription for one in requests if one.status not in fhir.OVER]
     # Check every request before the caller issues the first. If all have ended, the error names a status.
     for prescription in found or [requests[0].prescription]:
-        fhir.require_dispensable(prescription)
+        fhir.require_dispensable(prescription, is_new=True)
+    for request in requests:
+        if request.status in fhir.OVER:
+            on_skipped(request)
     if until_ms is not None:
         # A date that was typed is the end of that day in UTC, and means that day everywhere.
         zone = ZoneInfo(rules.zone) if until_ms % DAY_MS else UTC

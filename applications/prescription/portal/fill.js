@@ -10,7 +10,7 @@ import { amount } from "./words.js";
 
 /**
  * As staff.py shows it; what `seen` lacks is empty.
- * @typedef {{slip: string, number: number, seen: any, how: string, is_whole: boolean, is_held: boolean, is_last: boolean}} Shown
+ * @typedef {{slip: string, number: number, seen: any, how: string, dosage: any[], is_whole: boolean, is_held: boolean, is_last: boolean}} Shown
  */
 
 class Fill extends Page {

@@ -2,6 +2,7 @@
 
 import { html, nothing } from "lit";
 import { isAway } from "consilium-web/client/refused.js";
+import { dosageText } from "consilium-web/portal/pages/records-dosage.js";
 import { day, t } from "consilium-web/portal/parts/language.js";
 import { Part } from "consilium-web/portal/parts/part.js";
 import "consilium-web/portal/parts/refusal.js";
@@ -34,7 +35,8 @@ class Filling extends Part {
   #amount = (value) => amount(Number(value), this.shown.seen.unit ?? "");
 
   render() {
-    const { seen, how, is_held: isHeld, is_last: isLast, is_whole: isWhole } = this.shown;
+    const { seen, dosage, is_held: isHeld, is_last: isLast, is_whole: isWhole } = this.shown;
+    const how = dosageText(dosage);
     const isOpen = seen.state === "issued" ? isWhole : seen.state === "claimed" && isHeld;
     const ready = isOpen ? Number(seen.ready ?? 0) : 0;
     const last = new Date(seen.until_ms - 1);

@@ -101,8 +101,9 @@ export const namesOf = (slip, { number, place }) =>
  */
 export function saidOf({ prescription: { bundle, request } }) {
   try {
-    const resources = JSON.parse(new TextDecoder().decode(bundle)).entry.map((one) => one.resource);
-    const asked = resources.find((one) => one.resourceType === "MedicationRequest" && one.id === request);
+    const whole = JSON.parse(new TextDecoder().decode(bundle));
+    const requests = (whole.entry?.map((one) => one.resource) ?? [whole]).filter((one) => one?.resourceType === "MedicationRequest");
+    const asked = requests.length === 1 ? requests[0] : requests.find((one) => one.id === request);
     const how = (asked.dosageInstruction ?? []).map((one) => one.text ?? "").filter(Boolean).join(" ");
     return { how, dosage: asked.dosageInstruction, who: String(asked.requester?.display ?? ""), whom: String(asked.subject?.display ?? "") };
   } catch {

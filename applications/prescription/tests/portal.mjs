@@ -7,11 +7,13 @@ const { fromHex, toHex } = await import("consilium-web/msgpack.js");
 const { Slip, readSlip } = await import("../portal/slip.js");
 const { openNote, openText } = await import("../portal/document.js");
 const { counted } = await import("../portal/amounts.js");
+const { saidOf } = await import("../portal/finding.js");
 await loadSodium();
 
 const about = (slip) => ({ code: slip.code, view: slip.view.code, key: slip.key, document: toHex(slip.documentKey),
   names: [0, 1, 300].map((number) => slip.name(number)), places: [0, 7].map((number) => slip.place(number)) });
 const acts = {
+  dosage: ({ bundle, request }) => saidOf({ prescription: { bundle: new TextEncoder().encode(JSON.stringify(bundle)), request } }).dosage,
   about: ({ secret }) => about(new Slip(fromHex(secret))),
   read: ({ codes }) => codes.map((code) => {
     try {

@@ -508,7 +508,7 @@ async def test_a_pharmacy_refuses_a_non_order_that_an_earlier_release_issued(
     async with town() as here:
         prescription = msgspec.structs.replace(WRITTEN, bundle=raw(request(doNotPerform=True)))
         with monkeypatch.context() as earlier_release:
-            earlier_release.setattr(fhir, "require_dispensable", lambda _: None)
+            earlier_release.setattr(fhir, "require_dispensable", lambda *_, **__: None)
             issued = await client.issue(here.clinic, here.doctor, prescription, here.limits())
         with pytest.raises(Refused, match="doNotPerform"):
             await client.claim(here.linden, issued.slip)

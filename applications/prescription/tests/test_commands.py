@@ -16,6 +16,7 @@ from consilium.applications.prescription.cli.commands import app
 from consilium.applications.prescription.formats import orders, typed_orders as typed
 from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.tests.test_client import Town, given
+from consilium.applications.prescription.tests.test_fhir import bundle, raw, request
 from consilium.applications.prescription.workflows.slip_store import SlipFolder
 from consilium.client import wallet as wallets
 from consilium.client.operations.records import records
@@ -105,6 +106,16 @@ def test_a_last_day_is_that_day_wherever_it_is(country: str) -> None:
     typed_day = ("--until", "2023-12-31", "--country", country)
     (one,) = node().run(app, "issue", "--doctor", "lee.wallet", *AMOXICILLIN, *typed_day)["slips"]
     assert one["last_day"] == "2023-12-31"
+
+
+def test_issue_names_the_requests_that_it_skips_and_prints_the_dosage() -> None:
+    active = request(1, dosageInstruction=[{"text": "One <red> capsule"}], authoredOn="2023-11-14")
+    del active["dispenseRequest"]["validityPeriod"]
+    Path("orders.json").write_bytes(raw(bundle(active, request(2, status="stopped"))))
+    done = node().run(app, "issue", "orders.json", "--doctor", "lee.wallet", "--print", "slip.html")
+    assert len(done["slips"]) == 1
+    assert done["skipped"] == [{"request": "rx2", "medicine": "Amoxicillin", "status": "stopped"}]
+    assert "One &lt;red&gt; capsule" in Path("slip.html").read_text()
 
 
 def test_rules_that_nobody_has_are_not_passed_over() -> None:

@@ -445,3 +445,27 @@ def test_directions_state_that_a_step_without_text_is_not_shown() -> None:
     steps = [{"text": "20 mg for 5 days"}, {"doseAndRate": [{"doseQuantity": {"value": 10, "unit": "mg"}}]}]
     directions = directions_of(fhir.read_prescription(raw(request(dosageInstruction=steps))))
     assert directions.startswith("20 mg for 5 days (The prescription has further dosage instructions")
+
+
+@pytest.mark.parametrize(
+    ("elements", "reason"),
+    [
+        ({"status": "unknown"}, "status is unknown"),
+        ({"status": None}, "status is missing"),
+        ({"intent": None}, "intent is missing"),
+    ],
+)
+def test_a_request_that_may_not_be_an_order_is_not_issued_but_an_earlier_one_is_filled(
+    elements: dict[str, Any], reason: str
+) -> None:
+    assert f"MedicationRequest.{reason}" in refused(request(**elements))
+    fhir.require_dispensable(fhir.read_orders(raw(request(**elements)))[0].prescription)
+
+
+def test_directions_are_never_empty_if_the_request_has_a_dosage() -> None:
+    def directions(**elements: Any) -> str:
+        return directions_of(fhir.read_prescription(raw(request(**elements))))
+
+    assert directions() == ""
+    assert directions(id=None, dosageInstruction=[{"text": "15 mg weekly"}]) == "15 mg weekly"
+    assert "has dosage instructions" in directions(dosageInstruction=[{"asNeededBoolean": True}])

@@ -112,3 +112,10 @@ async def test_what_was_sealed_is_opened_and_counted_alike(do: Do) -> None:
         "left": 47,
         "total": 60,
     }
+
+
+def test_the_patient_sees_the_dosage_of_a_request_without_a_bundle_or_an_id(do: Do) -> None:
+    dosage = [{"text": "15 mg weekly"}]
+    request = {"resourceType": "MedicationRequest", "dosageInstruction": dosage}
+    for content in (request, {"resourceType": "Bundle", "entry": [{"resource": request}]}):
+        assert do("dosage", bundle=content, request="prescription") == dosage
