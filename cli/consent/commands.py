@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal
 
@@ -156,6 +155,7 @@ async def grant(
     if check:
         return Answer({"says": told, "classes": named}, " ".join(told))
     report.note(naming.current().readable(" ".join(told)))
+    missing: list[bytes] = []
     async with keepers(session, custodian if conditions else None) as vaults:
         consent, done = await consenting.grant_provisions(
             session,
@@ -163,8 +163,9 @@ async def grant(
             conditions=conditions,
             vaults=vaults,
             transferable=transferable,
-            on_undelivered=partial(report_undelivered, report),
+            on_undelivered=missing.extend,
         )
+    undelivered = report_undelivered(report, missing)
     in_step = await kept_in_step(session, linked, report) if deny else []
     return Answer(
         {
@@ -180,6 +181,7 @@ async def grant(
             "transaction": done.id.hex(),
             "height": done.height,
             "linked": in_step,
+            "undelivered": undelivered,
         },
         f"consent {consent.hex()}: {effect} {grantee.hex()} for {', '.join(purposes)} until {_ends(until)}, "
         f"records: {', '.join(named)}",

@@ -170,9 +170,12 @@ async def keepers(session: Session, given: Sequence[str] | None) -> AsyncIterato
         yield [one.rpc for one in known if one.takes_envelopes]
 
 
-def report_undelivered(report: Report, missing: Sequence[bytes]) -> None:
-    """Tell the user which custodians did not receive a consent's conditions."""
-    report.note(
-        f"these custodians did not receive the conditions, and release nothing on this consent: "
-        f"{', '.join(one.hex() for one in missing)}. Once their nodes are reachable, revoke this consent and grant it again"
-    )
+def report_undelivered(report: Report, missing: Sequence[bytes]) -> list[str]:
+    """Tell the user which custodians did not receive a consent's conditions, and return their ids for `--json`."""
+    ids = [one.hex() for one in missing]
+    if ids:
+        report.note(
+            f"these custodians did not receive the conditions, and release nothing on this consent: {', '.join(ids)}. "
+            "Once their nodes are reachable, revoke this consent and grant it again"
+        )
+    return ids

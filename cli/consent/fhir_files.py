@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import tzinfo
-from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
@@ -167,6 +166,7 @@ async def import_(
             {"consent": stands.consent.hex(), "source": kept, **value, **place},
             f"consent {stands.consent.hex()} says what {file} says: nothing was granted again",
         )
+    missing: list[bytes] = []
     async with keepers(session, custodian) as vaults:
         source = None
         if isinstance(chosen, Target) and chosen.config is not None and _has_restricted(class_map):
@@ -187,11 +187,12 @@ async def import_(
             vaults=vaults,
             source=source,
             transferable=draft.transferable,
-            on_undelivered=partial(report_undelivered, report),
+            on_undelivered=missing.extend,
         )
+    undelivered = report_undelivered(report, missing)
     kept = None if source is None else source.hex()
     return Answer(
-        {"consent": consent.hex(), "source": kept, **value, **committed(done)},
+        {"consent": consent.hex(), "source": kept, "undelivered": undelivered, **value, **committed(done)},
         f"consent {consent.hex()} is granted, as {file} says",
     )
 

@@ -46,6 +46,7 @@ async def test_a_grant_with_conditions_opens_what_it_says_and_no_more(care: Ward
     made = await imported(care)
     value = await granted(care, limits=_asked(types=["condition"], labels=["n"]))
     assert "of the type Condition" in value["says"][0]
+    assert care.north.identity.hex() not in value["undelivered"]
     asked = await access.request(care.south, "TREAT", record_ids=made.records)
     opened = await access.fetch(care.south, asked, care.rpc)  # type: ignore[arg-type]
     assert [one.payload for one in opened] == [b"Condition 1"]
