@@ -20,6 +20,15 @@ def test_25_crash_cycles_lose_nothing() -> None:
     assert report["acknowledged_commits"] > 0
 
 
+def test_8_bit_flips_lose_nothing() -> None:
+    """The 25 cycles above draw no bit flip from their seed."""
+    kinds = ["flip-chain", "flip-promise", "flip-vault"]
+    report = report_of(f"scripts/crash --cycles 8 --seed 1 --kinds {' '.join(kinds)}")
+    assert (report["cycles"], report["lost_commits"], report["violations"]) == (8, 0, [])
+    assert report["acknowledged_commits"] > 0
+    assert sorted({outcome.partition(":")[0] for outcome in report["corruption"]}) == kinds
+
+
 def test_four_mutants_are_killed() -> None:
     report = report_of("scripts/mutants --hand 2 --random 2 --seed 1")
     assert (report["mutants"], report["killed"]) == (4, 4)
