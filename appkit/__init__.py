@@ -5,6 +5,7 @@ The names in `__all__` are part of the application API (docs/application-api.md)
 
 from typing import TYPE_CHECKING, Final
 
+from consilium.appkit import errors  # noqa: F401 (declares the package's error codes)
 from consilium.runtime.lazy_exports import lazy_exports
 
 if TYPE_CHECKING:

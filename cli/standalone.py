@@ -7,19 +7,17 @@ import difflib
 from typing import Annotated
 
 import consilium
-from consilium.appkit import plugins
-from consilium.appkit.cli import completion
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.output import Answer, example, table
 from consilium.appkit.cli.parameters import argument
 from consilium.appkit.cli.runner import reported
 from consilium.cli.demo import command as demo
 from consilium.cli.doctor import command as doctor
+from consilium.cli.error_catalogue import complete_code, load_all
 from consilium.cli.inspect import command as inspect
 from consilium.cli.node import top
 from consilium.cli.patients import portal
 from consilium.cli.support import command as support
-from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import Refused
 
 app = group()
@@ -35,21 +33,20 @@ app.command("portal", epilog=portal.EPILOG)(portal.portal)
 @reported
 def explain_error(
     code: Annotated[
-        str | None, argument("CODE", "The code; without it all are listed.", autocompletion=completion.codes)
+        str | None, argument("CODE", "The code; without it all are listed.", autocompletion=complete_code)
     ] = None,
 ) -> Answer:
     """Say what an error code means and what to do."""
-    for application in plugins.names():
-        plugins.refusals(application)  # they bring their own codes
-    if code is not None and code not in CATALOGUE:
-        near = difflib.get_close_matches(code, CATALOGUE, 3)
+    catalogue = load_all()
+    if code is not None and code not in catalogue:
+        near = difflib.get_close_matches(code, catalogue, 3)
         raise Refused(
             "cli.unknown_code", f"{code[:80]!r}" + (f": did you mean {', '.join(near)}?" if near else "")
         )
-    chosen = sorted(CATALOGUE) if code is None else [code]
-    values = [{"code": one, "cause": CATALOGUE[one].cause, "remedy": CATALOGUE[one].remedy} for one in chosen]
+    chosen = sorted(catalogue) if code is None else [code]
+    values = [{"code": one, "cause": catalogue[one].cause, "remedy": catalogue[one].remedy} for one in chosen]
     if code is not None:
-        entry = CATALOGUE[code]
+        entry = catalogue[code]
         return Answer(values[0], f"{code}\ncause: {entry.cause}\nwhat to do: {entry.remedy}")
     rows = [(value["code"], value["cause"]) for value in values]
     return Answer(values, table("Errors", ("code", "cause"), rows))

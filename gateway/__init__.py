@@ -4,3 +4,5 @@ A FHIR request passes through `rest` (parsing), `smart` (authentication) and `ch
 decryption), and then `search`, `bulk`, `consent`, `subscriptions` or `writes`. Searches only cover charts that the
 requester has opened: there is no index of all patients.
 """
+
+from consilium.gateway import errors  # noqa: F401 (declares the package's error codes)

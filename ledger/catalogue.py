@@ -1,12 +1,13 @@
-"""The one catalogue of expected errors: a stable code, its cause, and what its reader can do.
+"""The catalogue of expected errors: each has a stable code, a cause and a remedy.
 
-A code never changes its meaning and is never used again; its sentences may become clearer. Command line, RPC and
-`docs/errors.md` (written by `scripts/docs`) all show these texts. An application keeps its own with its contract, and
-adds them with `declare`.
+This module holds the codes that the client library raises, that cross the RPC, or that reach the chain. Every other
+code is declared in the `errors.py` of its package or application. A code never changes its meaning and is never
+reused, but its text may become clearer.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 
@@ -21,10 +22,6 @@ _entry = CatalogueEntry
 
 AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
     "Commands and configuration": {
-        "cli.ambiguous": _entry(
-            "A name or the first digits of an id fit more than one of those that are known here.",
-            "Give more digits of the id that you mean, or all of them. `consilium names list` says who is called what.",
-        ),
         "cli.bad_value": _entry(
             "An argument does not have the form that the command expects: an id that is not 32 hexadecimal digits, "
             "say, or a time that is neither a date nor a duration.",
@@ -34,46 +31,14 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The system does not let this process rule out core dumps, which would contain its keys.",
             "Allow setrlimit(RLIMIT_CORE) and prctl(PR_SET_DUMPABLE): a sandbox around the program forbids them.",
         ),
-        "cli.cut_off": _entry(
-            "The file begins like one that this program writes, and is not whole: it was cut off or changed.",
-            "Compare its length with the original's, and copy it again.",
-        ),
-        "cli.done_before": _entry(
-            "The same command was typed before, and nobody was told what became of it. It took effect then, and now "
-            "nothing was done.",
-            "To do it once more, type it again.",
-        ),
         "cli.internal": _entry(
             "The command ran into a bug.",
             "Report the message and the traceback above it, with the command that you gave. Read them first: nothing "
             "personal should be in them.",
         ),
-        "cli.no_passphrase": _entry(
-            "A wallet must be opened, no passphrase was given, and there is no terminal to ask at.",
-            "Give `--passphrase-file FILE` (mode 0600), or set CONSILIUM_PASSPHRASE. A passphrase is never an "
-            "argument, because other users of the machine could see it.",
-        ),
         "cli.no_room": _entry(
             "The disk has too little room for the file that is to be written.",
             "Free some room, or name a folder on another disk. What came of a file before is kept, and gone on with.",
-        ),
-        "cli.no_words": _entry(
-            "The recovery words were not given, and there is no terminal to ask at.",
-            "Put them into a file of mode 0600, and give it with `--words-file`.",
-        ),
-        "cli.not_ours": _entry(
-            "The file is none that can be shown: another program's, a plain text or key of a node, or encrypted as a "
-            "whole.",
-            "Check that it is the file you mean. `consilium inspect --help` says what can be shown.",
-        ),
-        "cli.unconfirmed": _entry(
-            "Something was to be signed for somebody who was named, and there is no terminal to ask whether the right "
-            "one is meant. A name is what its bearer says.",
-            "Compare the id in the message. Then give the id in place of the name, or `--yes` if the command has it.",
-        ),
-        "cli.unknown_code": _entry(
-            "No error has this code.",
-            "Check the spelling. `consilium error` without a code lists them all.",
         ),
         "cli.unreadable": _entry(
             "A file that the command was given does not exist or cannot be read.",
@@ -92,12 +57,6 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "A configuration key has a value of the wrong type or out of bounds.",
             "Change the value: the message names the file, the key and what was expected.",
         ),
-        "config.cut_off": _entry(
-            "The node's configuration ends before it names the institution's wallet, which lies beside it. A full disk "
-            "or half a copy leaves such a file.",
-            "Put the file back from its copy. Without one, set again what differed from the defaults, with `consilium "
-            "node set`.",
-        ),
         "config.malformed": _entry(
             "The file is not what its name promises: it is not UTF-8, not TOML, or too long.",
             "Correct the line that the message names, or write the file anew with `consilium node init`.",
@@ -112,16 +71,6 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "its disk. For a new node, `consilium node init` makes the files, and `consilium node join` brings "
             "`genesis.json`.",
         ),
-        "config.port_taken": _entry(
-            "Another program listens at a port that the configuration gives to this node.",
-            "Stop that program, or change `port` in the section that the message names: 0 takes any free one. Other "
-            "nodes know the port in `[p2p]`: tell them, too.",
-        ),
-        "config.unknown_key": _entry(
-            "The configuration file or the environment has a key that does not exist.",
-            "Check the spelling: the message lists the keys that exist there. If a newer program knows the key, "
-            "install that one, or take the line out.",
-        ),
         "config.unreadable": _entry(
             "The system does not let this process read the file.",
             "Run the program as the user that the node runs as (`sudo -u USER`). If the file is not that user's, give "
@@ -129,14 +78,6 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
     },
     "Founding a network": {
-        "application.broken": _entry(
-            "An installed application is incomplete, does not load, or conflicts with another one.",
-            "Reinstall or uninstall the package that the message names, or remove its leftover folder.",
-        ),
-        "application.not_offered": _entry(
-            "No application here can do this together with another one's act.",
-            "Do both one after the other, or install a program that has the application.",
-        ),
         "clock.apart": _entry(
             "A duration such as `30d` counts from block time, which is more than a minute from what the clocks of a "
             "quorum of validators say: the chain stands still, or it once followed clocks that were wrong.",
@@ -152,54 +93,9 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Check CONSILIUM_TEST_CLOCK: it names `clock.json` in the cluster's folder. Found a new cluster where that "
             "file is damaged.",
         ),
-        "clock.not_followed": _entry(
-            "The clock of a cluster went forward, and its running nodes made no block of the new time.",
-            "See with `consilium cluster status DIR` whether a quorum runs. Stop nodes that were not started by "
-            "`consilium cluster start DIR`, and start them with it: only then do they know the clock.",
-        ),
         "clock.other_network": _entry(
             "CONSILIUM_TEST_CLOCK names the clock of another network.",
             "Remove the variable from the environment, or name the clock of this test network.",
-        ),
-        "clock.real_network": _entry(
-            "A node was told to follow the clock of a test network, but it listens or has peers beyond this machine.",
-            "Remove CONSILIUM_TEST_CLOCK from the node's environment. Time can be passed on clusters that are on "
-            "loopback alone.",
-        ),
-        "cluster.missing": _entry(
-            "The folder holds no cluster, or only part of one: a cluster has `genesis.json` and the folders `node-0`, "
-            "`node-1` and so on.",
-            "Check the path. `consilium cluster create DIR` makes a cluster.",
-        ),
-        "cluster.node_died": _entry(
-            "A node's process ended during its start, and the others that were started with it were stopped again.",
-            "Read the end of its log, which the message shows; `node.log` in the node's folder has all of it.",
-        ),
-        "cluster.not_ready": _entry(
-            "A node's process runs, but the node did not become healthy in the time that was given.",
-            "Read the end of its log, which the message shows. A node is healthy once it follows the chain, which "
-            "takes a quorum of running nodes. Give a longer `--timeout` on a slow machine.",
-        ),
-        "cluster.port_taken": _entry(
-            "Another program uses a port of a node that is to be started, and the cluster's running nodes know this "
-            "port.",
-            "Stop the whole cluster and start it again: it then moves to free ports.",
-        ),
-        "demo.busy": _entry(
-            "Another demonstration is starting at the same place, or is taken away there.",
-            "Wait until it is done. Ctrl-C ends it where it runs.",
-        ),
-        "demo.failed": _entry(
-            "Something that the demonstration shows did not hold.",
-            "Report the message, with the command that you gave.",
-        ),
-        "demo.folder_taken": _entry(
-            "The folder of the demonstration's network holds something else.",
-            "Name another folder: `consilium demo --folder DIR`. What is no demonstration's is never removed.",
-        ),
-        "demo.unwritable": _entry(
-            "The system does not let the demonstration make its folder there, or remove it.",
-            "Name a place that this user may write to: `consilium demo --folder DIR`. DIR itself need not exist.",
         ),
         "founding.already_joined": _entry(
             "The node's folder has the genesis of another network, or is a founder's, whom nobody need invite.",
@@ -281,111 +177,22 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
     },
     "What `consilium doctor` finds": {
-        "address.closed": _entry(
-            "Other nodes look for this one at an address at which it does not listen.",
-            "Let it listen there: `host` in `[p2p]`, with `::` for every address of the machine.",
-        ),
-        "address.private": _entry(
-            "Other nodes have a private address of this one, which leads nowhere from another network.",
-            "Have the other institutions put an address or name into their `peers.toml` that is reachable from "
-            "outside.",
-        ),
-        "certificate.ending": _entry(
-            "A certificate that the node shows to programs has ended, or ends before long. Programs that check it then "
-            "refuse to call.",
-            "Have it renewed by whoever signed it, and put it in the old one's place: a running node takes it.",
-        ),
-        "certificate.incomplete": _entry(
-            "The file has the node's own certificate, and lacks one between that and the authority. Programs that do "
-            "not know that one refuse to call.",
-            "Put the whole chain into the file, the node's own certificate first.",
-        ),
-        "certificate.other_name": _entry(
-            "Programs call the node by a name that its certificate is not for, and refuse it.",
-            "Have a certificate made for all names in `hosts`, or take out names that nobody uses.",
-        ),
-        "clock.wrong": _entry(
-            "This machine's clock is more than two seconds from those of most other nodes, which refuse its "
-            "proposals.",
-            "Let the machine take its time from a time server, and see that UDP port 123 is open.",
-        ),
-        "disk.slow": _entry(
-            "The disk takes long to make a vote durable, and no validator speaks before that: the whole network may "
-            "wait for this node.",
-            "Move the node's data to a disk of its own, best an SSD, and name the folder as `[node] data_dir`.",
-        ),
-        "ending.candidate": _entry(
-            "The institutions accepted a validator of this institution, which has not joined yet. Soon it may not.",
-            "Start its node: it joins by itself once it has caught up. After the time, have it proposed again.",
-        ),
-        "ending.credential": _entry(
-            "A credential of the institution or of somebody on its staff ends soon. What rests on it is refused then: "
-            "without a licence, for instance, nobody breaks the glass.",
-            "Ask its issuer for another one in time (`consilium credentials issue`).",
-        ),
-        "ending.proposal": _entry(
-            "A proposal of this institution lapses soon, and too few others have approved it.",
-            "Remind them: `consilium governance list` shows who has voted.",
-        ),
-        "ending.vote": _entry(
-            "A proposal lapses soon on which this institution has not voted.",
-            "Vote, with `--reject` if you are against it.",
-        ),
         "key.doubled": _entry(
             "Two nodes run with one key. They vote against each other, which the network takes for a lie, and other "
             "nodes are connected now to the one, now to the other.",
             "Stop one of them for good. A second node of the institution has a folder of its own: `consilium node "
             'init`. If the other node is not yours, follow "Lost or stolen key" in docs/runbook.md.',
         ),
-        "node.failing": _entry(
-            "The node runs, and something about it does not work, or will not soon. The message has its own words.",
-            "Put right what the message names; the node need not be started again for it. Where it does not answer "
-            "for minutes, read the end of its log and restart it.",
-        ),
         "node.key_not_taken": _entry(
             "The ledger has another key for the node, and the node has not gone over to it in time.",
             "See `consilium node status` and the node's log. Once the node runs, it takes the key by itself; start it "
             "if it does not.",
-        ),
-        "node.not_admitted": _entry(
-            "The institutions have not decided yet whether this node takes part.",
-            "Ask those whose votes are missing: at their nodes `consilium governance list` shows the proposal, and "
-            "`consilium governance vote PROPOSAL` approves it.",
         ),
         "node.removed": _entry(
             "The institutions voted this node out of the validators. Other nodes hang up on it, and it learns of no "
             "further block.",
             "Ask an institution that runs a validator why. Another vote lets the node in again: `consilium governance "
             "propose --add-validator card.json`; with a proved fault, it takes a node with a new key.",
-        ),
-        "openssl.no_ed25519": _entry(
-            "OpenSSL does not let two nodes meet: most often a policy of the system, such as FIPS 140-2, rules out "
-            "Ed25519 keys.",
-            "Start the node with a policy that allows Ed25519. The variable OPENSSL_CONF names the file that says so.",
-        ),
-        "peer.away": _entry(
-            "Nobody answers at the address of another node: it does not run, its address has changed, or a firewall "
-            "is in between.",
-            "Ask its institution whether it runs, and at which address. Its port for nodes must be open to this "
-            "machine.",
-        ),
-        "peer.other_network": _entry(
-            "Another node belongs to another network than this one.",
-            "Compare the chain ids: `consilium network show genesis.json` on both sides.",
-        ),
-        "peer.other_node": _entry(
-            "At the address of another node somebody else answers, with another key.",
-            "Ask the institution for its card, and run `consilium node join DIR --genesis FILE CARD`: it replaces the "
-            "address.",
-        ),
-        "peer.other_program": _entry(
-            "Another node's program has other rules than this one's.",
-            "Install the same version on all nodes. Those that differ go on together until rules are switched "
-            "(docs/upgrading.md).",
-        ),
-        "peer.shut_out": _entry(
-            "Another node does not know this one's key, and lets nobody in whom it does not know.",
-            "Give its institution this node's `card.json`, for `consilium node join DIR --genesis FILE CARD` there.",
         ),
     },
     "Talking to a node": {
@@ -473,10 +280,6 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The node serves no portal: it was installed without, or is of an earlier version.",
             "In a checkout, `scripts/portal` builds it. Elsewhere install Consilium without CONSILIUM_PORTAL=0, and "
             "restart the node.",
-        ),
-        "portal.no_name": _entry(
-            "Browsers let a page work with keys by HTTPS alone, under a name, unless it comes from their own computer.",
-            "Set `tls_certificate` and `tls_key` in [rpc], name the host in `hosts`, and restart the node.",
         ),
         "portal.other_page": _entry(
             "The file is not the page of this version: it is another version's, or somebody changed it.",
@@ -1013,10 +816,6 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Without these rules the network could not switch any others.",
             "Switch off the application that is not wanted.",
         ),
-        "rules.not_running": _entry(
-            "The network does not run such rules, so there is nothing to switch off.",
-            "Compare the name with `consilium governance rules`.",
-        ),
         "rules.not_proposed": _entry(
             "Nobody proposes this version, or its time has passed.",
             "Propose it with `consilium governance switch`.",
@@ -1028,10 +827,6 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         "rules.other_time": _entry(
             "The switch is already proposed, for another time.",
             "Approve it for the time that the message names. Who proposed it can change that until another approves.",
-        ),
-        "rules.unknown": _entry(
-            "This program does not have such rules.",
-            "Check the name, or install the version of Consilium that brings them.",
         ),
         "rules.too_many": _entry(
             "As many switches are waiting for their time as there may be, or as one institution may propose alone.",
@@ -1339,107 +1134,6 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
     },
     "Importing and recording": {
-        "bundle.another_patient": _entry(
-            "A resource, or a whole file, is about another patient than the bundle or the wallet that it came with.",
-            "Import each patient's records in a bundle of their own, with their own wallet. If it is the same person, "
-            "the message says how to confirm that.",
-        ),
-        "bundle.bad_message": _entry(
-            "An HL7 v2 message is cut off or damaged, or a clinical document has something that cannot be converted.",
-            "Export it again. `--partial` takes the file's other messages.",
-        ),
-        "bundle.condition_failed": _entry(
-            "An entry of the transaction asks to be recorded only if something holds (`ifMatch`, `ifNoneExist`, or an "
-            "update by identifier). That does not hold, or a program asks that does not know what was recorded before.",
-            "Fetch the newest version from the system that sent the file, and export it again. `consilium records "
-            "import` knows what the institution recorded.",
-        ),
-        "bundle.dangling_reference": _entry(
-            "A reference leads to no entry of the bundle and to no contained resource.",
-            "Add the entry with that fullUrl, or correct the reference that the message names.",
-        ),
-        "bundle.duplicate_key": _entry(
-            "A JSON object has the same member name twice, so that two readers could read two different records.",
-            "Remove one of the two members at the path that the message names.",
-        ),
-        "bundle.empty": _entry(
-            "The file, or the bundle's list of entries, is empty.",
-            "Check that the export finished, and import its result.",
-        ),
-        "bundle.invalid_resource": _entry(
-            "A resource in the bundle is not valid FHIR R4.",
-            "Correct the element that the message names, or leave such records out with `records import --partial`.",
-        ),
-        "bundle.malformed": _entry(
-            "The bundle around the resources breaks a rule of FHIR R4 transactions.",
-            "Correct the entry that the message names: each needs a request (POST or PUT), a resource and its own "
-            "fullUrl.",
-        ),
-        "bundle.no_patient": _entry(
-            "No Patient resource comes with the records, so nothing says whose they are.",
-            "Export them with their patient, or say whose they are, with `--patient ID` or `--patient-wallet FILE`.",
-        ),
-        "bundle.not_bundle": _entry(
-            "The file is JSON, but neither a FHIR Bundle nor a resource.",
-            "Import FHIR R4: a Bundle, a resource, or NDJSON of them.",
-        ),
-        "bundle.not_fhir": _entry(
-            "The file is no health record in a form that is known.",
-            "Import FHIR R4: as JSON, NDJSON or XML.",
-        ),
-        "bundle.not_json": _entry(
-            "The file is not JSON (RFC 8259).",
-            "Check that the export finished, and that the file was not edited by hand since.",
-        ),
-        "bundle.not_transaction": _entry(
-            "The bundle is of a type that holds no chart, such as a history; or a program asked for a transaction.",
-            "Export the chart as it is today: as a transaction, searchset, document, collection or batch.",
-        ),
-        "bundle.not_xml": _entry(
-            "The file is not XML as FHIR has it.",
-            "Check that the export finished, and that the file was not edited by hand since.",
-        ),
-        "bundle.not_utf8": _entry(
-            "The file is not encoded in UTF-8, as FHIR demands, nor in UTF-16.",
-            "Save or convert the file as UTF-8.",
-        ),
-        "bundle.other_format": _entry(
-            "The file is no FHIR. The message says what it is.",
-            "Export the chart as FHIR R4, or as the message says.",
-        ),
-        "bundle.other_release": _entry(
-            "The file is of another release of FHIR than R4, and would be misread.",
-            "Ask the system for FHIR R4 (4.0.1): most have an address or a setting for each release.",
-        ),
-        "bundle.oversized": _entry(
-            "The file, a resource, or the number of entries or values exceeds its limit.",
-            "Split the patient's records into several bundles; the message names the limit.",
-        ),
-        "bundle.person_differs": _entry(
-            "A file has the record number of a patient who is known here, but birth date, sex or name are another's.",
-            "Look at the chart. Import the file by itself: with `--confirm-person REASON` if it is the same person, "
-            "else with `--patient ID` or `--patient new`.",
-        ),
-        "bundle.person_unclear": _entry(
-            "Nothing in a file says for sure to which account its patient belongs.",
-            "Import the file by itself, and say whose it is as the message tells.",
-        ),
-        "bundle.several_patients": _entry(
-            "The records are about several patients, where one was expected.",
-            "Let `records import --patients DIR` give each their own account, or export each patient by themselves.",
-        ),
-        "bundle.too_deep": _entry(
-            "The JSON nests deeper than its limit.",
-            "No medical record nests so deep: check what wrote the file.",
-        ),
-        "bundle.unreadable": _entry(
-            "The bundle's file does not exist, is not a regular file, or may not be read.",
-            "Check the path and the file's permissions.",
-        ),
-        "classification.bad_table": _entry(
-            "A table of classification is not JSON of the right shape and version, or names an unknown class.",
-            "Correct the document that the message names; docs/classification.md describes its shape.",
-        ),
         "links.bad_document": _entry(
             "The document that links two accounts is damaged, or is not signed by who it says.",
             "Get the file again from whoever signed before you, or draw up a new link.",
@@ -1480,10 +1174,6 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The records that wait to be recorded fill the room that they have, or the disk.",
             "The sender tries again later. Give the disk room, or raise `[intake] waiting_bytes`. `consilium doctor` "
             "shows whether the network decides.",
-        ),
-        "receiving.unknown_patient": _entry(
-            "The records are about a patient of whom nothing has come here.",
-            "Send the Patient first, or with them. If nobody new is taken in, `[intake] patients_folder` is empty.",
         ),
         "receiving.unusable": _entry(
             "The file of what waits to be recorded, beside the node's keys, cannot be read or written.",
@@ -1564,14 +1254,6 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "A record or compartment with this id already exists.",
             "Draw another random id, and sign again.",
         ),
-        "records.imported_before": _entry(
-            "This institution has imported the same file before, and its records are on the ledger.",
-            "Nothing to do. To have every record a second time nevertheless, say `--again`.",
-        ),
-        "records.journal_unusable": _entry(
-            "The institution's journal of imports, beside its node's keys, cannot be read or written.",
-            "Check the file, its permissions and the free space. Without it, nobody knows what was imported.",
-        ),
         "records.key_unchanged": _entry(
             "The new epoch has the public key of the epoch that it ends.",
             "Make a new compartment key for the new epoch.",
@@ -1595,11 +1277,6 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         "records.order_says_something": _entry(
             "The compartments are not in the order of their ids, or an id comes twice.",
             "Sort the compartments by id: any other order would say which is of which class.",
-        ),
-        "records.other_custodian": _entry(
-            "Another institution keeps the patient's compartments, and this one runs no validator's node from which "
-            "the custodian could fetch the envelopes.",
-            "Import at a node of the custodian that the message names, or of an institution with a validator.",
         ),
         "records.patients_own_key": _entry(
             "The patient made this compartment's key, and whoever makes a key can read what is sealed to it.",
@@ -1644,10 +1321,6 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         "patients.bad_deal": _entry(
             "A part of the tag key is wrong, or does not belong with the others.",
             "Ask the institution that the message names for its deal again, and give every member the same files.",
-        ),
-        "patients.bad_number": _entry(
-            "The text is no number of this kind: too short or long, or its check digits are wrong.",
-            "Compare it with the document that it stands on. The number itself is never repeated in a message.",
         ),
         "patients.bad_part": _entry(
             "An institution answered with something else than its part of the tag.",
@@ -1702,11 +1375,6 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Give every member the same deals. `consilium patients install --replace` takes a key with another "
             "secret; whoever was registered must then be registered again.",
         ),
-        "patients.placeholder": _entry(
-            "This is what people type where they do not know the number.",
-            "Ask for the person's own number, or find them by a card. Someone without a number cannot be found by "
-            "one.",
-        ),
         "patients.stale_question": _entry(
             "The question was signed too long ago, by the clock of the node that was asked.",
             "Ask again; if that does not help, compare the clocks of both computers.",
@@ -1735,11 +1403,6 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "No institution that was asked has a card for this one-time key, or it was given out before.",
             "Ask the node where the patient made it, or have the patient make another: a key serves once, for "
             "minutes.",
-        ),
-        "patients.unknown_scheme": _entry(
-            "This kind of official number is not known.",
-            "Write the kind before the number, as in `us-ssn:` or `gb-nhs:`. Any country's passport is `us- "
-            "passport:` and the like.",
         ),
     },
     "Guests": {
@@ -1867,28 +1530,6 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Ask whoever sent the link for the passcode. Nodes take a few wrong ones, and then none.",
         ),
     },
-    "Sums of money": {
-        "money.bad_currency": _entry(
-            "A currency is named otherwise than by three letters.",
-            "Write its code of ISO 4217, such as `USD`.",
-        ),
-        "money.bad_sum": _entry(
-            "A sum is no number, or can be read in two ways.",
-            "Write it with a point and without signs for thousands: `1234.50`.",
-        ),
-        "money.not_positive": _entry(
-            "A sum is zero or less, where something is to be paid or held.",
-            "Write what is to move, without a sign. Money comes back when whoever has it pays it.",
-        ),
-        "money.too_large": _entry(
-            "A sum has more minor units than 64 bits hold.",
-            "Check the number: it is larger than all money there is.",
-        ),
-        "money.too_precise": _entry(
-            "A sum has more digits behind the point than its currency.",
-            "Correct the sum where it comes from: nobody rounds what somebody else is to pay.",
-        ),
-    },
     "Consents, treatment and representatives": {
         "consent.already_revoked": _entry(
             "The consent has already been revoked.",
@@ -1921,11 +1562,6 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         "consent.id_taken": _entry(
             "A consent with this id already exists.",
             "Draw another random id, and sign again.",
-        ),
-        "consent.not_representable": _entry(
-            "A FHIR Consent says something that the ledger cannot hold, at the element that the message names.",
-            "Have the patient sign a Consent without that element. What is merely unknown can "
-            "be named: `consilium consent import` has `--name` for people and `--policy` for policies.",
         ),
         "consent.not_appointed": _entry(
             "An institution consents for a patient whom it enrolled, and the patient never appointed it. A patient "
@@ -2282,275 +1918,6 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Ask again once the custodian's node reaches the network, or ask another custodian.",
         ),
     },
-    "A FHIR endpoint": {
-        "gateway.bad_request": _entry(
-            "The FHIR endpoint does not understand the request, or a value in it.",
-            "Correct what the message names. `GET [base]/metadata` says what is served.",
-        ),
-        "gateway.denied": _entry(
-            "You may not read this patient's chart for this purpose, or there is no such patient.",
-            "Ask the patient for a consent, or have the treatment attested. Where a life is at risk, break the glass: "
-            "`POST [base]/Patient/[id]/$break-the-glass`, and ask with the header `Purpose-Of-Use: BTG`.",
-        ),
-        "gateway.drafts_full": _entry(
-            "Too many consents wait for this patient's signature, or for signatures at this endpoint.",
-            "Have them signed, or take some back: `DELETE Consent/[id]`. Each ends by itself after 30 days.",
-        ),
-        "gateway.ended": _entry(
-            "The time for which you could read this patient's chart is over, and an application asks by itself, again "
-            "and again.",
-            "Open the patient anew: `GET [base]/Patient/[id]` asks for another decision.",
-        ),
-        "gateway.hook_refused": _entry(
-            "The FHIR endpoint sends no notifications to this address.",
-            "Give one that begins with `https://` and is on the internet. What is inside your institution's network "
-            "stands in `hook_networks`, in `[gateway]` of the node's configuration: ask its operator.",
-        ),
-        "gateway.no_format": _entry(
-            "The FHIR endpoint does not write what the request accepts.",
-            "Accept `application/fhir+json` or `application/fhir+xml`, in FHIR version 4.0.",
-        ),
-        "gateway.not_patched": _entry(
-            "The patch does not fit the resource as it is.",
-            "Read the resource again, and make the patch for that version.",
-        ),
-        "gateway.not_found": _entry(
-            "The open charts have no such resource, or the FHIR endpoint has no such address.",
-            "Check type and id. What is in a chart is found by a search, or by `Patient/[id]/$everything`.",
-        ),
-        "gateway.out_of_scope": _entry(
-            "The application was not let do this.",
-            "Ask for a scope that covers it, such as `patient/Observation.rs`, and log in again.",
-        ),
-        "gateway.stale": _entry(
-            "The request was meant for another state of the chart than the present one.",
-            "Read the resource again, and decide anew.",
-        ),
-        "gateway.subscriptions_full": _entry(
-            "You have too many subscriptions at this FHIR endpoint, or everybody has together.",
-            "`GET [base]/Subscription` lists yours. Delete what nobody waits for, or put several patients into one "
-            "filter.",
-        ),
-        "gateway.subscriptions_unusable": _entry(
-            "The file with the subscriptions cannot be read or written.",
-            "Look at the file that the message names: it needs room on the disk, and belongs to the node's user. "
-            "Without it applications subscribe anew.",
-        ),
-        "gateway.too_costly": _entry(
-            "The answer would be larger than the FHIR endpoint puts into one.",
-            "Ask for fewer types with `_type`, or for what is newer with `_since`; a Group's charts go out with "
-            "`Group/[id]/$export`.",
-        ),
-        "gateway.too_often": _entry(
-            "You asked who patients are as often as one person may within an hour.",
-            "Wait. A list of many patients goes to the FHIR endpoint as a Group, with their record numbers.",
-        ),
-        "gateway.unauthorised": _entry(
-            "The request has no token, or one that is unknown or has ended.",
-            "Log in again. `[base]/.well-known/smart-configuration` says where.",
-        ),
-        "gateway.unreachable": _entry(
-            "The institution's node does not answer, or the network does not decide at the moment. Charts of the "
-            "institution's own that are open stay open.",
-            "Try again after the time that the answer names. `consilium node status` shows what the node lacks.",
-        ),
-        "gateway.unsupported_media": _entry(
-            "The body of the request is of a type that the FHIR endpoint does not read there.",
-            "Send `application/fhir+json`, and a search as `application/x-www-form-urlencoded`.",
-        ),
-        "staffroom.changed_elsewhere": _entry(
-            "The same text was changed in another window.",
-            "Open it again: the page shows what is kept. What you typed here stays in this window until you leave it.",
-        ),
-        "staffroom.full": _entry(
-            "The institution keeps no more unfinished texts or handovers of this person, or none so long.",
-            "Finish some, or make this one shorter.",
-        ),
-        "staffroom.unknown_code": _entry(
-            "No emergency waits for a signature under this code: it is mistyped, or its ten minutes are over.",
-            "Compare it with the other screen, or let the first person begin again.",
-        ),
-    },
-    "Following a hospital's FHIR server": {
-        "following.bad_answer": _entry(
-            "The hospital's FHIR server answered something that FHIR does not know, or that has no end.",
-            "Ask whoever runs the server, with what the message names. It is asked again by itself.",
-        ),
-        "following.bad_list": _entry(
-            "An opt-out list on the hospital's FHIR server is incomplete, or has a member that the connector cannot "
-            "interpret. The connector imports nothing until the list is corrected.",
-            "Correct the list that the message names. List each patient as `Patient/ID` or by an identifier. If a "
-            "member is another Group, remove it and give that Group as a further opt-out list.",
-        ),
-        "following.bad_source": _entry(
-            "The hospital's FHIR server cannot be followed as the options or `[follow]` say.",
-            "Correct what the message names.",
-        ),
-        "following.busy": _entry(
-            "The hospital's FHIR server asks for a pause.",
-            "Nothing to do: it is asked again when it says. If that goes on, raise `every_s` in `[follow]`, or ask "
-            "whoever runs the server for a higher limit.",
-        ),
-        "following.denied": _entry(
-            "The hospital's FHIR server does not let us read.",
-            "Register the public key there that `consilium gateway follow --new-key` showed, with the client id and a "
-            "scope such as `system/*.rs`.",
-        ),
-        "following.elsewhere": _entry(
-            "The hospital's FHIR server sends us to a host that nobody named, and a token would go there.",
-            "If the host is the hospital's, name it in `hosts` of `[follow]`.",
-        ),
-        "following.many_gone": _entry(
-            "A great part of what came from the hospital's FHIR server is there no more. Another database answers, "
-            "more likely than that somebody deleted all of it. Nothing was taken out.",
-            "Look at the server. If it was deleted indeed, run `consilium gateway follow` once with `--confirm-gone`.",
-        ),
-        "following.stopped": _entry(
-            "The hospital's FHIR server is to be followed, and is not: what is corrected there stays wrong here.",
-            "Start `consilium gateway follow`, best as a service (docs/following.md), or read why it waits: `consilium "
-            "gateway follow --status`.",
-        ),
-        "following.undecided": _entry(
-            "What came from the hospital's FHIR server is safe on this node's disk, and the ledger has not taken it in "
-            "time. Nothing is lost.",
-            "Put right what the message names; `consilium doctor` looks at the node and the network. Then run "
-            "`consilium gateway follow` again: it records what waits, and nothing twice.",
-        ),
-        "following.unreachable": _entry(
-            "The hospital's FHIR server does not answer, or fails.",
-            "Check the address and the network between. It is asked again by itself.",
-        ),
-        "following.unsuited": _entry(
-            "The hospital's FHIR server cannot say what changed: it has neither `$export` nor searches, or speaks "
-            "another release of FHIR.",
-            "Follow another address of it, such as the one for R4, or import its exports: `consilium records import`.",
-        ),
-        "following.untrusted": _entry(
-            "The certificate of the hospital's FHIR server is not one that this machine trusts.",
-            "Give the certificate of who signs the hospital's as `ca_file` in `[follow]`.",
-        ),
-        "following.unusable": _entry(
-            "The file that says what came from the hospital's FHIR server cannot be read or written.",
-            "Check the disk. If the file is damaged, remove its folder: everything is read once more, and nothing is "
-            "recorded twice.",
-        ),
-    },
-    "HL7 v2 over MLLP": {
-        "mllp.nobodys": _entry(
-            "No number in PID-3 says whose the message is.",
-            "Send the patient's record number: without one, later messages could not be told to be the same patient's.",
-        ),
-        "mllp.not_framed": _entry(
-            "What a sender sends does not begin as MLLP messages do, with the character VT (0x0b).",
-            "Set the sender to MLLP, also called LLP or LLTP.",
-        ),
-        "mllp.not_production": _entry(
-            "MSH-11 says that the message is for training or debugging.",
-            "Send P for real patients. Try messages out on a network of their own: `consilium demo` makes one.",
-        ),
-        "mllp.other_kind": _entry(
-            "The message is none of those that are taken over MLLP: ADT, ORU, MDM and VXU.",
-            "Leave other messages out of this interface.",
-        ),
-        "mllp.other_version": _entry(
-            "MSH-12 names no version 2 of HL7.",
-            "Send version 2.1 to 2.9. HL7 version 3 is imported as C-CDA documents.",
-        ),
-        "mllp.too_large": _entry(
-            "The message exceeds its limit, or never ends.",
-            "Send large files apart from the message. If it is not large, see whether the sender ends it (FS, 0x1c).",
-        ),
-        "mllp.unfinished": _entry(
-            "A message broke off before its end (FS), or took too long.",
-            "The sender sends it again. If it happens often, look at the network between the two.",
-        ),
-        "mllp.unnumbered": _entry(
-            "The message has no number (MSH-10), so that no answer could say which one it is for.",
-            "Set the sender to number its messages.",
-        ),
-        "mllp.unusable": _entry(
-            "The file of what senders have said so far cannot be read or written.",
-            "Check `messages.sqlite` in the folder `gateway` of the node's data: its permissions, and the disk.",
-        ),
-    },
-    "Searching a FHIR endpoint": {
-        "search.bad_cursor": _entry(
-            "The address of a next page belongs to somebody else or to an earlier run of the endpoint, or was changed.",
-            "Search again from the first page.",
-        ),
-        "search.bad_value": _entry(
-            "A search parameter has a value that it cannot have.",
-            "Correct the value that the message names. A comma, a dollar sign or a bar that belongs to the value has a "
-            "backslash before it.",
-        ),
-        "search.no_patient": _entry(
-            "The search names no patient, and you have no chart open.",
-            "Name the patient, as in `Observation?patient=[id]`; `Patient/$match` finds the id. A search looks into "
-            "charts, never into the whole network.",
-        ),
-        "search.over_limit": _entry(
-            "The search has more parameters, values or steps than the endpoint takes, or would bring too much along.",
-            "Divide it into several searches. The message names the limit.",
-        ),
-        "search.unknown_parameter": _entry(
-            "The type of resource has no such search parameter.",
-            "`GET [base]/metadata` lists them. With the header `Prefer: handling=lenient`, unknown ones are ignored.",
-        ),
-        "search.unsupported": _entry(
-            "The search parameter has no such modifier here.",
-            "Leave the modifier out, and choose among what comes. With the header `Prefer: handling=lenient`, such "
-            "parameters are ignored.",
-        ),
-    },
-    "Logins at a FHIR endpoint": {
-        "smart.bad_client": _entry(
-            "An application cannot be registered like this.",
-            "Correct what the message names. `consilium gateway clients add --help` has an example.",
-        ),
-        "smart.bad_keys": _entry(
-            "What was given as the keys of an application or of a login is no set of public keys (JWKS).",
-            'Give `{"keys": […]}` with public keys alone: RSA for RS384, P-384 for ES384.',
-        ),
-        "smart.busy": _entry(
-            "As many logins or applications as the endpoint has room for are at it.",
-            "Try again in a minute.",
-        ),
-        "smart.client_exists": _entry(
-            "An application of this id is registered already.",
-            "Remove it first, or choose another id.",
-        ),
-        "smart.demo_is_local": _entry(
-            "The login without a password works on this computer alone, and others could reach it.",
-            "Name the institution's OpenID Connect provider as `issuer` in `[login]`, or listen on 127.0.0.1.",
-        ),
-        "smart.login_failed": _entry(
-            "The institution's login did not say who somebody is.",
-            "Log in again. If that fails too, compare `[login]` with what the provider has of this endpoint.",
-        ),
-        "smart.no_login": _entry(
-            "The endpoint knows no login for people.",
-            "Name the institution's OpenID Connect provider as `issuer` in `[login]`.",
-        ),
-        "smart.store_unusable": _entry(
-            "The file with the logins cannot be read or written.",
-            "Look at the file that the message names: it needs room on the disk, and belongs to the node's user. "
-            "Without it everybody logs in again, and staff is named anew.",
-        ),
-        "smart.unknown_client": _entry(
-            "No application of this id is registered.",
-            "`consilium gateway clients list` shows those that are.",
-        ),
-        "smart.unknown_person": _entry(
-            "The login knows this person, but the endpoint does not know which practitioner they are.",
-            "The operator says so with `consilium gateway staff add`, or lets the endpoint enrol staff: `enrols_staff` "
-            "in `[login]`.",
-        ),
-        "smart.unreachable": _entry(
-            "An address of the institution's login, or of an application's keys, does not answer as it should.",
-            "Open the address that the message names from this computer. Correct it in `[login]`, or register the "
-            "application anew.",
-        ),
-    },
     "Emergencies": {
         "emergency.bad_period": _entry(
             "The emergency would already be over, or would last longer than the network allows.",
@@ -2782,19 +2149,27 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
     },
 }
-"""The codes of the program itself, by the subject under which `docs/errors.md` lists them."""
+"""The codes that every program knows, by the subject under which `docs/errors.md` lists them."""
 
 CATALOGUE: Final[dict[str, CatalogueEntry]] = {
     code: entry for area in AREAS.values() for code, entry in area.items()
 }
-"""All of them, and those of applications once they are loaded."""
+"""The codes above, and those of the packages and applications that have been imported."""
 
 
 def declare(code: str, cause: str, remedy: str) -> None:
-    """Add a code whose texts stand elsewhere: an application keeps them with its contract.
+    """Add a code of a package or an application to the catalogue.
 
-    Raises ValueError where the code has another meaning already.
+    Raises:
+        ValueError: The code already has another meaning.
     """
     entry = CatalogueEntry(cause, remedy)
     if CATALOGUE.setdefault(code, entry) != entry:
         raise ValueError(f"{code} has another meaning already")
+
+
+def declare_areas(areas: Mapping[str, Mapping[str, CatalogueEntry]]) -> None:
+    """Declare a package's codes, which are grouped by subject like `AREAS`."""
+    for area in areas.values():
+        for code, entry in area.items():
+            declare(code, *entry)

@@ -4,7 +4,7 @@ Three readers need three answers. `Refused` answers the client: a stable code, a
 peer: it is never shown to a client. `InvariantBroken` means that this node contradicts itself or the network, and
 must halt rather than continue. Everything else that is raised is a bug.
 
-`CATALOGUE` in `ledger.catalogue` holds cause and remedy of every code; RPC, CLI and `docs/errors.md` share it.
+`CATALOGUE` in `ledger.catalogue` holds the cause and remedy of every code that has been declared.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What the shell offers behind an option: purposes, classes of records, error codes, names. Each is a function of what
+"""What the shell offers behind an option: purposes, classes of records, names. Each is a function of what
 was typed so far, and imports what it needs when the shell asks."""
 
 from __future__ import annotations
@@ -31,13 +31,6 @@ def classes(typed: str) -> list[str]:
     from consilium.contracts.kernel.classes import NAMES
 
     return _beginning((*NAMES.values(), "all"), typed)
-
-
-def codes(typed: str) -> list[str]:
-    """Error codes."""
-    from consilium.ledger.catalogue import CATALOGUE
-
-    return _beginning(sorted(CATALOGUE), typed)
 
 
 def names(typed: str) -> list[str]:

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
+from consilium.cli.error_catalogue import load_all
 from consilium.cli.support.parts import PARTS, Node, acquaint
-from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import Refused, sole_error
 from consilium.runtime import disk_errors
 from consilium.runtime.clock import wall_s
@@ -63,7 +63,8 @@ def _problem(node: Node, error: BaseException) -> dict[str, Any]:
     error = disk_errors.refusal_of(error) or error
     if isinstance(error, Refused):
         said = {"code": error.code, "detail": node.harmless.text(error.detail)}
-        return {**said, "cause": CATALOGUE[error.code].cause} if error.code in CATALOGUE else said
+        entry = load_all(skip_broken=True).get(error.code)
+        return said if entry is None else {**said, "cause": entry.cause}
     return {"code": type(error).__name__, "detail": node.harmless.text(str(error))}
 
 

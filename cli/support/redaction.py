@@ -13,8 +13,8 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from consilium.cli.error_catalogue import load_all
 from consilium.cli.support.known_messages import own_words
-from consilium.ledger.catalogue import CATALOGUE
 
 LEFT_OUT: Final = "…"
 TEXT_CHARS_MAX: Final = 4_000
@@ -58,6 +58,7 @@ class Harmless:
         self._marks: dict[str, str] = {}
         self._names: dict[str, str] = {}
         self._texts: dict[str, str] = {}
+        self._codes = load_all(skip_broken=True)
 
     def call(self, mark: str, identifier: str, name: str = "") -> None:
         """What an id is to be called, and who bears that name."""
@@ -128,7 +129,7 @@ class Harmless:
             return self._names[text]
         if found := _ID.fullmatch(text):
             return self.mark(found[1])
-        if text in CATALOGUE or text in _ERRORS or text in _FAILURES:
+        if text in self._codes or text in _ERRORS or text in _FAILURES:
             return text
         if system := _SYSTEM.fullmatch(text):
             return f"[Errno {system[1]}] {os.strerror(int(system[1]))}"

@@ -18,6 +18,7 @@ from typing import Any, Final
 import msgspec
 
 from consilium.appkit import plugins
+from consilium.cli.error_catalogue import load_all
 from consilium.cli.inspect.shape_builder import ShapeBuilder
 from consilium.client.crypto import envelope, release, sharing
 from consilium.client.documents import share_link
@@ -27,7 +28,6 @@ from consilium.contracts.access import accounting
 from consilium.contracts.kernel import keys
 from consilium.contracts.kernel.operation import Contract
 from consilium.contracts.registry import CONTRACTS
-from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.transaction import Transaction
 
 HEAD: Final = "// Written by scripts/docs from the program's own types: never edited by hand.\n"
@@ -92,9 +92,7 @@ def shapes() -> str:
 
 def refusals() -> str:
     """Every refusal: its cause, and what to do."""
-    for name in plugins.names():
-        plugins.refusals(name)
-    texts = {code: [entry.cause, entry.remedy] for code, entry in sorted(CATALOGUE.items())}
+    texts = {code: [entry.cause, entry.remedy] for code, entry in sorted(load_all().items())}
     said = "By a refusal's code: the cause, and what to do."
     return f"{HEAD}\n// {said}\nexport default {{\n{''.join(_rows(texts))}}};\n"
 

@@ -5,15 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from consilium.appkit import plugins
-from consilium.ledger.catalogue import AREAS
+from consilium.cli.error_catalogue import MODULES
 from scripts.tables.markdown import prose, table
 
 
 def page() -> str:
     """A section for each area of the catalogue, then one for each application."""
-    sections = [
-        _section(title, [(code, *entry) for code, entry in area.items()]) for title, area in AREAS.items()
-    ]
+    areas: dict[str, list[tuple[str, str, str]]] = {}
+    for module in MODULES:
+        for title, area in module.AREAS.items():
+            areas.setdefault(title, []).extend((code, *entry) for code, entry in area.items())
+    sections = [_section(title, rows) for title, rows in areas.items()]
     for name in plugins.names():
         sections.append(_section(f"Application: {name.replace('_', ' ')}", plugins.refusals(name)))
     return "\n\n".join(sections)

@@ -1,29 +1,96 @@
-"""Every error code is well formed, is in the catalogue, and is raised somewhere. `scripts/docs` writes their page."""
+"""Every error code is well formed, is declared before a module can raise it, and is raised somewhere."""
 
 from __future__ import annotations
 
+import ast
 import re
+from functools import cache
 from types import ModuleType
 
 import pytest
 
 from consilium.appkit import contract_digests, plugins
+from consilium.cli.error_catalogue import MODULES, load_all
 from consilium.contracts.kernel.operation import Refusal
-from consilium.ledger.catalogue import AREAS, CATALOGUE
 from scripts.tables.handlers import outcomes
-from tests.architecture.rules import FLOORS, PROJECT, product_files
+from tests.architecture.rules import FLOORS, PROJECT, agreed_files, parse, product_files
 from tests.tables import for_each
 
 CODE = re.compile(r"[a-z][a-z0-9_]*\.[a-z][a-z0-9_]*")
+QUOTED = re.compile(rf"""["']({CODE.pattern})["']""")
 RAISED = re.compile(r"""\bRefused\(\s*(["'])(?P<code>[^"']+)\1""")
 
-for _name in plugins.names():
-    plugins.refusals(_name)  # adds the codes of applications
+CATALOGUE = load_all()
+DECLARATIONS = [
+    (code, module.__name__) for module in MODULES for area in module.AREAS.values() for code in area
+]
+PACKAGE_CODES = {code: module for code, module in DECLARATIONS if module.endswith(".errors")}
+"""The module that declares each code which a program does not know from the start."""
 SOURCES = {
     path: path.read_text(encoding="utf-8")
     for path in product_files(*FLOORS, "applications")
-    if path.name != "catalogue.py" and "tests" not in path.parts
+    if "tests" not in path.parts
 }
+
+
+def _module_name(path):
+    return ".".join(("consilium", *path.relative_to(PROJECT).with_suffix("").parts)).removesuffix(".__init__")
+
+
+PATHS = {_module_name(path): path for path in SOURCES}
+for _module in MODULES:
+    del SOURCES[PATHS[_module.__name__]]
+
+
+@cache
+def _tree(module):
+    return parse(PATHS[module])
+
+
+@cache
+def _direct_imports(module):
+    """Return a module's parent package and what it imports unconditionally, outside functions and `if` blocks."""
+    names = {module.rpartition(".")[0]}
+    for node in _tree(module).body:
+        if isinstance(node, ast.Import):
+            names.update(alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            names.update((node.module, *(f"{node.module}.{alias.name}" for alias in node.names)))
+    return names & PATHS.keys()
+
+
+@cache
+def _loads(module, target):
+    """Return whether importing `module` is certain to import a top-level package that imports `target`."""
+    loaded, found = set(), {module}
+    while found and not any(target in _direct_imports(name) for name in _packages_of(found)):
+        loaded |= found
+        found = {name for one in found for name in _direct_imports(one)} - loaded
+    return bool(found)
+
+
+def _packages_of(modules):
+    return {".".join(module.split(".")[:2]) for module in modules}
+
+
+def _package_codes_in(tree):
+    """Return the package codes that a module may raise: all that it names, unless it only compares or looks them up."""
+    compared = set()
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Compare | ast.Set):
+            compared.update(ast.walk(node))
+        elif isinstance(node, ast.Dict):
+            compared.update(node.keys)
+    constants = (node for node in ast.walk(tree) if isinstance(node, ast.Constant) and node not in compared)
+    return {node.value for node in constants} & PACKAGE_CODES.keys()
+
+
+@cache
+def _package_codes_by_module():
+    modules = [
+        _module_name(path) for path, text in SOURCES.items() if PACKAGE_CODES.keys() & QUOTED.findall(text)
+    ]
+    return {module: _package_codes_in(_tree(module)) for module in modules}
 
 
 def _refusals(contract: ModuleType) -> dict[str, Refusal]:
@@ -39,14 +106,14 @@ def test_codes_and_their_entries_are_well_formed(code: str) -> None:
     assert entry.remedy.endswith((".", ".)"))
 
 
-def test_no_code_stands_in_two_areas() -> None:
-    assert sum(map(len, AREAS.values())) == len({code for area in AREAS.values() for code in area})
+def test_no_code_is_declared_twice() -> None:
+    assert len(DECLARATIONS) == len(dict(DECLARATIONS))
 
 
 def test_every_code_has_its_use() -> None:
     """A code that nothing names is no error of this program: it goes."""
     text = "\n".join(SOURCES.values())
-    assert sorted(code for area in AREAS.values() for code in area if f'"{code}"' not in text) == []
+    assert sorted(code for code, _ in DECLARATIONS if f'"{code}"' not in text) == []
 
 
 def test_every_code_that_is_raised_is_in_the_catalogue() -> None:
@@ -57,6 +124,46 @@ def test_every_code_that_is_raised_is_in_the_catalogue() -> None:
     }
     assert len(raised) > 300
     assert sorted((path, code) for path, code in raised if code not in CATALOGUE) == []
+
+
+def test_a_module_only_raises_codes_that_are_declared_when_it_is_imported() -> None:
+    """`Refused` raises KeyError for an undeclared code, but other tests miss that because they import everything."""
+    used = _package_codes_by_module()
+    assert set().union(*used.values()) == PACKAGE_CODES.keys()
+    missing = [
+        f"{module} raises {code} without importing {PACKAGE_CODES[code]}"
+        for module, codes in used.items()
+        for code in sorted(codes)
+        if not _loads(module, PACKAGE_CODES[code])
+    ]
+    assert missing == []
+
+
+def test_the_import_check_distinguishes_raising_from_comparing() -> None:
+    source = 'code = "mllp.too_large" if error.code == "gateway.denied" else "rpc.busy"'
+    assert _package_codes_in(ast.parse(source)) == {"mllp.too_large"}
+    assert _loads("consilium.gateway.mllp", "consilium.gateway.errors")
+    assert not _loads("consilium.cli.start", "consilium.gateway.errors")
+
+
+def test_a_plain_client_knows_every_code_of_a_node_or_a_contract() -> None:
+    contracts = {_module_name(path) for path in agreed_files()}
+    assert {
+        module: codes
+        for module, codes in _package_codes_by_module().items()
+        if codes and (module in contracts or module.split(".")[1] in ("node", "client"))
+    } == {}
+
+
+@pytest.mark.parametrize("module", sorted(set(PACKAGE_CODES.values())))
+def test_importing_a_package_declares_its_codes(module: str) -> None:
+    assert module in _direct_imports(module.removesuffix(".errors"))
+    assert {code for code, owner in PACKAGE_CODES.items() if owner == module} <= CATALOGUE.keys()
+
+
+def test_the_complete_catalogue_includes_every_package() -> None:
+    found = {_module_name(path) for path in PROJECT.glob("*/errors.py")} - {"consilium.ledger.errors"}
+    assert found == set(PACKAGE_CODES.values())
 
 
 def _part_of(name, path):

@@ -14,6 +14,7 @@ TEST_NETWORKS = ("testkit/", "cli/demo/", "cli/node/cluster.py")
 EXCEPTIONS = {
     ("cli/context/custodians.py", "imports the test kit"),  # `--custodian` may name a cluster's folder
     ("cli/context/custodians.py", "knows a cluster's layout"),
+    ("cli/error_catalogue.py", "imports the test kit"),  # reads only its error codes
     ("config/layout.py", "knows a cluster's layout"),  # the error for a cluster's folder given as `--node`
     ("cli/node/join.py", "looks above a folder"),  # `node init` avoids the default ports of other new nodes
     ("runtime/files.py", "looks above a folder"),  # finds the nearest folder that exists

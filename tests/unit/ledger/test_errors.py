@@ -7,6 +7,7 @@ import pickle
 
 import pytest
 
+from consilium.cli.error_catalogue import load_all
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import (
     DETAIL_CHARS_MAX,
@@ -19,7 +20,7 @@ from consilium.ledger.errors import (
 from tests.tables import for_each
 
 
-@for_each("code", sorted(CATALOGUE))
+@for_each("code", sorted(load_all()))
 def test_a_refusal_knows_its_entry(code: str) -> None:
     refusal = Refused(code, "because")
     assert (refusal.code, refusal.detail, refusal.entry) == (code, "because", CATALOGUE[code])

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from consilium.ledger.catalogue import CATALOGUE
+from consilium.cli.error_catalogue import load_all
 from scripts.fault_matrix.faults import FAULTS, Fault, Place
 from scripts.fault_matrix.matrix import COSTLY
 from scripts.fault_matrix.struck_node import FAULTS as PLAYED
@@ -28,7 +28,7 @@ def test_each_has_a_name_of_its_own_and_an_error_that_costs_nobody_a_store() -> 
     for fault in FAULTS:
         assert fault.running or fault.starting
         assert fault.program in {*PLAYED, "other owner"}
-        assert not fault.code or not COSTLY.search(CATALOGUE[fault.code].remedy)
+        assert not fault.code or not COSTLY.search(load_all()[fault.code].remedy)
 
 
 # The wrong genesis needs a second network, so only `scripts/faults` injects that fault.

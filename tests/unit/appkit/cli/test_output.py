@@ -11,6 +11,7 @@ from rich.console import Console
 
 from consilium.appkit import plugins
 from consilium.appkit.cli.output import ExitStatus, Report, example, exit_status, reporting, say, table
+from consilium.cli.error_catalogue import load_all
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import Contradicted, InvariantBroken, Refused
 from tests.tables import for_each
@@ -58,7 +59,7 @@ def test_the_status_tells_what_happened(
     assert len(lines) == 2
 
 
-@for_each("code", sorted(CATALOGUE))
+@for_each("code", sorted(load_all()))
 def test_every_code_has_a_status_other_than_done(code: str) -> None:
     assert exit_status(code) in (1, 2, 3, 4)
 
