@@ -35,6 +35,7 @@ from consilium.ledger.transaction import (
     sign_transaction,
 )
 from consilium.runtime.clock import network_ms
+from consilium.runtime.retry import Retry
 
 VALIDITY_MS: Final = VALIDITY_MAX_MS // 2
 """Half of what is allowed: leaves room for a clock that is fast, or a chain that was idle."""
@@ -244,13 +245,13 @@ class Session:
         return min(max(self._clock_ms(), tip_ms) + VALIDITY_MS, tip_ms + VALIDITY_MAX_MS)
 
     async def _admit(self, raw: bytes) -> None:
-        for _ in range(SUBMIT_RETRIES_MAX):
+        async for attempt in Retry(attempts=SUBMIT_RETRIES_MAX).schedule():
             (answer,) = await self.rpc.submit([raw])
             if answer.code is None or answer.code == "transaction.duplicate":
                 return
             if answer.retry_after_ms is None:
                 raise NotAdmitted(answer.code, answer.detail)
-            await asyncio.sleep(answer.retry_after_ms / 1000)
+            attempt.delay_s = answer.retry_after_ms / 1000
         raise NotAdmitted("mempool.full", "the node was still full after many tries")
 
 

@@ -6,7 +6,6 @@ nobody else.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import os
 from collections.abc import Mapping, Sequence
@@ -25,9 +24,10 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import sign_transaction
 from consilium.runtime.clock import CLOCK_VARIABLE, ForwardClock, named_clock
 from consilium.runtime.net.listener import is_loopback
+from consilium.runtime.retry import Retry
 
 CLOCK_FILE: Final = "clock.json"
-POLL_S: Final = 0.05
+TIP_POLL: Final = Retry(first_s=0.05)
 """Nodes are other processes: how far they are can only be asked."""
 
 
@@ -64,7 +64,7 @@ async def reach(sessions: Sequence[Session], time_ms: int) -> None:
     at once, and does nothing in it.
     """
     told_ms = -1
-    while True:
+    async for _ in TIP_POLL.schedule():
         tips = [await session.tip_ms() for session in sessions]
         if all(tip_ms >= time_ms for tip_ms in tips):
             return
@@ -72,7 +72,6 @@ async def reach(sessions: Sequence[Session], time_ms: int) -> None:
             told_ms = tips[0]
             with contextlib.suppress(Refused):  # the next block is there already: look again
                 await _knock(sessions[0], told_ms)
-        await asyncio.sleep(POLL_S)
 
 
 async def _knock(session: Session, tip_ms: int) -> None:

@@ -8,8 +8,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Awaitable, Callable
-from itertools import count
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple, Self, TypeVar
 
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
@@ -31,7 +30,11 @@ class RetryLater(Refused):
 
 
 class Retry(NamedTuple):
-    """A retry policy. A loop that has state of its own uses only `delay_s`."""
+    """A retry policy.
+
+    Use `call` or `poll` to repeat one function, and `schedule` for a loop that has state of its own. A background task
+    that never gives up needs only `delay_s`.
+    """
 
     attempts: int | None = None
     """The limit on attempts, including the first one."""
@@ -51,36 +54,69 @@ class Retry(NamedTuple):
             delay_s = min(delay_s * 2.0 ** min(failures - 1, DOUBLINGS_MAX), self.max_s)
         return delay_s * random.uniform(*self.jitter) if self.jitter else delay_s
 
+    def schedule(self) -> Attempts:
+        """Start a series of attempts. The time limit counts from this call."""
+        return Attempts(self)
+
     async def call(self, operation: Callable[[], Awaitable[_T]], *transient: str) -> _T:
         """Run an operation, and repeat it if it is refused with one of the `transient` error codes.
 
         Raises:
             Refused: any other refusal at once, or the last refusal if the policy is exhausted.
         """
-        started_s, failures = monotonic_s(), count(1)
+        attempts = self.schedule()
         while True:
             try:
                 return await operation()
             except Refused as refusal:
-                if refusal.code not in transient or not await self._wait(next(failures), started_s):
+                if refusal.code not in transient or not await attempts.pause():
                     raise
 
     async def poll(self, read: Callable[[], Awaitable[_T]], until: Callable[[_T], bool] = bool) -> _T:
         """Repeat a read until its result satisfies `until` or the policy is exhausted. Return the last result."""
-        started_s, failures = monotonic_s(), count(1)
+        attempts = self.schedule()
         while True:
             result = await read()
-            if until(result) or not await self._wait(next(failures), started_s):
+            if until(result) or not await attempts.pause():
                 return result
 
-    async def _wait(self, failures: int, started_s: float) -> bool:
-        """Wait for the next attempt, or return False if the policy allows no more."""
-        if self.attempts is not None and failures >= self.attempts:
+
+class Attempts:
+    """One series of attempts under a policy.
+
+    `async for attempt in policy.schedule()` runs its body at once, waits before each repetition, and ends if the policy
+    is exhausted. The body returns or breaks on success. A loop that must act after the delay calls `pause` instead.
+    """
+
+    def __init__(self, policy: Retry) -> None:
+        self._policy = policy
+        self._started_s = monotonic_s()
+        self._is_first = True
+        self.number = 1
+        """The number of the current attempt, counted from 1."""
+        self.delay_s = policy.delay_s(1)
+        """The delay if the current attempt fails. The caller may replace it with a server's Retry-After value."""
+
+    async def pause(self) -> bool:
+        """Wait for the next attempt, or return False at once if the policy allows no more."""
+        policy = self._policy
+        if policy.attempts is not None and self.number >= policy.attempts:
             return False
-        if self.within_s is not None and monotonic_s() - started_s >= self.within_s:
+        if policy.within_s is not None and monotonic_s() - self._started_s >= policy.within_s:
             return False
-        await asyncio.sleep(self.delay_s(failures))
+        await asyncio.sleep(self.delay_s)
+        self.number += 1
+        self.delay_s = policy.delay_s(self.number)
         return True
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Self:
+        if not self._is_first and not await self.pause():
+            raise StopAsyncIteration
+        self._is_first = False
+        return self
 
 
 CONFLICT: Final = Retry(attempts=8)

@@ -43,6 +43,7 @@ from consilium.node.membership.genesis import terms
 from consilium.node.membership.genesis.ceremony import Place
 from consilium.runtime.clock import ForwardClock, stopwatch_s, wall_ms
 from consilium.runtime.net.ports import Reservation
+from consilium.runtime.retry import Retry
 from consilium.testkit.cluster import folder as cluster, processes
 from consilium.testkit.cluster.folder import START_TIMEOUT_S, NodeFolder
 from consilium.testkit.cluster.links import Network, dial_through
@@ -51,7 +52,7 @@ from consilium.testkit.cluster.processes import Child
 
 WAIT_TIMEOUT_S: Final = 30.0
 END_TIMEOUT_S: Final = 10.0
-POLL_S: Final = 0.05
+HEIGHT_POLL: Final = Retry(first_s=0.05)
 """Nodes are other processes: how high they are can only be asked."""
 
 
@@ -373,12 +374,11 @@ class LocalCluster:
         await cluster.wait_healthy(node, mark, only_answering=not self._waits_for(node))
 
     async def _climb(self, index: int, height: int, reached: dict[int, int]) -> None:
-        while True:
+        async for _ in HEIGHT_POLL.schedule():
             with contextlib.suppress(Refused):
                 reached[index] = await self.height(index)
             if reached.get(index, -1) >= height:
                 return
-            await asyncio.sleep(POLL_S)
 
     def _awake(self) -> list[int]:
         return [index for index in sorted(self._children) if index not in self._paused]

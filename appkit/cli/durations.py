@@ -8,7 +8,6 @@ date says what it means whatever the clocks say.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any, Final, NamedTuple
@@ -16,6 +15,7 @@ from typing import Any, Final, NamedTuple
 from consilium.appkit.cli.inputs import FromNow, when
 from consilium.client.session import Session
 from consilium.ledger.errors import Refused
+from consilium.runtime.retry import Retry
 
 APART_MS_MAX: Final = 60_000
 """So far block time and the clocks may be apart: an idle network makes a block every half minute."""
@@ -48,11 +48,9 @@ async def desk_time(session: Session) -> int:
 async def _agreed(session: Session, *typed: FromNow) -> _Times:
     """Block time and clocks, which agree. Raises Refused `clock.apart`, which tells for each duration that was `typed`
     what to give instead."""
-    until_s = asyncio.get_running_loop().time() + WAIT_S
-    times = await _times(session)
-    while times.clock_ms - times.block_ms > APART_MS_MAX and asyncio.get_running_loop().time() < until_s:
-        await asyncio.sleep(LOOK_S)
-        times = await _times(session)
+    times = await Retry(first_s=LOOK_S, within_s=WAIT_S).poll(
+        lambda: _times(session), lambda times: times.clock_ms - times.block_ms <= APART_MS_MAX
+    )
     if abs(times.clock_ms - times.block_ms) <= APART_MS_MAX:
         return times
     instead = [f"for {one.text} from now give {_exact(_instead(one, times))}" for one in typed]

@@ -19,9 +19,10 @@ from consilium.contracts.access import accounting
 from consilium.ledger import codec
 from consilium.ledger.execution import EVENT_BYTES_MAX
 from consilium.ledger.genesis import genesis_from_json, genesis_to_json
+from consilium.runtime.retry import Retry
 
 ATTEST_TIMEOUT_S = 90.0
-ATTEST_POLL_S = 0.5
+ATTEST_POLL = Retry(first_s=0.5)
 WORDS_EACH = 4
 WORDS_MAX = 24
 
@@ -34,8 +35,7 @@ async def forget(owner: Session, say: Callable[[str], None]) -> Certified:
         f"  the ledger decides: {verdict.outcome}; {len(verdict.holders)} institutions must destroy what they have"
     )
     async with asyncio.timeout(ATTEST_TIMEOUT_S):
-        while not (await erasure.status(owner, verdict.erasure)).complete:  # noqa: ASYNC110
-            await asyncio.sleep(ATTEST_POLL_S)
+        await ATTEST_POLL.poll(lambda: erasure.status(owner, verdict.erasure), lambda status: status.complete)
     raw = await erasure.certificate(owner, verdict.erasure)
     genesis = genesis_from_json(genesis_to_json(owner.genesis))
     proved = await asyncio.to_thread(verify_certificate, raw, genesis)

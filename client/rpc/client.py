@@ -76,6 +76,7 @@ from consilium.ledger.block import (
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import GENESIS_BYTES_MAX, Genesis
 from consilium.runtime.clock import monotonic_s
+from consilium.runtime.retry import Retry
 
 __all__ = [
     "ATTEMPTS_MAX",
@@ -245,21 +246,15 @@ class RpcClient:
     ) -> Committed:
         """Wait until a transaction is committed, or also certified. Raises Refused `rpc.timeout`."""
         deadline = monotonic_s() + timeout_s
-        while True:
+
+        async def long_poll() -> values.CommittedValue:
             left_s = max(0.0, min(WAIT_SLICE_S, deadline - monotonic_s()))
-            params = {
-                "id": transaction.hex(),
-                "timeout_ms": int(left_s * 1_000),
-                "certified": certified,
-            }
-            try:
-                found = await self._call(
-                    "transaction.wait", params, values.CommittedValue, timeout_s=left_s + WAIT_SPARE_S
-                )
-                return committed_of(found)
-            except Refused as refusal:
-                if refusal.code != "rpc.timeout" or monotonic_s() >= deadline:
-                    raise
+            params = {"id": transaction.hex(), "timeout_ms": int(left_s * 1_000), "certified": certified}
+            return await self._call(
+                "transaction.wait", params, values.CommittedValue, timeout_s=left_s + WAIT_SPARE_S
+            )
+
+        return committed_of(await Retry(within_s=timeout_s).call(long_poll, "rpc.timeout"))
 
     async def transaction(self, transaction: bytes) -> Committed:
         """A committed transaction. Raises Refused `transaction.unknown`."""

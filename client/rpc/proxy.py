@@ -14,11 +14,11 @@ from consilium.client.rpc.institutions import ask_institution
 from consilium.client.rpc.streaming import ReleasedRecord
 from consilium.client.rpc.values import PieceValue
 from consilium.ledger.errors import Refused
+from consilium.runtime.retry import Retry
 
 PIECE_BYTES_MAX: Final = 4 * 1024 * 1024
 """The largest envelope, or piece of one, that fits into a sealed answer."""
-POLL_MIN_S: Final = 0.02
-POLL_MAX_S: Final = 0.5
+HEIGHT_POLL: Final = Retry(first_s=0.02, max_s=0.5)
 
 _T = TypeVar("_T")
 
@@ -44,13 +44,11 @@ class ProxyClient(RpcClient):
 
         This polls the node's height, because a long poll would occupy one of the few slots for sealed calls.
         """
-        pause_s = POLL_MIN_S
+        field = "certified_height" if certified else "height"
         try:
             async with asyncio.timeout(timeout_s):
                 committed = await self._proxy.wait(transaction, timeout_s, certified)
-                while (await self.status())["certified_height" if certified else "height"] < committed.height:
-                    await asyncio.sleep(pause_s)
-                    pause_s = min(2 * pause_s, POLL_MAX_S)
+                await HEIGHT_POLL.poll(self.status, lambda status: status[field] >= committed.height)
         except TimeoutError:
             raise Refused("rpc.timeout", f"{self.urls[0]} lacks transaction {transaction.hex()}") from None
         return committed

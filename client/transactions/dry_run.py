@@ -21,9 +21,11 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import Change, Overlay, StateReader
 from consilium.ledger.transaction import Operation
+from consilium.runtime.retry import Retry
 
 FAULT: Final = "contract.fault"
-AGAIN_MAX: Final = 3
+FAULT_RETRY: Final = Retry(attempts=4)
+"""Entries are read one after another, so a block between two reads can make them contradict each other."""
 
 
 async def rehearse(
@@ -53,12 +55,10 @@ async def rehearse(
             return refusal
         return overlay.changes()
 
-    found = await state.judge(run)
-    for _ in range(AGAIN_MAX):
+    async for attempt in FAULT_RETRY.schedule():
+        found = await (state if attempt.number == 1 else state.anew()).judge(run)
         if not isinstance(found, Refused) or found.code != FAULT:
             break
-        # Entries were read one after the other, and a block between two of them can have made them contradict.
-        found = await state.anew().judge(run)
     if isinstance(found, Refused):
         raise RefusedByLedger(found.code, found.detail, found.entry)
     return found

@@ -19,11 +19,12 @@ from consilium.gateway.charts.polling import Polls
 from consilium.gateway.charts.records import ChartReader, ReadChart
 from consilium.gateway.core.requester import Asker
 from consilium.ledger.errors import Refused
+from consilium.runtime.retry import Retry
 from consilium.runtime.transient_errors import is_away
 
 MEMORY_BYTES_MAX: Final = 512 * 1024 * 1024
 PATIENTS_AT_ONCE: Final = 8
-TRIES_MAX: Final = 3
+OPEN_RETRY: Final = Retry(attempts=3)
 
 _Key = tuple[tuple[bytes, str, bytes | None], bytes]
 """Whose chart it is, and of which patient."""
@@ -143,7 +144,7 @@ class OpenCharts:
         session = asker.session
         try:
             institution = (await session.identity_of(session.identity)).sponsor or session.identity
-            for _ in range(TRIES_MAX):
+            async for _ in OPEN_RETRY.schedule():
                 concerned = (patient, session.identity, institution)
                 before = [self._closed[one] for one in concerned]
                 known = self._standing(key)

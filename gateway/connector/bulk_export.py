@@ -95,15 +95,16 @@ class Exporting:
 
     async def _manifest(self, status: str) -> dict[str, Any]:
         """The list of files, once they are there."""
-        polls, until_s = 0, monotonic_s() + EXPORT_S_MAX
+        until_s = monotonic_s() + EXPORT_S_MAX
+        attempts = POLL.schedule()
         while monotonic_s() < until_s:
             answer = await self._asking.read(status, headers={"Accept": "application/json"}, also=GONE)
             if answer.status in GONE:
                 raise Refused("following.bad_answer", "the server forgot the export that it was preparing")
             if answer.status != 202:
                 return json_of(answer, "")
-            polls += 1
-            await asyncio.sleep(_pause_s(answer, POLL.delay_s(polls)))
+            attempts.delay_s = _pause_s(answer, attempts.delay_s)
+            await attempts.pause()
         raise Refused(
             "following.bad_answer", f"an export was not done within {EXPORT_S_MAX / 3600:.0f} hours"
         )

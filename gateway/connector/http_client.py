@@ -7,7 +7,6 @@ is refused at once.
 
 from __future__ import annotations
 
-import asyncio
 import os
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Set
 from contextlib import asynccontextmanager, contextmanager, suppress
@@ -111,24 +110,21 @@ class Asking:
         within_s: float = FILE_S_MAX,
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """As `read`, for who reads piece by piece. What breaks off then is the reader's to ask for again."""
-        tries = 0
-        while True:
+        async for attempt in BACKOFF.schedule():
             try:
                 answer = await self._once(
                     address, also, {"Accept": FHIR_JSON, **(headers or {})}, has_token, within_s
                 )
                 break
             except Refused as refusal:
-                tries += 1
-                if refusal.code not in _PASSING or tries == self._tries_max:
+                if refusal.code not in _PASSING or attempt.number == self._tries_max:
                     raise
-                if isinstance(refusal, Fails) and tries == FAILS_MAX:
+                if isinstance(refusal, Fails) and attempt.number == FAILS_MAX:
                     raise Refused("following.bad_answer", refusal.detail) from None
-                asked_s = refusal.after_s if isinstance(refusal, Busy) else 0.0
-                waited_s = max(asked_s, BACKOFF.delay_s(tries))
-                self.waits(refusal, waited_s)
-                await asyncio.sleep(waited_s)
-        if tries:
+                if isinstance(refusal, Busy):
+                    attempt.delay_s = max(refusal.after_s, attempt.delay_s)
+                self.waits(refusal, attempt.delay_s)
+        if attempt.number > 1:
             self.waits(None, 0.0)
         async with answer:
             with _named():

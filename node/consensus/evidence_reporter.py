@@ -18,6 +18,7 @@ from consilium.contracts.registry import operation
 from consilium.ledger.execution import OK
 from consilium.node.consensus.executor import Executor
 from consilium.node.mempool.submitter import Submitter
+from consilium.runtime.retry import Retry
 
 QUEUED_MAX: Final = 64
 KNOWN_MAX: Final = 1_024
@@ -82,7 +83,7 @@ class EvidenceReporter:
         self._submitter = submitter
         self._executor = executor
         self._turn_s = turn_s
-        self._pause_s = pause_s
+        self._retry = Retry(attempts=TRIES_MAX, first_s=pause_s)
 
     async def run(self) -> None:
         """Submit what is queued, one after the other, until cancelled."""
@@ -95,14 +96,13 @@ class EvidenceReporter:
 
     async def _submit(self, evidence: Evidence) -> None:
         code = ""
-        for _ in range(TRIES_MAX):
+        async for _ in self._retry.schedule():
             if await asyncio.to_thread(self._told, evidence):
                 return
             report = operation("governance.report_evidence", ballot.ReportEvidence(evidence))
             code = await self._submitter.submit(report)
             if code in FINAL:
                 break
-            await asyncio.sleep(self._pause_s)
         _log.info("evidence.reported", validator=evidence.validator.hex(), height=evidence.height, code=code)
 
     def _told(self, evidence: Evidence) -> bool:

@@ -36,6 +36,7 @@ from consilium.ledger.receipt_format import decode_receipt
 from consilium.ledger.state import StateReader
 from consilium.ledger.transaction import Operation
 from consilium.node.custody.custodian import Custodian
+from consilium.runtime.retry import Retry
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
 
@@ -184,8 +185,7 @@ class ReceiptCustodian:
     async def _confirmed(self) -> tuple[Header, int | None]:
         """The newest certified header, and the time by a quorum's clocks; None where too few validators know the
         question. Raises Refused `custodian.stale` where the nodes show less than a quorum has."""
-        loop = asyncio.get_running_loop()
-        until_s = loop.time() + NODE_TIMEOUT_S
+        attempts = Retry(first_s=LOOK_S, within_s=NODE_TIMEOUT_S).schedule()
         header = await self._tip()
         answers = await self._witnesses()
         heights = {key: one.height for key, one in answers.items()}
@@ -197,11 +197,10 @@ class ReceiptCustodian:
             raise Refused("custodian.stale", f"{len(answers)} validators answered, and {quorum} must")
         self._must_be_confirmed = True
         while header.height < needed:
-            if loop.time() > until_s:
+            if not await attempts.pause():
                 raise Refused(
                     "custodian.stale", f"the nodes show block {header.height}, a quorum has {needed}"
                 )
-            await asyncio.sleep(LOOK_S)
             header = await self._tip()
         return header, middle(answers[key].time_ms for key in self._validators.keys if key in answers)[0]
 

@@ -37,6 +37,7 @@ from consilium.node.sync.requests import SHAPES, Requests
 from consilium.node.sync.snapshot_server import SnapshotServer
 from consilium.node.sync.state_sync import StateSync
 from consilium.node.sync.synchroniser import Synchroniser
+from consilium.runtime.retry import Retry
 from consilium.runtime.threads import in_thread
 from consilium.storage.staging import Staging
 
@@ -118,8 +119,9 @@ class Snapshots:
         if requested:
             self._give_head_start()
         while True:
-            while not requested and not self._needed():  # noqa: ASYNC110 - what peers claim can only be looked at
-                await asyncio.sleep(LOOK_S)
+            async for _ in Retry(first_s=LOOK_S).schedule():
+                if requested or self._needed():
+                    break
             try:
                 if await self._fetch(requested):
                     await in_thread(complete_staging, self._config)

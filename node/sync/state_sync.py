@@ -35,6 +35,7 @@ from consilium.ledger.snapshot import (
 from consilium.node.peers.port import Peers
 from consilium.node.peers.snapshot_messages import LEAVES_HEIGHTS_MAX, LeavesRequest, PartRequest, RunRequest
 from consilium.node.sync.requests import FAULT_WEIGHT, Requests
+from consilium.runtime.retry import Retry
 from consilium.runtime.threads import checked, in_thread
 from consilium.storage.staging import Staging, Wanted
 
@@ -164,10 +165,10 @@ class StateSync:
         Raises Refused `rules.missing` where this program could not go on from the snapshot, which stays as it is for
         one that can, and InvariantBroken where the disk fails.
         """
-        while True:
+        async for _ in Retry(first_s=RETRY_S).schedule():
             target = self._target = await self._choose()
             if target is None:
-                return False
+                break
             self._chosen()
             before = self._staging.progress
             try:
@@ -193,7 +194,7 @@ class StateSync:
             if self._fruitless:
                 self._lost()
             self._failed = {peer: count // 2 for peer, count in self._failed.items()}
-            await asyncio.sleep(RETRY_S)
+        return False
 
     def _finish(self, certified: Certified) -> None:
         if self._trusted is not None and not self._staging.contains(self._trusted, certified):
@@ -205,6 +206,7 @@ class StateSync:
     # ---- choosing
 
     async def _choose(self) -> _Target | None:
+        attempts = Retry(first_s=RETRY_S).schedule()
         while (self._target is not None and not self.hopeless) or self._needed():
             offered = await self._offers(None)
             if offered:
@@ -215,7 +217,7 @@ class StateSync:
                 target.sources += [] if more is None else more.sources
                 _log.info("state_sync.chosen", height=best, sources=len(target.sources))
                 return target
-            await asyncio.sleep(RETRY_S)
+            await attempts.pause()
         return None
 
     def _rank(self, height: int, sources: list[bytes]) -> tuple[int, int]:

@@ -15,6 +15,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mappin
 from typing import Any, Final
 
 from consilium.ledger.errors import Refused
+from consilium.runtime.retry import Retry
 from consilium.storage.vault.object_client import BucketAddress as BucketAddress, ObjectClient, Request
 
 PART_BYTES: Final = 8 * 1024 * 1024
@@ -128,7 +129,7 @@ class Bucket:
 
     async def _purge(self, name: str) -> None:
         await self._delete(name)
-        for _ in range(PURGE_ROUNDS_MAX):
+        async for _ in Retry(attempts=PURGE_ROUNDS_MAX).schedule():
             # After the plain deletion: what is listed now, one called "null" too, is what that only hid.
             versions, uploads = await self._versions(name), await self._uploads(name)
             for version in versions:

@@ -49,6 +49,7 @@ from consilium.node.membership.genesis.ceremony import FoundingCard, Place
 from consilium.runtime import files
 from consilium.runtime.clock import ForwardClock, begin_clock, wall_ms
 from consilium.runtime.net.ports import LOOPBACK, Reservation, held_for_nodes, is_free
+from consilium.runtime.retry import Retry
 from consilium.runtime.threads import entered
 from consilium.testkit.cluster import processes
 from consilium.testkit.cluster.processes import ProcessMark
@@ -60,7 +61,7 @@ STOP_TIMEOUT_S: Final = 20.0
 CLOCK_TIMEOUT_S: Final = 30.0
 STATUS_TIMEOUT_S: Final = 2.0
 HEALTH_TIMEOUT_S: Final = 2.0
-HEALTH_POLL_S: Final = 0.05
+HEALTH_POLL: Final = Retry(first_s=0.05)
 """A node is another process: whether it is ready can only be asked."""
 
 
@@ -267,11 +268,12 @@ async def wait_healthy(node: NodeFolder, mark: ProcessMark, *, only_answering: b
     timeout = aiohttp.ClientTimeout(total=HEALTH_TIMEOUT_S)
     config = node.config()  # once: to read it costs more than to ask
     async with aiohttp.ClientSession(timeout=timeout) as session:
-        while not await _is_healthy(session, config, only_answering):
+        async for _ in HEALTH_POLL.schedule():
+            if await _is_healthy(session, config, only_answering):
+                return
             if not await asyncio.to_thread(lambda: mark.alive):
                 said = processes.last_words(node.path, DETAIL_CHARS_MAX - len(node.name) - 1)
                 raise Refused("cluster.node_died", f"{node.name}\n{said}")
-            await asyncio.sleep(HEALTH_POLL_S)
 
 
 def forget_ports(config: Config) -> None:

@@ -59,12 +59,11 @@ from consilium.applications.claims.workflows import coverage_match
 from consilium.applications.claims.workflows.published_plans import Plans
 from consilium.client.session import Session
 from consilium.ledger.errors import Refused
+from consilium.runtime.retry import CONFLICT
 
 FIRST_TO_WAKE: Final = timedelta(hours=14)
 LAST_TO_SLEEP: Final = timedelta(hours=12)
 """A day begins 14 hours before it does in Greenwich, and ends 12 hours after: somewhere it is that day."""
-TRIES: Final = 8
-"""Where another program of this institution sends claims on the same card."""
 DIGITS: Final = 8
 """Of an id, where several claims are called alike."""
 
@@ -258,7 +257,8 @@ class Billing:
     ) -> KnownClaim:
         who, view = self.session.identity, cover.view
         number = await self.book.next_number(view.look, who)
-        for _ in range(TRIES):
+        # Another program of this institution may send claims on the same card.
+        async for _ in CONFLICT.schedule():
             claim = KnownClaim(view.claim(number), view.look, who, view.payer, number, text, None)
             try:
                 await client.submit(

@@ -58,6 +58,7 @@ from consilium.client.transactions.atomic import as_one
 from consilium.client.transactions.error_origin import reading
 from consilium.contracts.kernel.operation import ID_BYTES
 from consilium.ledger.errors import Refused
+from consilium.runtime.retry import Retry
 
 SLIPS_OF_A_DAY: Final = 16
 """That a patient gives one provider."""
@@ -67,8 +68,8 @@ NUMBER_CHARS: Final = 10
 """Of an authorisation by the plan: how its id on the ledger begins."""
 TOGETHER_MAX: Final = 4 * ENTRIES_MAX
 """Parts of a transfer that one transaction has room for."""
-TRIES: Final = 4
-"""Where another program of this institution changes the same coverage."""
+COVERAGE_CONFLICT: Final = Retry(attempts=4)
+"""Another program of this institution may change the same coverage."""
 
 
 class Account(NamedTuple):
@@ -110,7 +111,7 @@ class Paying:
             # A card that stands nowhere harms nobody; one that is lost would.
             await self.book.keep_cover(known)
         await resume(self.session, self.book, card.look)
-        for _ in range(TRIES):
+        async for _ in COVERAGE_CONFLICT.schedule():
             # What was sent before, and never answered, may stand by now.
             newer = await client.coverage(self.session, card.shown, known.version + 1)
             if newer is not None:

@@ -21,7 +21,7 @@ import secrets
 import sqlite3
 from collections.abc import AsyncIterator, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 
@@ -30,6 +30,7 @@ from consilium.applications.devices.model.acceptance import Outcome
 from consilium.applications.devices.model.readings import ClockNote, Reading
 from consilium.applications.devices.store.ingestion import Taking
 from consilium.runtime.files import SECRET_MODE
+from consilium.runtime.retry import Retry
 from consilium.runtime.sqlite import execute_all, open_book
 
 BOOK_FILE: Final = "devices.sqlite"
@@ -38,7 +39,7 @@ BOOK_VERSION: Final = 1
 CACHE_KIB: Final = 64 * 1024
 LOCK_TIMEOUT_S: Final = 30.0
 """So long a second program waits until the first has written what it is at."""
-LOOK_AGAIN_S: Final = 0.1
+LOCK_POLL: Final = Retry(first_s=0.1)
 SECRET_BYTES: Final = 32
 
 _T = TypeVar("_T")
@@ -199,12 +200,9 @@ class Book:
 
 async def _hold(opened: int) -> None:
     """Wait until an opened file is this holder's alone."""
-    while True:
-        try:
+    async for _ in LOCK_POLL.schedule():
+        with suppress(BlockingIOError):
             fcntl.flock(opened, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            await asyncio.sleep(LOOK_AGAIN_S)
-        else:
             return
 
 

@@ -7,7 +7,6 @@ and followed from there.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
@@ -174,18 +173,20 @@ async def _letter(session: Session, found: Found, kind: LetterKind, others: Sequ
     key = found.slip.signing if isinstance(found.slip, Slip) else None
     digest = kind.named_by(found.state, 0)
     place = found.place
-    for failures in range(1, BEHIND_RETRY.attempts or 1):
+    attempts = BEHIND_RETRY.schedule()
+    while True:
         try:
             return await private_data.fetch(session, others, kind, place, key, digest=digest)
         except Refused as refusal:
-            if refusal.code in _MOVING:
-                await asyncio.sleep(BEHIND_RETRY.delay_s(failures))
-            elif refusal.code != "letters.not_named":
+            if refusal.code == "letters.not_named":
+                attempts.delay_s = 0.0
+            elif refusal.code not in _MOVING:
+                raise
+            if not await attempts.pause():
                 raise
             asked, place = place, (await look(session, found.slip)).place
             if place == asked and refusal.code == "letters.not_named":
                 raise
-    return await private_data.fetch(session, others, kind, place, key, digest=digest)
 
 
 async def _at(session: Session, slip: View, place: bytes, number: int) -> Found | None:

@@ -22,6 +22,7 @@ from consilium.contracts.network.ballot import REPLACED
 from consilium.contracts.network.replacement import ReplaceKey, replacement_digest
 from consilium.ledger.crypto import SEED_BYTES, SigningKey
 from consilium.ledger.errors import Refused
+from consilium.runtime.retry import Retry
 
 TAKEN_WITHIN_S: Final = 30.0
 ASK_EVERY_S: Final = 0.5
@@ -99,7 +100,5 @@ async def _until(holds: Callable[[], Awaitable[bool]]) -> bool:
     """Whether it held within TAKEN_WITHIN_S."""
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(TAKEN_WITHIN_S):
-            while not await holds():  # noqa: ASYNC110 - what it asks is another process
-                await asyncio.sleep(ASK_EVERY_S)
-            return True
+            return await Retry(first_s=ASK_EVERY_S).poll(holds)
     return False

@@ -77,3 +77,23 @@ async def test_polling_returns_the_first_good_result_or_the_last_one(delays):
 @pytest.mark.parametrize(("within_s", "last"), [(0, 0), (2, 2), (2.5, 3)])
 async def test_polling_ends_at_the_deadline(delays, within_s, last):
     assert await Retry(first_s=1, within_s=within_s).poll(scripted(*range(9)), lambda _: False) == last
+
+
+async def test_a_schedule_starts_at_once_and_waits_only_between_attempts(delays):
+    schedule = Retry(attempts=4, first_s=1, max_s=3).schedule()
+    assert [(attempt.number, sum(delays)) async for attempt in schedule] == [(1, 0), (2, 1), (3, 3), (4, 6)]
+    assert delays == [1, 2, 3]
+
+
+async def test_a_replaced_delay_applies_to_one_attempt(delays):
+    async for attempt in Retry(attempts=4, first_s=1, max_s=9).schedule():
+        if attempt.number == 2:
+            attempt.delay_s = 30
+    assert delays == [1, 30, 4]
+
+
+async def test_the_time_limit_includes_work_before_the_first_pause(delays):
+    attempts = Retry(first_s=1, within_s=3).schedule()
+    delays.append(2)
+    assert [await attempts.pause(), await attempts.pause()] == [True, False]
+    assert delays == [2, 1]
