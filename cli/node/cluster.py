@@ -15,10 +15,9 @@ from rich.console import Console
 from rich.live import Live
 from rich.table import Table
 
-from consilium.appkit.cli import options
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.inputs import beginning, duration, when
-from consilium.appkit.cli.output import Answer, Report, example, reporting, table
+from consilium.appkit.cli.output import Answer, Report, example, table
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported
 from consilium.ledger.errors import Refused
@@ -128,22 +127,22 @@ def start(
 @app.command(
     "status", epilog=example("consilium cluster status demo", "consilium cluster status demo --watch")
 )
+@reported
 def status(
+    report: Report,
     folder: FolderArgument,
     watch: Annotated[bool, option("--watch", "Show it live until Ctrl-C.")] = False,
-    as_json: options.Json = False,
 ) -> None:
     """Show every node: its process, how far it has come, whom it reaches. Status 1: a node is not healthy."""
-    if watch and as_json:
+    if watch and report.as_json:
         raise typer.BadParameter("--watch is for people: for programs, call it with --json again and again")
-    with reporting(as_json) as report:
-        if watch:
-            asyncio.run(_watch(folder, report.console))
-            return
-        reports = asyncio.run(clusters.cluster_status(folder))
-        report.answer(Answer([_value(one) for one in reports], _table(folder, reports)))
-        if not all(one.status is not None and one.status.get("healthy") for one in reports):
-            raise typer.Exit(1)
+    if watch:
+        asyncio.run(_watch(folder, report.console))
+        return
+    reports = asyncio.run(clusters.cluster_status(folder))
+    report.answer(Answer([_value(one) for one in reports], _table(folder, reports)))
+    if not all(one.status is not None and one.status.get("healthy") for one in reports):
+        raise typer.Exit(1)
 
 
 @app.command("stop", epilog=example("consilium cluster stop demo"))

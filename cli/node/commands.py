@@ -163,7 +163,7 @@ def join(
         with reporting(as_json) as report:
             report.answer(join_by_invitation(folder, place, address, passphrase_file, will_start=start_it))
         if start_it:
-            start(place, stop_on_eof=False, as_json=as_json)
+            start(folder=place, stop_on_eof=False, as_json=as_json)
         return
     with reporting(as_json) as report:
         from consilium.node.stores.disk import init_stores, require_stores
@@ -208,12 +208,13 @@ def join(
 
 
 @app.command("start", epilog=example("consilium node start demo/node-0"))
+@reported
 def start(
+    report: Report,
     folder: FolderArgument,
     stop_on_eof: Annotated[
         bool, option("--stop-on-eof", "End when standard input ends: for programs that own the node.")
     ] = False,
-    as_json: options.Json = False,
 ) -> None:
     """Run a node until it is asked to stop (SIGTERM, Ctrl-C). It logs to standard error.
 
@@ -223,14 +224,13 @@ def start(
     in DIR/data/ports.json.
     """
     signal.signal(signal.SIGHUP, signal.SIG_IGN)  # until the node hears it
-    with reporting(as_json) as report:
-        from consilium.node.app.process import run_in_foreground
+    from consilium.node.app.process import run_in_foreground
 
-        config = node_config(folder)
-        _collect_seldom()
-        run_in_foreground(config, stop_on_eof=stop_on_eof)
-        if as_json:
-            report.result({"stopped": True}, lambda console: None)
+    config = node_config(folder)
+    _collect_seldom()
+    run_in_foreground(config, stop_on_eof=stop_on_eof)
+    if report.as_json:
+        report.result({"stopped": True}, lambda console: None)
 
 
 def _collect_seldom() -> None:

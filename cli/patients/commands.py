@@ -18,7 +18,7 @@ from consilium.appkit.cli import options, qr
 from consilium.appkit.cli.commands import group
 from consilium.appkit.cli.durations import desk_time
 from consilium.appkit.cli.inputs import duration, identity_id, wall_ms, when
-from consilium.appkit.cli.output import Answer, ExitStatus, example, reporting, table
+from consilium.appkit.cli.output import Answer, ExitStatus, Report, example, table
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported
 from consilium.appkit.cli.signing import Made, Signer, anybody, institution, person, signed
@@ -252,14 +252,15 @@ async def card(
 
 
 @app.command("seen", epilog=example("consilium patients seen --node demo/node-0 --wallet ada.wallet"))
+@reported
 def seen(
+    report: Report,
     node: options.Node,
     wallet_file: options.Wallet,
     institution: Institutions = None,
     speaks_for: options.As = None,
     passphrase_file: options.PassphraseFile = None,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """List who looked for you by a number, and found you, as each institution's log has it."""
 
     async def ask(session: Session, member: Member) -> dict[str, Any]:
@@ -278,18 +279,19 @@ def seen(
         ]
         return table(f"found {len(rows)} times", ("at", "when", "by institution", "by"), rows)
 
-    _ask_each(node, wallet_file, speaks_for, passphrase_file, institution, as_json, ask, show)
+    return _ask_each(report, node, wallet_file, speaks_for, passphrase_file, institution, ask, show)
 
 
 @app.command("withdraw", epilog=example("consilium patients withdraw --node demo/node-0 --wallet ada.wallet"))
+@reported
 def withdraw(
+    report: Report,
     node: options.Node,
     wallet_file: options.Wallet,
     institution: Institutions = None,
     speaks_for: options.As = None,
     passphrase_file: options.PassphraseFile = None,
-    as_json: options.Json = False,
-) -> None:
+) -> Answer:
     """Be found by no number any more, at all institutions that are asked."""
 
     async def ask(session: Session, member: Member) -> dict[str, Any]:
@@ -298,7 +300,7 @@ def withdraw(
     def show(answers: Sequence[dict[str, Any]]) -> Any:
         return f"numbers forgotten: {sum(one.get('numbers', 0) for one in answers)}"
 
-    _ask_each(node, wallet_file, speaks_for, passphrase_file, institution, as_json, ask, show)
+    return _ask_each(report, node, wallet_file, speaks_for, passphrase_file, institution, ask, show)
 
 
 # --- inside ---------------------------------------------------------------------------------------------------------
@@ -342,37 +344,34 @@ async def _with(node: Target, who: Signer, run: Callable[[Session], Awaitable[An
 
 
 def _ask_each(
+    report: Report,
     node: str,
     wallet_file: Path,
     speaks_for: bytes | None,
     passphrase_file: Path | None,
     institution: Sequence[str] | None,
-    as_json: bool,
     ask: Callable[[Session, Member], Awaitable[dict[str, Any]]],
     show: Callable[[Sequence[dict[str, Any]]], Any],
-) -> None:
+) -> Answer:
     """Ask each institution as the wallet's patient. One that does not answer is named, and the command ends with 1."""
-    with reporting(as_json) as report:
-        chosen = target(node)
-        who = person(chosen, wallet_file, speaks_for, passphrase_file)
-        targets = institution_targets(institution, chosen)
+    chosen = target(node)
+    who = person(chosen, wallet_file, speaks_for, passphrase_file)
+    targets = institution_targets(institution, chosen)
 
-        async def run(session: Session) -> Answer:
-            async with asked_institutions(session, targets) as asked:
-                answers = [{"node": url, **_why(refusal)} for url, refusal in asked.silent]
-                for member in asked.members:
-                    try:
-                        answers.append(
-                            {"institution": member.institution.hex(), **await ask(session, member)}
-                        )
-                    except Refused as refusal:
-                        answers.append({"institution": member.institution.hex(), **_why(refusal)})
-            missing = [one for one in answers if "code" in one]
-            for one in missing:
-                report.note(_missing(one))
-            return Answer(answers, show(answers), ExitStatus.REFUSED if missing else ExitStatus.OK)
+    async def run(session: Session) -> Answer:
+        async with asked_institutions(session, targets) as asked:
+            answers = [{"node": url, **_why(refusal)} for url, refusal in asked.silent]
+            for member in asked.members:
+                try:
+                    answers.append({"institution": member.institution.hex(), **await ask(session, member)})
+                except Refused as refusal:
+                    answers.append({"institution": member.institution.hex(), **_why(refusal)})
+        missing = [one for one in answers if "code" in one]
+        for one in missing:
+            report.note(_missing(one))
+        return Answer(answers, show(answers), ExitStatus.REFUSED if missing else ExitStatus.OK)
 
-        report.answer(asyncio.run(_with(chosen, who, run)))
+    return asyncio.run(_with(chosen, who, run))
 
 
 def _missing(one: dict[str, Any]) -> str:
