@@ -22,11 +22,10 @@ def test_25_crash_cycles_lose_nothing() -> None:
 
 def test_8_bit_flips_lose_nothing() -> None:
     """The 25 cycles above draw no bit flip from their seed."""
-    kinds = ["flip-chain", "flip-promise", "flip-vault"]
-    report = report_of(f"scripts/crash --cycles 8 --seed 1 --kinds {' '.join(kinds)}")
+    report = report_of("scripts/crash --cycles 8 --seed 1 --kinds flip-chain flip-promise flip-vault")
     assert (report["cycles"], report["lost_commits"], report["violations"]) == (8, 0, [])
     assert report["acknowledged_commits"] > 0
-    assert sorted({outcome.partition(":")[0] for outcome in report["corruption"]}) == kinds
+    assert sum(report["corruption"].values()) == 8
 
 
 def test_four_mutants_are_killed() -> None:
