@@ -32,6 +32,8 @@ PARSED_FACTOR: Final = 10
 CHART_BYTES_MIN: Final = 16 * 1024
 OPENING_S: Final = 20.0
 """So long the network may take to decide, and custodians to answer."""
+OUTAGES: Final = ("rpc.", "custodian.stale")
+"""Prefixes of the errors of a custodian that may answer the next request."""
 
 Read = tuple[Opened, tuple[bytes, int] | None]
 """A record, and the decision that opened it; None for the institution's own."""
@@ -75,11 +77,12 @@ class ReadChart:
 @dataclass(slots=True)
 class _Found:
     """What was opened on decisions, until when the first of them stands (None where nothing was allowed), and what is
-    not to be had."""
+    not to be had. `is_incomplete` is true if a custodian's outage kept an allowed record from opening."""
 
     opened: list[Read] = field(default_factory=list)
     until_ms: int | None = None
     denied: set[bytes] = field(default_factory=set)
+    is_incomplete: bool = False
 
 
 class ChartReader:
@@ -107,7 +110,7 @@ class ChartReader:
             _own(asker, patient, own),
             self._others(asker, patient, others, alone=not own and before is None, is_told=is_told),
         )
-        is_behind = isinstance(theirs, Refused)
+        is_behind = isinstance(theirs, Refused) or theirs.is_incomplete
         if isinstance(theirs, Refused):
             if not ours and before is None:
                 raise theirs
@@ -148,7 +151,9 @@ class ChartReader:
         return found
 
     async def _decided(self, asker: Asker, wanted: Sequence[bytes], found: _Found) -> None:
-        """Read slice by slice. What was allowed and does not open is missing, as what is denied is."""
+        """Read slice by slice. A record that does not open counts as denied, unless a custodian was unavailable: the
+        next request then asks again. If nothing opened during such an outage, this raises the custodian's error."""
+        errors: list[Refused] = []
         about = charts.Asker(asker.application, asker.automated)
         parts = charts.read_records(
             asker.session, self._custodians, asker.purpose, wanted, about, with_files=True
@@ -157,11 +162,17 @@ class ChartReader:
             async for part in parts:
                 _note_end(found, part.asked.decision.verdicts)
                 found.opened += [(one, (part.asked.transaction, 0)) for one in part.opened]
-                found.denied.update(wanted)
-        except Refused:
+                errors += [one.refusal for one in part.withheld]
+        except Refused as refusal:
             if found.until_ms is None:
                 raise
-        found.denied.difference_update(one.record for one, _ in found.opened)
+            errors.append(refusal)
+        outages = [one for one in errors if one.code.startswith(OUTAGES)]
+        if outages and not found.opened:
+            raise outages[0]
+        found.is_incomplete = bool(outages)
+        if not outages:
+            found.denied = set(wanted).difference(one.record for one, _ in found.opened)
 
 
 async def _own(asker: Asker, patient: bytes, wanted: Sequence[bytes]) -> Sequence[Opened]:

@@ -10,10 +10,13 @@ from typing import Any
 
 import pytest
 
+from consilium.client.crypto.release import RELEASE_VERSION, Release, seal_release
 from consilium.client.operations.consent import consent
 from consilium.client.operations.records import corrections, records
 from consilium.client.operations.records.records import HeaderFields, Payload
+from consilium.client.rpc import Released
 from consilium.client.wallet import Wallet
+from consilium.contracts.access import access
 from consilium.contracts.kernel.classes import GENERAL, SUBSTANCE_USE
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.records import CHART_BYTES_MIN
@@ -231,6 +234,41 @@ async def test_a_record_that_arrives_while_a_chart_opens_is_in_the_next_read(car
     after = await charts.open(asker, care.petra.identity)
     assert [one.type for one in after] == ["Patient", "Condition", "Observation"]
     assert not charts.is_behind(asker, care.petra.identity)
+
+
+async def test_a_record_that_an_outage_withheld_is_in_the_next_read(care: Ward, monkeypatch) -> None:
+    await record(care, care.petra)
+    await record(care, care.petra, "Observation")
+    await permit(care, care.petra)
+    charts, asker = charts_of(care), Asker(care.south)
+    monkeypatch.setattr("consilium.client.operations.charts.charts.SLICE_RECORDS", 1)
+    release = care.rpc.release
+
+    async def fail_afterwards(*arguments, **options):
+        monkeypatch.setattr(care.rpc, "release", release)
+        released = await release(*arguments, **options)
+        care.rpc.fail["release"] = [Refused("rpc.unreachable")]
+        return released
+
+    monkeypatch.setattr(care.rpc, "release", fail_afterwards)
+    assert [one.type for one in await charts.open(asker, care.petra.identity)] == ["Patient", "Condition"]
+    after = await charts.open(asker, care.petra.identity)
+    assert [one.type for one in after] == ["Patient", "Condition", "Observation"]
+
+
+async def test_a_chart_is_not_shown_as_empty_if_its_custodians_are_down(care: Ward) -> None:
+    await record(care, care.petra)
+    await permit(care, care.petra)
+
+    class OtherCustodian:
+        async def release(self, transaction, *_, **__):
+            decision = await care.south.state(access.DECISIONS, transaction, bytes(2))
+            nothing = seal_release(Release(RELEASE_VERSION, transaction, ()), decision.ephemeral)
+            return Released(nothing, (), (), None)
+
+    charts = OpenCharts([care.rpc, OtherCustodian()], clock_ms=care.node.clock.now_ms)
+    care.rpc.fail["release"] = [Refused("rpc.unreachable")]
+    assert await code_of(charts.open(Asker(care.south), care.petra.identity)) == "gateway.unreachable"
 
 
 async def test_a_token_for_one_patient_opens_no_other(care: Ward) -> None:
