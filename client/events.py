@@ -10,11 +10,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing
+from functools import partial
 from typing import Final
 
 from consilium.client.rpc import BEFORE_ALL, Cursor, EventAt, RpcClient
 from consilium.client.rpc.own_writes import BEHIND
 from consilium.ledger.errors import Refused
+from consilium.runtime.retry import Retry
 
 EVENTS_PER_CALL: Final = 1_000
 VISIBLE_TIMEOUT_S: Final = 60.0
@@ -116,7 +118,7 @@ async def wait_until_visible(
     try:
         async with asyncio.timeout(timeout_s):
             for rpc in clients:
-                await _reach(rpc, height)
+                await Retry().call(partial(rpc.certified_height, height), BEHIND)
     except TimeoutError:
         raise Refused(BEHIND, f"block {height} was not certified within {timeout_s:g} s") from None
 
@@ -126,17 +128,6 @@ async def _last_change(rpc: RpcClient) -> int:
     network certifies it only with the next heartbeat."""
     tip = int((await rpc.status())["height"])
     return tip if (await rpc.block(tip)).transactions else tip - 1
-
-
-async def _reach(rpc: RpcClient, height: int) -> None:
-    while True:
-        try:
-            await rpc.certified_height(height)
-        except Refused as refusal:
-            if refusal.code != BEHIND:
-                raise
-        else:
-            return
 
 
 async def events_of(

@@ -7,7 +7,6 @@ extra request if the client has written nothing, or if the node is known to have
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from typing import Any, Final, TypeVar
 
@@ -16,6 +15,7 @@ import aiohttp
 from consilium.client.rpc import values as values
 from consilium.client.rpc.transport import RemoteRefusal, decode_answer, post, request, result_of
 from consilium.ledger.errors import Refused
+from consilium.runtime.retry import Retry
 
 BEHIND: Final = "rpc.behind"
 CATCH_UP_MS: Final = 2_000
@@ -105,8 +105,7 @@ class OwnWrites:
         """
         if self.has_reached(url, method, height):
             return
-        loop = asyncio.get_running_loop()
-        deadline_s = loop.time() + CATCH_UP_MS / 1_000
+        attempts = Retry(first_s=POLL_INTERVAL_S, within_s=CATCH_UP_MS / 1_000).schedule()
         if self._transaction is not None and height == self.height:
             certified = method not in COMMITTED_READS
             params = {"id": self._transaction.hex(), "timeout_ms": CATCH_UP_MS, "certified": certified}
@@ -120,9 +119,8 @@ class OwnWrites:
             self._advance(url, tip)
             if self.has_reached(url, method, height):
                 return
-            if loop.time() >= deadline_s:
+            if not await attempts.pause():
                 raise _behind(url, max(0, tip - 1), height)
-            await asyncio.sleep(POLL_INTERVAL_S)
 
     def _advance(self, url: str, tip: int) -> None:
         self._tips[url] = max(tip, self._tips.get(url, 0))

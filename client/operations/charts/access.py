@@ -43,7 +43,7 @@ from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, Tag
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import RESULT_BYTES_MAX
-from consilium.runtime.clock import monotonic_s
+from consilium.runtime.retry import Attempts, Retry
 
 _RELEASE_TAG: Final = Tag("consilium/release-request/1")
 COPIED_S: Final = 15.0
@@ -259,30 +259,36 @@ async def collect(
     custodians = custodians or tuple(await institutions.all_nodes(session.rpc))
     known = _Known(session)
     opening = cache(opening)  # runs once, however many custodians answer
-    deadline_s = monotonic_s() + COPIED_S
+    attempts = copy_attempts()
     while True:
         try:
             found = await _collect(known, asked, custodians, envelope_bytes_max, opening)
         except Refused as refusal:
-            if refusal.code != NOT_COPIED or not await wait_for_copy(
-                asked, (await known.allowed(asked)).values(), deadline_s
+            if not (
+                refusal.code == NOT_COPIED
+                and is_being_copied(asked, (await known.allowed(asked)).values())
+                and await attempts.pause()
             ):
                 raise
         else:
             missing = [one.record for one in found.withheld if one.record and one.refusal.code == NOT_COPIED]
-            if not missing or not await wait_for_copy(
-                asked, (await known.entries(missing)).values(), deadline_s
+            if not (
+                missing
+                and is_being_copied(asked, (await known.entries(missing)).values())
+                and await attempts.pause()
             ):
                 return found
 
 
-async def wait_for_copy(asked: Asked, missing: Iterable[records.Record | None], deadline_s: float) -> bool:
-    """Pause and return True if a missing record is so new that custodians may still be copying it from its author."""
+def copy_attempts() -> Attempts:
+    """Start the attempts to read records that custodians may still be copying from their author."""
+    return Retry(first_s=COPIED_POLL_S, within_s=COPIED_S).schedule()
+
+
+def is_being_copied(asked: Asked, missing: Iterable[records.Record | None]) -> bool:
+    """Return whether a missing record is so new that custodians may still be copying it from its author."""
     since_ms = asked.decision.time_ms - COPIED_S * 1_000
-    if monotonic_s() >= deadline_s or not any(one and one.anchored_ms > since_ms for one in missing):
-        return False
-    await asyncio.sleep(COPIED_POLL_S)
-    return True
+    return any(one and one.anchored_ms > since_ms for one in missing)
 
 
 async def _collect(

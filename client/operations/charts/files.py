@@ -46,7 +46,6 @@ from consilium.contracts.writing import writing
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import Transaction, Verified
-from consilium.runtime.clock import monotonic_s
 from consilium.runtime.retry import Retry
 
 FILE_BYTES_MAX: Final = 60 * 1024**3
@@ -299,15 +298,14 @@ async def fetch(
         raise problem
 
     custodians = custodians or await institutions.all_nodes(session.rpc)
-    deadline_s = monotonic_s() + reading.COPIED_S
+    attempts = reading.copy_attempts()
     while True:
         try:
             sources, others = await _sources(asked, custodians, record, signature, key.threshold, opening)
             break
         except Refused as refusal:
-            if refusal.code != reading.NOT_COPIED or not await reading.wait_for_copy(
-                asked, [known], deadline_s
-            ):
+            is_new = refusal.code == reading.NOT_COPIED and reading.is_being_copied(asked, [known])
+            if not is_new or not await attempts.pause():
                 raise
     first = await asyncio.to_thread(opening, sources)
     await reading.check_author(session, first.header.key, known.author)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-import math
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import replace
 from types import SimpleNamespace
@@ -322,7 +321,8 @@ async def test_a_read_does_not_wait_for_an_old_record(care: Ward) -> None:
     imported, asked = await asked_for(care, 1)
     record = await care.north.state(records.RECORDS, imported.records[0])
     later = msgspec.structs.replace(asked.decision, time_ms=asked.decision.time_ms + 15_000)
-    assert not await access.wait_for_copy(replace(asked, decision=later), [record], math.inf)
+    assert access.is_being_copied(asked, [record])
+    assert not access.is_being_copied(replace(asked, decision=later), [record])
 
 
 async def test_without_custodians_a_read_finds_them_through_the_sessions_node(care: Ward) -> None:
