@@ -7,7 +7,7 @@ reused, but its text may become clearer.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
 
@@ -2155,6 +2155,20 @@ CATALOGUE: Final[dict[str, CatalogueEntry]] = {
     code: entry for area in AREAS.values() for code, entry in area.items()
 }
 """The codes above, and those of the packages and applications that have been imported."""
+LOADERS: Final[list[Callable[[], object]]] = []
+"""Functions that declare the codes of packages that have not been imported yet."""
+
+
+def entry_of(code: str) -> CatalogueEntry:
+    """Return the entry of a code. For a built-in code, the result does not depend on what the program has imported.
+
+    Raises:
+        KeyError: Nothing declares the code.
+    """
+    if code not in CATALOGUE:
+        for load in LOADERS:
+            load()
+    return CATALOGUE[code]
 
 
 def declare(code: str, cause: str, remedy: str) -> None:

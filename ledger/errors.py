@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from typing import Final, NamedTuple
 
-from consilium.ledger.catalogue import CATALOGUE, CatalogueEntry, declare
+from consilium.ledger.catalogue import CATALOGUE, CatalogueEntry, declare, entry_of
 
 DETAIL_CHARS_MAX: Final = 2_000
 _FOREIGN: Final = CatalogueEntry(
@@ -34,7 +34,7 @@ class Refused(ConsiliumError):
 
     def __init__(self, code: str, detail: str = "", entry: CatalogueEntry | None = None) -> None:
         """`entry` is for what others say, who may know codes that this program does not. Raises KeyError without it."""
-        self.entry: CatalogueEntry = CATALOGUE[code] if entry is None else entry
+        self.entry: CatalogueEntry = entry_of(code) if entry is None else entry
         self.code: str = code
         self.detail: str = detail[:DETAIL_CHARS_MAX]
         super().__init__(code, self.detail)

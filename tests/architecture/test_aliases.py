@@ -51,3 +51,10 @@ def test_the_product_imports_no_alias():
         and aliases & {node.module, *(f"{node.module}.{one.name}" for one in node.names)}
     ]
     assert found == []
+
+
+@pytest.mark.integration
+def test_a_program_can_raise_a_code_of_a_package_that_it_has_not_imported():
+    program = "from consilium.ledger.errors import Refused; print(Refused('gateway.denied').code)"
+    result = subprocess.run([sys.executable, "-P", "-c", program], capture_output=True, text=True, check=True)
+    assert result.stdout == "gateway.denied\n"
