@@ -62,7 +62,7 @@ class Retry(NamedTuple):
         """Run an operation, and repeat it if it is refused with one of the `transient` error codes.
 
         Raises:
-            Refused: any other refusal at once, or the last refusal if the policy is exhausted.
+            Refused: any other refusal immediately, or the last refusal if the policy is exhausted.
         """
         attempts = self.schedule()
         while True:
@@ -84,8 +84,8 @@ class Retry(NamedTuple):
 class Attempts:
     """One series of attempts under a policy.
 
-    `async for attempt in policy.schedule()` runs its body at once, waits before each repetition, and ends if the policy
-    is exhausted. The body returns or breaks on success. A loop that must act after the delay calls `pause` instead.
+    `async for attempt in policy.schedule()` runs its body immediately, waits before each repetition, and ends if the
+    policy is exhausted. The body returns or breaks on success. A loop that must act after the delay calls `pause`.
     """
 
     def __init__(self, policy: Retry) -> None:
@@ -98,7 +98,7 @@ class Attempts:
         """The delay if the current attempt fails. The caller may replace it with a server's Retry-After value."""
 
     async def pause(self) -> bool:
-        """Wait for the next attempt, or return False at once if the policy allows no more."""
+        """Wait for the next attempt, or return False immediately if the policy allows no more."""
         policy = self._policy
         if policy.attempts is not None and self.number >= policy.attempts:
             return False
@@ -120,7 +120,7 @@ class Attempts:
 
 
 CONFLICT: Final = Retry(attempts=8)
-"""Another writer took the version or number first. The operation reads the state again and retries at once."""
+"""Another writer took the version or number first. The operation reads the state again and retries immediately."""
 LOCAL_WAIT: Final = Retry(attempts=50, first_s=0.1)
 """Another process on this machine needs a few seconds to release a lock or to notice a file."""
 RESTART: Final = Retry(first_s=1.0, max_s=60.0)
