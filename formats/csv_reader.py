@@ -26,6 +26,9 @@ EMPTY_ROWS_MAX: Final = 1_048_576
 """A spreadsheet may export every row of its grid."""
 SAMPLE_ROWS: Final = 200
 SAMPLE_CHARS: Final = 256 * 1024
+UNNAMED_VALUE: Final = (
+    "a value without a column name: put quotation marks around a cell that contains the separator"
+)
 
 _WORKBOOKS: Final = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
 """The first bytes of .xlsx and .ods files, and of .xls files."""
@@ -62,8 +65,14 @@ class Table(NamedTuple):
 
     def column(self, *spellings: str) -> int | None:
         """Return the index of the column with the first of these names that the table has, however it is spelled."""
-        indexes = {_letters(name): index for index, name in reversed(list(enumerate(self.names)))}
-        return next((indexes[key] for key in map(_letters, spellings) if key in indexes), None)
+        for spelling in spellings:
+            for key in (
+                str.casefold,
+                _letters,
+            ):  # `Patient` is a better match for `patient` than `Patient #`.
+                if key(spelling) in (keys := list(map(key, self.names))):
+                    return keys.index(key(spelling))
+        return None
 
     def records(self) -> list[tuple[int, dict[str, str]]]:
         """Return each row's line, and its cells by `column_key`."""
@@ -88,7 +97,8 @@ def read_sheet(
     if raw.startswith(_WORKBOOKS):
         raise NotText("it is a spreadsheet workbook: open it and save it as CSV")
     try:
-        text = text_files.decode_lines(raw)
+        # Each of several concatenated files may start with a byte order mark.
+        text = text_files.decode_lines(raw).replace("\n\ufeff", "\n")
     except ValueError as error:
         raise NotText(f"{error}: save it as CSV") from None
     if text.count("\n") > rows_max + EMPTY_ROWS_MAX:
@@ -124,10 +134,7 @@ def read_table(
             raise ValueError(f"line {line} has fewer columns than the header")
         values = [cells[index] if index < len(cells) else "" for index in indexes]
         if sum(map(bool, values)) < sum(map(bool, cells)):
-            raise ValueError(
-                f"line {line} has a value without a column name: put quotation marks around a cell that contains the "
-                "separator"
-            )
+            raise ValueError(f"line {line} has {UNNAMED_VALUE}")
         if values != names:
             rows.append((line, values))
     return Table(names, rows)
@@ -173,8 +180,9 @@ def _layout(sample: str, separators: str, known: set[str], known_min: int) -> tu
 def _rows(text: str, separator: str) -> Iterator[Row]:
     """Yield the rows that are not empty.
 
-    Text after a closing quotation mark is accepted, as spreadsheets accept it. A row of several lines is parsed again
-    strictly, because an unclosed quotation mark would otherwise swallow the rows below it.
+    Text after a closing quotation mark is accepted, as spreadsheets accept it. An unclosed quotation mark would then
+    swallow the following cells or rows, so a row is parsed again strictly if it has several lines, or if its cells
+    contain both a quotation mark and the separator.
     """
     text += "\n\n"  # An unclosed quotation mark on the last line now spans several lines too.
     source = StringIO(text)
@@ -182,7 +190,8 @@ def _rows(text: str, separator: str) -> Iterator[Row]:
     line, start = 1, 0
     try:
         for row in reader:
-            if reader.line_num > line:
+            contents = "".join(row)
+            if reader.line_num > line or ('"' in contents and separator in contents):
                 next(csv.reader(StringIO(text[start : source.tell()]), reader.dialect, strict=True))
             cells = [cell.strip() for cell in row]
             if any(cells):

@@ -9,7 +9,7 @@ from io import StringIO
 from typing import Final
 
 _FORMULA_STARTS: Final = ("=", "+", "-", "@", "\t", "\r")
-_NUMBER: Final = re.compile(r"[+-]?[0-9]*(?:[.,][0-9]*)?(?:[eE][+-]?[0-9]+)?")
+_NUMBER: Final = re.compile(r"[+-]?[0-9]*(?:[.,][0-9]*)?(?:(?<=[0-9])[eE][+-]?[0-9]+)?")
 
 
 def write(

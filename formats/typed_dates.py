@@ -22,7 +22,14 @@ THIS_CENTURY: Final = (date(2000, 1, 1), date(2099, 12, 31))
 ZONE: Final = r"Z|UTC|GMT|(?:UTC|GMT)[+-]\d{1,2}(?::?\d{2})?|[+-]\d{2}:?\d{2}|[A-Z][A-Z_]+/[A-Z_/+-]+"
 
 _MONTH_PREFIXES: Final = (
-    *("jan jän ene gen", "feb fev fév", "mar mär mae maa mrz", "apr abr avr", "may mai mag", "jun juin giu"),
+    *(
+        "jan jän ene gen",
+        "feb fev fév",
+        "mar mär mae maa mrt mrz",
+        "apr abr avr",
+        "may mai mag mei",
+        "jun juin giu",
+    ),
     *("jul juil lug", "aug ago aou aoû", "sep set", "oct okt ott", "nov", "dec déc dez dic"),
 )
 """How the months' names start in English, German, French, Spanish, Italian and Dutch."""

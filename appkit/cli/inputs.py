@@ -166,7 +166,7 @@ def moment(text: str, now_ms: int) -> int:
     try:
         if _DURATION.fullmatch(text):
             return now_ms + duration(text)
-        if "T" not in text and " " not in text:
+        if typed_dates.possible_days(text):
             return dates.to_ms(datetime.combine(typed_dates.parse_day(text) + timedelta(days=1), time()))
         given = dates.parse_datetime(text)
     except (ValueError, OverflowError):

@@ -26,7 +26,11 @@ _DOSE: Final = re.compile(
 def day_of(text: str, today: date, *, day_first: bool | None = None, since: date | None = None) -> date:
     """The day that a cell names. Where its year has two digits, it is not after `today`, nor before `since`."""
     cell = " ".join(text.split())
-    day, _ = typed_dates.split(cell) or (cell, "")
+    day, clock = typed_dates.split(cell) or (cell, "")
+    if clock:
+        typed_dates.parse_clock(
+            clock
+        )  # The rest of the cell may be a second date, which must not be ignored.
     window = since or date(today.year - YEARS_MAX, 1, 1), today
     return typed_dates.parse_day(day, day_first=day_first, window=window)
 

@@ -89,7 +89,13 @@ def read(raw: bytes, today: date) -> list[Read]:
     if not data:
         raise BAD_FILE("nothing stands below the names of the columns")
     day_first = typed_dates.is_day_first(row.get(one, "") for _, row in data for one in ("born", "day"))
-    return [_read(f"line {line}", row, today, day_first) for line, row in data]
+    too_long = {line for line, row in rows if any(row[len(header) :])}
+    return [
+        Read(f"line {line}", None, BAD_ENTRY(csv_reader.UNNAMED_VALUE))
+        if line in too_long
+        else _read(f"line {line}", row, today, day_first)
+        for line, row in data
+    ]
 
 
 def _read(where: str, row: Mapping[str, str], today: date, day_first: bool | None) -> Read:

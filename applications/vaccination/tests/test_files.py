@@ -69,6 +69,13 @@ def test_one_row_that_is_wrong_is_named_and_the_others_are_taken() -> None:
     assert "no code of CVX" in str(bad[1].refusal)
 
 
+def test_a_row_that_an_unquoted_comma_shifted_is_refused() -> None:
+    raw = ENGLISH + "Eve,1990-01-01,208,,1,2026-12-23,FF8871,Ward 3, Northside\n"
+    good, shifted = tables.read(raw.encode(), TODAY)
+    assert (good.found.place, shifted.where, shifted.found) == ("Ward 3", "line 3", None)
+    assert "a value without a column name" in str(shifted.refusal)
+
+
 def test_the_other_days_of_a_table_tell_which_comes_first() -> None:
     rows = "name,born,cvx,day\nAda,3/2/1985,208,12/23/2026\nEve,4/5/1990,208,12/23/2026\n"
     assert [one.born for one in found(rows.encode())] == [date(1985, 3, 2), date(1990, 4, 5)]
@@ -98,6 +105,8 @@ def test_days_as_people_write_them(text: str, day: date) -> None:
         ("02.03.20", "may be 1920-03-02 or 2020-03-02"),
         ("46379", "a spreadsheet's serial number"),
         ("30.02.2026", "is not a date"),
+        ("01.03.2021, 12.04.2021", "is not a time of day"),
+        ("2021-03-01 08:00 and 2021-04-12 09:00", "is not a time of day"),
         ("", "is not a date"),
     ],
 )

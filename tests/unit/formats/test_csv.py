@@ -53,6 +53,15 @@ def test_a_column_is_found_however_it_is_spelled():
         csv_reader.read_table(b"nct_id,NCT ID\n1,2\n").records()
 
 
+def test_an_exact_column_name_is_preferred():
+    assert csv_reader.read_table(b"Patient #,Patient\n1,ab\n").column("patient") == 1
+
+
+def test_concatenated_files_may_each_have_a_byte_order_mark():
+    raw = b"".join(f'"id","note"\r\n{number},x\r\n'.encode("utf-8-sig") for number in (1, 2))
+    assert csv_reader.read_table(raw, ["id"]).rows == [(2, ["1", "x"]), (4, ["2", "x"])]
+
+
 def test_short_rows_are_filled_on_request():
     assert csv_reader.read_table(b"a,b\n1\n", allow_short_rows=True).rows == [(2, ["1", ""])]
 
@@ -68,6 +77,7 @@ def test_short_rows_are_filled_on_request():
         (b"a,b\n1,2,3\n", "line 2 has a value without a column name"),
         (b'a,b\n1,"2\n3,4\n', "line 2: .*quotation mark"),
         (b'a,b\n1,"2\n3,"4"\n', "line 2: .*quotation mark"),
+        (b'a,b,c\n"high,120,"sitting"\n', "line 2: .*quotation mark"),
         (b'a,b\n1,2\n3,"4', "line 3: .*quotation mark"),
         pytest.param(b"a,b\n" + b"1,2\n" * 200, "more than 100 rows", id="rows"),
         pytest.param(b"a,b" + b"\n" * 2_000_000, "more than 100 rows", id="empty rows"),
@@ -79,7 +89,7 @@ def test_an_unreadable_table_is_refused_with_the_reason(raw, message):
 
 
 def test_no_cell_is_a_formula_and_numbers_stay_numbers():
-    for formula in ("=1+1", " =A1", "@SUM(A1)", "-1+A1", "+A1", "\t=1"):
+    for formula in ("=1+1", " =A1", "@SUM(A1)", "-1+A1", "+A1", "+E5", "-e2", "\t=1"):
         assert csv_reader.read_exact(csv_writer.write([[formula]])) == [[f"'{formula}"]]
         assert csv_writer.unescape_formula(f"'{formula}") == formula
     for plain in ("-2.5", "+3", "-1,5", "-1e-3", "-", "", "a=b", "'t Hart"):

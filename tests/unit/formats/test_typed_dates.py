@@ -74,3 +74,18 @@ def test_a_time_of_day_is_read_however_it_is_written():
 def test_an_unclear_time_of_day_is_refused(text):
     with pytest.raises(ValueError, match=r"\w"):
         typed_dates.parse_clock(text)
+
+
+@pytest.mark.parametrize(
+    "names",
+    [
+        "Januar Februar März April Mai Juni Juli August September Oktober November Dezember",
+        "janvier février mars avril mai juin juillet août septembre octobre novembre décembre",
+        "enero febrero marzo abril mayo junio julio agosto septiembre octubre noviembre diciembre",
+        "gennaio febbraio marzo aprile maggio giugno luglio agosto settembre ottobre novembre dicembre",
+        "januari februari maart april mei juni juli augustus september oktober november december",
+        "jan feb mrt apr mei jun jul aug sep okt nov dec",
+    ],
+)
+def test_every_month_is_read_in_each_language(names):
+    assert [typed_dates.parse_day(f"1 {name} 2026").month for name in names.split()] == list(range(1, 13))

@@ -76,6 +76,12 @@ def test_moments(text: str, expected_ms: int) -> None:
     assert inputs.moment(text, NOW_MS) == expected_ms
 
 
+def test_a_day_may_have_a_month_name() -> None:
+    for text in ("31 October 2026", "31-OCT-2026", "31. 10. 2026"):
+        assert inputs.beginning(text) == _ms("2026-10-31T00:00:00+00:00")
+        assert inputs.moment(text, NOW_MS) == _ms("2026-11-01T00:00:00+00:00")
+
+
 def test_what_begins_on_a_day_begins_with_it() -> None:
     assert inputs.beginning("2022-03-01") == _ms("2022-03-01T00:00:00+00:00")
     assert inputs.beginning("2022-03-01T09:00:00+01:00") == _ms("2022-03-01T08:00:00+00:00")
