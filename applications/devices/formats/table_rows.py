@@ -64,7 +64,11 @@ def table_of(raw: bytes) -> Table:
     data = rows[header + 1 :]
     if not any(map(parts_of_time, data[0][1])):
         units, data = data[0][1], data[1:]
-    return Table(rows[header][1], units, _without_totals(data), separator)
+    names, data = rows[header][1], list(_without_totals(data))
+    for line, cells in data:
+        if any(cells[len(names) :]):  # An unquoted decimal comma would otherwise turn 71,5 into 71.
+            raise BAD_TABLE(f"line {line} has {csv_reader.UNNAMED_VALUE}")
+    return Table(names, units, data, separator)
 
 
 def _header(rows: Sequence[Row]) -> int:

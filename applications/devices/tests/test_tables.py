@@ -111,6 +111,7 @@ def test_in_the_night_when_clocks_go_back_an_hour_comes_twice(newest_first: bool
             "time,pulse\n2026-03-02 08:00,70\n2026-03-02 08:01,seventy\n",
             "line 3, column 'pulse': 'seventy' is no",
         ),
+        ("time,weight_kg\n2026-03-02 08:00,71,5\n", "line 2 has a value without a column name"),
         ("time,pulse\n2026-03-02 08:00,70\nsoon,71\n", "line 3: 'soon' is no time"),
         ("time,pulse\n2026-03-02 08:00,70\n2026-02-30 08:00,71\n", "line 3: '2026-02-30' is not a date"),
         ("time,pulse\n46083.5,70\n", "'46083.5' may be one in a spreadsheet's own count"),
