@@ -65,6 +65,8 @@ class Story:
             for node in self._nodes:
                 rpc = await stack.enter_async_context(RpcClient(node.url(), node.token()))
                 self._hospitals.append(Session(rpc, self._genesis, node.institution()))
+                # One hospital reads what another has just written, and its node may be a block behind.
+                rpc.share_writes(self._hospitals[HOME].rpc)
             await self._keep(payloads)
             await self._refuse()
             consent = await self._allow()
