@@ -1,6 +1,7 @@
 """`consilium application new` writes a package, and changes nothing if the name or the folder is unusable."""
 
 import json
+import runpy
 import tomllib
 
 import pytest
@@ -29,9 +30,15 @@ def test_the_package_declares_its_entry_point(tmp_path):
     }
 
 
+def test_the_longest_name_gives_a_valid_contract():
+    name = "a" * 32
+    module = runpy.run_path(f"{new(name)['folder']}/src/consilium_{name}/contract.py")
+    assert module["CONTRACT"].name == name
+
+
 def test_an_unusable_name_is_refused(tmp_path):
     invalid = ["", "Notary", "../up", "two-words", "1st", "a" * 33, "notary\n", "notary_", "class"]
-    taken = ["recovery", "doctor", "shared", "identity", "history", "rpc"]
+    taken = ["recovery", "doctor", "shared", "identity", "history", "rpc", "compiled"]
     codes = {name: new(name).get("error", {}).get("code") for name in invalid + taken}
     assert codes == dict.fromkeys(codes, "cli.bad_value")
     assert list((tmp_path / "work").iterdir()) == []
