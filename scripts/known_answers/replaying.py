@@ -142,6 +142,8 @@ async def _on_one_network(
 ) -> float:
     """Returns how many seconds the steps took."""
     within = list({id(outcome): outcome for _, outcome, _ in timed}.values())
+    for client in cluster.clients[1:]:  # A step at one node must see the earlier steps at the others.
+        client.share_writes(cluster.clients[0])
     acting = adapter(cluster)
     try:
         await acting.begin([outcome.case.asked[0].step.case for outcome in within])

@@ -59,5 +59,6 @@ async def fund(care: Ward) -> None:
 @asynccontextmanager
 async def bank() -> AsyncIterator[Bank]:
     async with network() as care:
+        care.share_writes()
         await fund(care)
         yield Bank(care, await client.currency(care.north, "USD"))

@@ -122,6 +122,7 @@ async def move(tmp_path: Path) -> AsyncIterator[Move]:
     begins_ms = round(datetime(TODAY.year, TODAY.month, TODAY.day, 12, tzinfo=UTC).timestamp() * 1000)
     async with AsyncExitStack() as stack:
         network = await stack.enter_async_context(OneNode(3, begins_ms=begins_ms))
+        network.clients[1].share_writes(network.clients[0])
         books = [await stack.enter_async_context(Book(tmp_path / f"{number}.sqlite")) for number in range(3)]
         found = Move(network, books)
         await found.begin()

@@ -130,6 +130,7 @@ class Town:
 
 @asynccontextmanager
 async def town(folder: Path, care: Ward) -> AsyncIterator[Town]:
+    care.share_writes()
     async with AsyncExitStack() as stack:
         books = [await stack.enter_async_context(Book(folder / name)) for name in BOOKS]
         there = Town(care, tuple(books), {})

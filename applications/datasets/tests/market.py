@@ -105,6 +105,7 @@ async def fund(care: Ward) -> None:
 @asynccontextmanager
 async def market(people: int = 0) -> AsyncIterator[Market]:
     async with network() as care:
+        care.share_writes()
         await fund(care)
         made = Market(care)
         for _ in range(people):

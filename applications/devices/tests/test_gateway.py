@@ -368,6 +368,7 @@ async def test_what_is_asked_is_not_taken_for_closed_before_it_is_certified(
             patch.setattr(south.rpc, "state", AsyncMock(return_value=(None, before)))
             patch.setattr(south.rpc, "states", AsyncMock(side_effect=lambda keys: [None] * len(keys)))
             assert await asked_by_others(south, book, owner) == {}
+        await at.care.catch_up()
         assert len(await asked_by_others(south, book, owner)) == 1
 
 
@@ -378,6 +379,7 @@ async def test_another_institution_finds_what_it_is_asked(tmp_path: Path) -> Non
         await plan_for(at, south.identity, rules="blood glucose below 54")
         await at.measure(1, 50)
         await at.gateway.flag()
+        await at.care.catch_up()
         ((look, found),) = (await asked_by_others(south, book, owner)).items()
         assert found.institution == at.care.north.identity
         await client.answer(south, look)

@@ -92,6 +92,7 @@ class Town:
 @asynccontextmanager
 async def town() -> AsyncIterator[Town]:
     async with network() as care:
+        care.share_writes()
         doctor = await staff(care.north, "ada")
         end_ms = later(care, 365 * DAY_MS)
         for who in (care.north.identity, doctor.identity):

@@ -102,6 +102,7 @@ async def test_one_bad_registration_among_many(care: Ward) -> None:
 async def test_two_institutions_stand_beside_each_other(care: Ward) -> None:
     await client.enter(care.north, [made()])
     await client.enter(care.south, [LATER])
+    await care.catch_up()
     found = await client.find(care.rpc, "NCT99000001")
     assert [one.trial.owner for one in found] == [care.north.identity, care.south.identity]
     assert await code_of(client.amend(care.south, found[0].id, "protocol", b"x", "text/plain")) == (
@@ -215,6 +216,7 @@ async def test_committees_say_what_they_approved_and_no_longer_approve(care: War
     await client.approve(care.south, taken.trial, 1, DAY)
     await client.approve(care.west, taken.trial, 1, DAY)
     await client.revoke(care.south, taken.trial, 1)
+    await care.catch_up()
     said = (await only(care, "NCT99000001")).said(1)
     assert [one.committee for one in said.approvals] == [care.south.identity, care.west.identity]
     assert [one.committee for one in said.standing] == [care.west.identity]

@@ -81,6 +81,7 @@ class Fund:
 @asynccontextmanager
 async def fund(**changes: Any) -> AsyncIterator[Fund]:
     async with network() as care:
+        care.share_writes()
         await pay_out(care)
         found = Fund(care)
         await found.begin(**changes)

@@ -52,8 +52,10 @@ async def test_where_the_answer_is_lost_the_same_voucher_is_there_again(
         with monkeypatch.context() as patch:
             patch.setattr(here.care.rpc, "ask", lost)
             assert await code_of(client.earn(home, me, came)) == "rpc.unreachable"
+        before_certification = await client.earn(home, me, came)
+        await here.care.catch_up()
         first = await client.earn(home, me, came)
-        assert (first.amount, first.done) == (5_00, None)
+        assert (first.code, first.amount, first.done) == (before_certification.code, 5_00, None)
         assert await code_of(client.earn(home, await here.admitted(), came)) == "rewards.not_seen"
         (known,) = [one async for one in client.earned(home, me)]
         assert (known.code, known.amount) == (first.code, 5_00)

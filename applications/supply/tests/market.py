@@ -129,6 +129,7 @@ async def trade(folder: Path) -> AsyncIterator[Trade]:
     """West says who has which company prefix, and trades as the pharmacy."""
     async with AsyncExitStack() as stack:
         care = await stack.enter_async_context(network())
+        care.share_writes()
         sessions = {MAKER: care.north, WHOLESALER: care.south, PHARMACY: care.west}
         books = {}
         for prefix, session in sessions.items():

@@ -80,6 +80,7 @@ async def trade(folder: Path, care: Ward | None = None) -> AsyncIterator[Trade]:
     async with AsyncExitStack() as stack:
         if care is None:
             care = await stack.enter_async_context(network())
+            care.share_writes()
         traders = [
             Trader(
                 Session(

@@ -76,6 +76,7 @@ def known_as(person: str) -> national_identifiers.Tagger:
 @asynccontextmanager
 async def running(**options: object):
     async with network() as care:
+        care.share_writes()
         yield care, await begun(care, **options)
 
 
@@ -143,6 +144,7 @@ async def test_what_is_typed_twice_counts_once(tmp_path: Path) -> None:
 
 async def test_who_draws_too_early_hears_whose_seed_is_missing() -> None:
     async with network() as care:
+        care.share_writes()
         made, _ = await client.begin(care.north, care.south.identity, drawn(care), numbered=False)
         assert await code_of(client.draw(care.west, made)) == "trials.unknown"
 
@@ -211,6 +213,7 @@ async def test_nobody_is_in_two_trials_that_exclude_each_other() -> None:
         assert await code_of(enrolled(care, second, ann)) == "trials.elsewhere"
         care.node.clock.wall_ms += 30 * DAY_MS + 60_000
         await reach([care.north], care.node.clock.now_ms())
+        await care.catch_up()
         await enrolled(care, second, ann)
         await enrolled(care, second, known_as("cleo"))
 
@@ -275,6 +278,7 @@ async def test_a_batch_that_broke_off_is_handed_in_once(tmp_path: Path) -> None:
 
 async def test_a_site_cannot_be_a_keeper() -> None:
     async with network() as care:
+        care.share_writes()
         made, _ = await client.begin(care.north, care.south.identity, drawn(care), numbered=False)
         west = care.west.identity
         assert await code_of(client.admit(care.north, made, west, west)) == "trials.not_apart"

@@ -18,6 +18,7 @@ async def test_nothing_of_a_person_is_on_the_chain_and_two_trials_have_nothing_i
     tmp_path: Path,
 ) -> None:
     async with network() as care:
+        care.share_writes()
         first = await begun(care, numbered=True)
         second = await begun(care, numbered=True, apart=[Apart(first, 0)])
         chains, sent, submit = [], [], care.rpc.submit

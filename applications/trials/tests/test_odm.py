@@ -37,6 +37,7 @@ FILE = exported(
 
 async def test_a_file_is_taken_once_and_what_has_no_reason_is_told(tmp_path: Path) -> None:
     async with network() as care, Book(tmp_path / "south.book") as book:
+        care.share_writes()
         made = await begun(care)
         own = await enrolled(care, made)
         await book.know(Person(participant=own.participant, name="P01"))
@@ -101,6 +102,7 @@ async def test_a_trail_that_is_imported_again_changes_nothing(tmp_path: Path) ->
     gone = exported(f"<AuditRecord>{later.replace('02-02', '02-03')}</AuditRecord>")
     gone = gone.replace(group, group + b' TransactionType="Remove"')
     async with network() as care, Book(tmp_path / "south.book") as book:
+        care.share_writes()
         own = await enrolled(care, await begun(care))
         await book.know(Person(participant=own.participant, name="P01"))
 

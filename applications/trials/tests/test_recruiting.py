@@ -110,6 +110,7 @@ async def patient(care: Ward, hospital: Session, said: list[Any], purpose: str |
 @pytest.mark.integration
 async def test_a_few_are_no_count_and_who_is_asked_answers_or_leaves_no_trace(tmp_path: Path) -> None:
     async with network() as care:
+        care.share_writes()
         trial = await begun(care)  # South is its site
         call = await recruiting.publish(care.north, trial, raw())
         ann, bob = [await patient(care, care.north, chart()) for _ in range(2)]
@@ -160,6 +161,7 @@ async def test_a_few_are_no_count_and_who_is_asked_answers_or_leaves_no_trace(tm
 
 async def test_a_letter_that_was_not_sent_is_sent_by_the_next_call(tmp_path: Path) -> None:
     async with network() as care:
+        care.share_writes()
         trial = await begun(care)
         call = await recruiting.publish(care.north, trial, raw())
         ann = await patient(care, care.north, chart())

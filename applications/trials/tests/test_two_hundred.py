@@ -31,6 +31,7 @@ def recomputed(file: Path) -> subprocess.CompletedProcess[str]:
 @pytest.mark.timeout(600)
 async def test_two_hundred_people_from_registration_to_report(tmp_path: Path) -> None:
     async with network() as care, Book(tmp_path / "south.book") as book:
+        care.share_writes()
         made = await begun(care, numbered=True, places=160)
         until_ms = later(care)
         slips = [participant_key.new() for _ in range(PEOPLE)]

@@ -118,6 +118,7 @@ async def test_what_was_taken_back_is_refused_with_a_newer_state_and_proved_with
         assert checked.stood_ms >= checked.certified_ms + MINUTE_MS // 2
         assert await earns(care, checked.key)
         await client.withdraw(care.north, checked.key)
+        await care.catch_up()
         assert await code_of(client.refresh(care.south, newer)) == "vaccination.withdrawn"
         assert verification.check(newer, genesis) == checked
         assert not await earns(care, checked.key)
@@ -132,6 +133,7 @@ async def test_a_corrected_certificate_takes_the_place_of_the_wrong_one() -> Non
         right = await client.correct(care.north, key, ada())
         again = await client.correct(care.north, key, ada())
         assert (again.done, again.certificate) == (None, right.certificate)
+        await care.catch_up()
         assert await code_of(client.refresh(care.south, wrong)) == "vaccination.corrected"
         new_key = verification.check(
             await client.refresh(care.south, right.certificate), care.north.genesis
@@ -139,6 +141,7 @@ async def test_a_corrected_certificate_takes_the_place_of_the_wrong_one() -> Non
         assert [await earns(care, one) for one in (key, new_key)] == [False, True]
         lot = await client.correct(care.north, new_key, ada(lot="FF9999"))
         assert certificate.signing_key(lot.certificate).public == new_key
+        await care.catch_up()
         assert await code_of(client.refresh(care.south, right.certificate)) == "vaccination.corrected"
         assert await earns(care, new_key)
         salts = {one.salt for one in right.certificate.shown} & {one.salt for one in lot.certificate.shown}

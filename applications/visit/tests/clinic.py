@@ -115,6 +115,7 @@ async def prepare(care: Ward, *, fee: int = FEE, in_ms: int = DAY_MS) -> tuple[W
 @asynccontextmanager
 async def clinic(**options: Any) -> AsyncIterator[Clinic]:
     async with network() as care:
+        care.share_writes()
         dora, licence, offered, usd = await prepare(care, **options)
         found = await care.north.state(contract.OFFERS, offered)
         assert found is not None

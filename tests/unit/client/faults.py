@@ -25,7 +25,7 @@ def fail_over(care: Ward, code: str) -> None:
         await care.service.wait(admitted.id, 20, certified=True)
         return [Submission(admitted.id, code, "the second node's answer")]
 
-    care.rpc.urls = ("first", "second")
+    care.rpc.urls = care.lagging_rpc.urls = ("first", "second")
     care.rpc.submit = second_node
 
 

@@ -18,7 +18,7 @@ class OneNode:
     async def __aenter__(self):
         self._stack = AsyncExitStack()
         self._care = await self._stack.enter_async_context(ward(EVERY_ROLE))
-        self.clients = [self._care.rpc] * 3
+        self.clients = [self.session(index).rpc for index in range(3)]
         self.genesis = self._care.harness.genesis
         await self._forward(self._begins_ms - self._care.node.clock.now_ms())
         return self
@@ -30,11 +30,12 @@ class OneNode:
         return self._care.harness.wallets[index]
 
     def session(self, index, wallet=None):
-        return self._care.session(wallet or self.institution(index))
+        client = self._care.session(self.institution(index)).rpc
+        return self._care.session(wallet or self.institution(index), client)
 
     async def pass_time(self, *, seconds):
         await self._forward(round(seconds * 1000))
 
     async def _forward(self, ms):
         self._care.node.clock.wall_ms += max(0, ms)
-        await reach([self.session(0)], self._care.node.clock.now_ms())
+        await reach([self.session(index) for index in range(3)], self._care.node.clock.now_ms())

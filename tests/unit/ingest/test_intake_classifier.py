@@ -123,8 +123,10 @@ async def test_a_part_2_credential_makes_all_that_its_holder_writes_about_substa
         general, sensitive = ("general",), ("substance-use",)
         assert await names(Classing(care.south, journal), PETRA, given) == [general, general]
         await credentials.issue(care.north, lee.identity, "part2", later(care))
+        await care.catch_up()
         assert await names(Classing(care.south, journal), PETRA, given) == [sensitive, general]
         mine, _ = await credentials.issue(care.north, care.south.identity, "part2", later(care))
+        await care.catch_up()
         assert await names(Classing(care.south, journal), PETRA, bundle(observation())) == [sensitive]
         await care.tick()
         await credentials.revoke(care.north, mine)

@@ -10,13 +10,14 @@ import hashlib
 import json
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from consilium.client import rpc
 from consilium.client.crypto.envelope import HeaderFields, envelope_digest
 from consilium.client.operations.records import records
 from consilium.client.operations.records.records import Imported, Payload
+from consilium.client.rpc.own_writes import NEVER_WAIT, OwnWrites
 from consilium.client.rpc.values import decode_json, encode_json, from_json_value
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
@@ -32,11 +33,17 @@ from consilium.storage.kv import MemoryKV
 from consilium.storage.releases import ReleaseJournal
 from consilium.storage.shares import ShareVault
 from consilium.storage.vault.disk import Vault
+from consilium.testkit.virtual_time import VirtualTimeLoop
 from tests.unit.node.harness import ORDINARY_ROLES, Harness, HostedNode, wallet_of
 from tests.unit.node.hosting import running, service_of
 
 HEADER = HeaderFields("Observation", "o", "application/fhir+json")
 STALENESS_MS = 60_000
+CERTIFY_S = 0.05
+"""How long certified state trails the events of a block."""
+LAG_S = 0.25
+"""How long the lagging node trails the other node."""
+CATCH_UP_S = 20.0
 ASKED = (
     "acts.carry",
     "institutions.ask",
@@ -49,11 +56,58 @@ ASKED = (
 """The methods that have no function of their own in `RpcClient`."""
 
 
-class DirectRpc:
-    """What `client.rpc.RpcClient` is to a session, answered by a service in this process."""
+class NodeView:
+    """The part of the chain that one node has received. All nodes share one store, and differ only in their tips.
 
-    def __init__(self, service: Service) -> None:
+    A block arrives `lag_s` after it was committed. An empty block takes CERTIFY_S longer, so that the events of the
+    block before it are visible earlier than its state. On a loop with real time nothing lags, because the outcome of a
+    test would then depend on the speed of the machine.
+    """
+
+    def __init__(self, node: HostedNode, lag_s: float = 0.0) -> None:
+        self._node = node
+        self._lag_s = lag_s
+        self._tip = 0
+
+    @property
+    def tip(self) -> int:
+        """The height of the newest block that has arrived."""
+        loop, store = asyncio.get_running_loop(), self._node.executor.store
+        height = store.tip.height
+        while isinstance(loop, VirtualTimeLoop) and height > self._tip and height in self._node.committed_s:
+            delay_s = self._lag_s + (0.0 if store.block(height).batches else CERTIFY_S)
+            if self._node.committed_s[height] + delay_s <= loop.time():
+                break
+            height -= 1
+        self._tip = height
+        return height
+
+    async def reach(self, height: int) -> None:
+        """Wait until a block is committed, and let it arrive at once.
+
+        Raises:
+            Refused: `rpc.behind` if the block is not committed within CATCH_UP_S.
+        """
+        try:
+            async with asyncio.timeout(CATCH_UP_S):
+                while self._node.height < height:
+                    await self._node.waiters.next_block.wait()
+        except TimeoutError:
+            raise Refused("rpc.behind", f"block {height} was not committed") from None
+        self._tip = max(self._tip, height)
+
+
+class DirectRpc:
+    """A stand-in for `RpcClient` that calls a service in this process.
+
+    Like `RpcClient`, it waits for its own writes before it reads. It sees the writes of other clients only when they
+    reach its node's `view`: that applies to the status, blocks, transactions, events, state and state receipts.
+    """
+
+    def __init__(self, service: Service, view: NodeView) -> None:
         self.service = service
+        self.view = view
+        self._own = OwnWrites()
         self.urls = ("direct",)
         self.tls = None
         self.calls: list[str] = []
@@ -65,6 +119,22 @@ class DirectRpc:
         if self.fail.get(method):
             raise self.fail[method].pop(0)
 
+    async def _tip(self) -> int:
+        await asyncio.sleep(0)  # Other tasks run during a real request.
+        await self.view.reach(self._own.height)
+        return self.view.tip
+
+    async def _certified(self) -> int:
+        await asyncio.sleep(0)
+        if self._own.height:
+            await self.view.reach(self._own.height + 1)
+        return max(0, self.view.tip - 1)
+
+    async def _observe(self, committed: rpc.Committed) -> rpc.Committed:
+        self.note_write(committed)
+        await self.view.reach(committed.height + committed.certified)
+        return committed
+
     async def ask(
         self, method: str, params: dict[str, Any], kind: type[Any], *, privileged: bool = False
     ) -> Any:
@@ -72,6 +142,8 @@ class DirectRpc:
         row = METHODS.get(method) if method in ASKED else None
         if row is None:
             raise Refused("rpc.unknown_method", method)
+        if method not in NEVER_WAIT:
+            await self._certified()
         given = from_json_value(json.loads(encode_json(params)), row.params)
         api: Any = self.service
         result = await row.handler(Context(api, Caller(privileged=False), {}), given)
@@ -79,7 +151,12 @@ class DirectRpc:
 
     async def status(self) -> dict[str, Any]:
         self._called("status")
-        return self.service.status()
+        status, tip = self.service.status(), self.view.tip
+        if tip < status["height"]:
+            block = self.service._store.block(tip)
+            status |= {"height": tip, "certified_height": max(0, tip - 1)}
+            status |= {"tip_hash": block.hash.hex(), "tip_time_ms": block.header.time_ms}
+        return status
 
     async def genesis(self) -> Genesis:
         return self.service.genesis
@@ -90,34 +167,43 @@ class DirectRpc:
 
     async def wait(self, transaction: bytes, timeout_s: float = 20, certified: bool = False) -> rpc.Committed:
         self._called("wait")
-        return await self.service.wait(transaction, timeout_s, certified)
+        committed = await self.service.wait(transaction, timeout_s, certified)
+        return await self._observe(
+            replace(committed, certified=certified or self.view.tip > committed.height)
+        )
 
     async def transaction(self, transaction: bytes) -> rpc.Committed:
         self._called("transaction")
-        return await self.service.transaction(transaction)
+        tip, committed = await self._tip(), await self.service.transaction(transaction)
+        if committed.height > tip:
+            raise Refused("transaction.unknown", transaction.hex())
+        return await self._observe(replace(committed, certified=tip > committed.height))
 
     async def block(self, height: int) -> rpc.StoredBlock:
         self._called("block")
+        if height > await self._tip():
+            raise Refused("chain.unknown_height", str(height))
         return await self.service.block(height)
 
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
         self._called("state")
-        return await self.service.state(key)
+        height = await self._certified()
+        return self.service._store.state_at(height).get(key), height
 
     def note_write(self, committed: rpc.Committed) -> None:
-        """The only node has every write."""
+        self._own.require(committed.height)
+
+    def share_writes(self, other: DirectRpc) -> None:
+        self._own = other._own
 
     async def certified_height(self, at_least: int = 0) -> int:
-        async with asyncio.timeout(20):
-            while True:
-                next_block = self.service._waiters.next_block
-                if (height := (await self.state(b"\0"))[1]) >= at_least:
-                    return height
-                await next_block.wait()
+        if at_least:
+            await self.view.reach(at_least + 1)
+        return (await self.state(b"\0"))[1]
 
     async def states(self, keys: Sequence[bytes]) -> list[bytes | None]:
         self._called("states")
-        return [(await self.service.state(key))[0] for key in keys]
+        return list(self.service._store.state_at(await self._certified()).get_all(keys))
 
     async def events(
         self,
@@ -128,7 +214,8 @@ class DirectRpc:
     ) -> list[rpc.EventAt]:
         self._called("events")
         wanted = None if kinds is None else frozenset(kinds)
-        return await self.service.events(after, limit, wanted, subject)
+        tip, found = await self._tip(), await self.service.events(after, limit, wanted, subject)
+        return [item for item in found if item.cursor.height <= tip]
 
     async def put_envelopes(self, envelopes: Sequence[bytes]) -> list[bytes]:
         self._called("put_envelopes")
@@ -140,6 +227,7 @@ class DirectRpc:
 
     async def deposit_share(self, parcel: bytes) -> None:
         self._called("deposit_share")
+        await self._certified()
         await self.service.deposit_share(parcel)
 
     async def release(
@@ -149,27 +237,48 @@ class DirectRpc:
         return await self.service.release(transaction, operation, signature, start, **options)
 
     async def state_receipt(self, key: bytes) -> bytes:
-        return await self.service.state_receipt(key, None)
+        return await self.service.state_receipt(key, await self._certified())
 
     async def verdict_receipt(self, transaction: bytes) -> bytes:
+        await self._certified()
         return await self.service.verdict_receipt(transaction)
 
     async def accounting(
         self, transaction: bytes, operation: int, signature: bytes, after: rpc.Cursor, limit: int
     ) -> tuple[list[rpc.AccountingRow], rpc.Cursor, bool]:
+        await self._certified()
         page = await self.service.accounting(transaction, operation, signature, after, limit)
         return list(page.rows), page.next, not page.is_last
 
 
+class LaggingRpcClient(DirectRpc):
+    """The client of the lagging node. It reports its calls to the other client and submits through it, so that a test
+    records calls and injects faults in one place."""
+
+    def __init__(self, leading: DirectRpc, view: NodeView) -> None:
+        super().__init__(leading.service, view)
+        self._leading = leading
+
+    def _called(self, method: str) -> None:
+        self._leading._called(method)
+
+    async def submit(self, transactions: Sequence[bytes]) -> list[rpc.Submission]:
+        return await self._leading.submit(transactions)
+
+
 @dataclass
 class Ward:
-    """`north` keeps the records of `petra` and is their custodian; `south` wants to read; `west` is a third."""
+    """`north` keeps the records of `petra` and is their custodian; `south` wants to read; `west` is a third.
+
+    The sessions of `south` use `lagging_rpc`, whose node trails by LAG_S. All other sessions share `rpc`.
+    """
 
     harness: Harness
     node: HostedNode
     service: Service
     custodian: Custodian
     rpc: DirectRpc
+    lagging_rpc: DirectRpc
     journal: ReleaseJournal
     petra: Wallet = field(default_factory=lambda: wallet_of("petra"))
 
@@ -189,8 +298,11 @@ class Ward:
     def patient(self) -> Session:
         return self.session(self.petra)
 
-    def session(self, who: Wallet) -> Session:
-        return Session(self.rpc, self.harness.genesis, who, clock_ms=self.node.clock.now_ms)  # type: ignore[arg-type]
+    def session(self, who: Wallet, client: Any = None) -> Session:
+        client = client or (
+            self.lagging_rpc if who.identity == self.harness.wallets[1].identity else self.rpc
+        )
+        return Session(client, self.harness.genesis, who, clock_ms=self.node.clock.now_ms)
 
     async def admit_petra(self) -> None:
         """Enrol the patient and open the compartments."""
@@ -202,8 +314,7 @@ class Ward:
     async def import_notes(self, count: int, label: str = "note") -> Imported:
         payloads = [Payload(note(label, index), HEADER) for index in range(count)]
         imported = await records.import_records(self.north, self.petra.identity, payloads)
-        for transaction in imported.transactions:  # state is read as certified
-            await self.service.wait(transaction, 20, certified=True)
+        await self.catch_up()
         return imported
 
     async def pass_time(self, ms: int) -> None:
@@ -220,6 +331,18 @@ class Ward:
         one = self.harness.transaction(self.harness.wallets[0], valid_until=tip_ms + 500_000)
         await self.service.submit([one.raw])
         await self.service.wait(one.id, 20, certified=True)
+        await self.catch_up()
+
+    def share_writes(self) -> None:
+        """Make both clients wait for each other's later writes, as a program does that acts for several parties."""
+        self.lagging_rpc.share_writes(self.rpc)
+
+    async def catch_up(self) -> None:
+        """Wait until both nodes have certified every committed transaction."""
+        tip = self.node.height
+        needed = tip + bool(self.node.executor.store.block(tip).batches)
+        for client in (self.rpc, self.lagging_rpc):
+            await client.view.reach(needed)
 
 
 def note(label: str, index: int) -> bytes:
@@ -248,4 +371,7 @@ async def ward(roles: Roles = ORDINARY_ROLES, *, by_first_release: bool = False)
     )
     keeper = service_of(node, vault, custodian)
     async with running(node):
-        yield Ward(harness, node, keeper, custodian, DirectRpc(keeper), journal)
+        client = DirectRpc(keeper, NodeView(node))
+        is_virtual = isinstance(asyncio.get_running_loop(), VirtualTimeLoop)
+        lagging = LaggingRpcClient(client, NodeView(node, LAG_S)) if is_virtual else client
+        yield Ward(harness, node, keeper, custodian, client, lagging, journal)

@@ -46,6 +46,7 @@ from consilium.node.rpc.commit_waiters import CommitWaiters
 from consilium.node.rpc.submissions import Submissions
 from consilium.node.stores.promises import PromiseKeeper
 from consilium.p2p.frame import Lane
+from consilium.runtime.clock import monotonic_s
 from consilium.storage.chain import ChainStore, create_chain
 from consilium.storage.kv import MemoryKV
 from consilium.storage.promise import MemoryPromises
@@ -328,6 +329,8 @@ class HostedNode:
         self.outlet = FakeOutlet(frozenset(key.public for key in harness.keys) - {self.key.public})
         self.log = self.outlet.log
         self.commits: list[Commit] = []
+        self.committed_s: dict[int, float] = {}
+        """By height, the loop's time at which the driver committed the block."""
         self.replica = Replica(
             self.key if index is not None else None,
             self.executor.context,
@@ -362,6 +365,7 @@ class HostedNode:
 
     def _committed(self, commit: Commit) -> None:
         self.commits.append(commit)
+        self.committed_s[commit.block.height] = monotonic_s()
         self.submissions.committed(commit)
 
     @property

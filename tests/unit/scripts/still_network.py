@@ -10,6 +10,7 @@ class StillNetwork:
 
     def __init__(self, nodes, folder=None, *, keep=False, settings=None, begins_ms=0):
         self.clock_ms = self.tip_ms = begins_ms
+        self.clients = []
 
     async def __aenter__(self):
         return self

@@ -35,7 +35,9 @@ class MemoryNode:
     @asynccontextmanager
     async def connect(self) -> AsyncIterator[tuple[Any, Genesis]]:
         async with network() as care:
+            care.share_writes()
             await self.prepare(care)
+            await care.catch_up()
             yield care.rpc, care.harness.genesis
 
     def run(self, app: Typer, *arguments: str, status: int = 0) -> Any:

@@ -209,6 +209,7 @@ async def test_news_come_by_a_decision_of_their_own(care: Ward) -> None:
     before = await charts.open(asker, care.petra.identity)
     await care.pass_time(5 * MINUTE_MS)
     await record(care, care.petra, "Observation")
+    await care.catch_up()
     charts.note_news(care.petra.identity)
     after = await charts.open(asker, care.petra.identity)
     assert [one.type for one in after] == ["Patient", "Condition", "Observation"]
@@ -226,6 +227,7 @@ async def test_a_record_that_arrives_while_a_chart_opens_is_in_the_next_read(car
         monkeypatch.setattr(charts._reader, "read", read)
         found = await read(*arguments, **options)
         await record(care, care.petra, "Observation")
+        await care.catch_up()
         charts.note_news(care.petra.identity)
         return found
 
@@ -289,5 +291,6 @@ async def test_a_practitioner_asks_for_the_employer(care: Ward) -> None:
     await record(care, care.petra)
     await permit(care, care.petra)
     dora = await staff(care.south, "dora")
+    await care.catch_up()
     chart = await charts_of(care).open(Asker(care.session(dora)), care.petra.identity)
     assert len(chart.entries) == 2

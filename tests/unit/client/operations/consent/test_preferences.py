@@ -41,6 +41,7 @@ async def test_what_was_said_in_the_newest_block_is_not_taken_back(by_first_rele
         await care.patient.act("preferences.set", Preferences(emergency_deny=False, opt_out=True))
         now, _ = await preferences.set_preferences(care.patient, emergency_deny=True)
         assert now == Preferences(emergency_deny=True, opt_out=True)
+        await care.catch_up()
         assert await preferences.preferences_of(care.south, care.petra.identity) == now
 
 
@@ -52,6 +53,7 @@ async def test_changes_that_meet_take_nothing_back(by_first_release: bool) -> No
             preferences.set_preferences(care.patient, opt_out=True),
             preferences.set_preferences(care.patient, summary_opt_out=True),
         )
+        await care.catch_up()
         said = await preferences.preferences_of(care.south, care.petra.identity)
         assert said == Preferences(emergency_deny=True, opt_out=True, summary_opt_out=True)
 

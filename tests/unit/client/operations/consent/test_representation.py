@@ -77,6 +77,7 @@ async def test_nothing_is_published_that_could_not_be_saved() -> None:
 async def test_nobody_manages_who_is_no_patient() -> None:
     async with network() as care:
         doctor = await staff(care.north, "doris")
+        await care.catch_up()
         account = await representation.account_of(care.south, doctor.identity)
         assert (account.manager, account.representatives) == (None, [])
         assert await code_of(representation.account_of(care.south, bytes(16))) == "identity.unknown"

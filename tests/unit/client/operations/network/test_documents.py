@@ -53,7 +53,7 @@ async def test_published_found_fetched_and_withdrawn() -> None:
 async def test_what_a_node_changed_is_noticed() -> None:
     async with network() as care:
         digest = await published(care, RULES)
-        lying = Lying(care.service)
+        lying = Lying(care.service, care.rpc.view)
         assert await code_of(documents.fetch(lying, digest)) == "documents.other_bytes"  # type: ignore[arg-type]
 
 

@@ -216,6 +216,7 @@ async def test_a_consent_is_shown_active_only_while_the_ledger_counts_it() -> No
         assert await standings(petra) == ["active"] * 4
         assert await standings(doctor.identity) == ["active"]
         await representation.take_over(care.patient, Wallet.create("own"), lambda kept: None)
+        await care.catch_up()
         assert await standings(petra) == ["revoked", "revoked", "revoked", "active"]
         assert await standings(care.south.identity) == ["revoked", "revoked"]
         assert await standings(doctor.identity) == ["revoked"]

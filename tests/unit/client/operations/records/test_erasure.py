@@ -123,6 +123,7 @@ async def test_a_patient_with_keys_and_past_recipients(care: Ward) -> None:
 
 async def listed(care: Ward, who: bytes) -> list[tuple[bool, bool]]:
     """Of each record of a patient, or of an author, whether it is erased, and whether it is visible."""
+    await care.catch_up()
     return [(line.erased, line.visible) for line in await records_of(care.south.rpc, who)]
 
 
@@ -165,6 +166,7 @@ async def test_what_a_hold_spares_is_listed_as_kept(care: Ward) -> None:
     await erasing.hold(care.north, care.petra.identity, "legal-obligation", not_after_ms=ends_ms)
     verdict, _ = await erasing.request(care.patient, "consent-withdrawn")
     assert verdict.outcome == "partly"
+    await care.catch_up()
     lines = await records_of(care.south.rpc, care.petra.identity)
     assert [(line.kept, line.erased, line.visible) for line in lines] == [
         (True, False, False),

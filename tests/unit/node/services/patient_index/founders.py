@@ -25,7 +25,7 @@ class OwnNode(DirectRpc):
     """The ward's node to a session, and the desk of the session's institution."""
 
     def __init__(self, ward: Ward, desk: RpcClient) -> None:
-        super().__init__(ward.service)
+        super().__init__(ward.service, ward.rpc.view)
         self.ask = desk.ask
 
 

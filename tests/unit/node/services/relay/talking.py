@@ -21,7 +21,7 @@ from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc.server import RpcServer
 from consilium.storage.kv import MemoryKV
 from tests.unit.contracts.samples import talks
-from tests.unit.node.care import DirectRpc
+from tests.unit.node.care import DirectRpc, NodeView
 from tests.unit.node.harness import Harness, HostedNode, some
 from tests.unit.node.hosting import running, service_of
 
@@ -56,7 +56,7 @@ class Network:
         self.harness = TalkingHarness()
         self.node = HostedNode(self.harness)
         self.service = service_of(self.node)
-        self.rpc: Any = DirectRpc(self.service)
+        self.rpc: Any = DirectRpc(self.service, NodeView(self.node))
         self.clinic, self.other = self.harness.wallets
 
     @property
