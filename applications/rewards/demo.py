@@ -7,7 +7,7 @@ from typing import Final
 
 from nacl.utils import random
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit import demo_actors
 from consilium.appkit.demo_actors import PATIENT
 from consilium.appkit.demo_output import Stage
@@ -68,7 +68,7 @@ async def tell(stage: Stage) -> None:
     await stage.refused(client.earn(home, other, codes.read_kept(first)), *EXPECTED_ERRORS)
 
     teller.heading("It is spent where the fund said")
-    take: TakeVoucher = applications.offered("take")
+    take: TakeVoucher = plugins.offered("take")
     teller.tell(f"She shows the voucher at {INSTITUTIONS[BANK]}:")
     await stage.refused(take(bank, reward.code), *EXPECTED_ERRORS)
     await take(pharmacy, reward.code)
@@ -82,8 +82,8 @@ async def tell(stage: Stage) -> None:
 async def _fund(sessions: Sequence[Session]) -> None:
     """The bank stands for dollars, and the fund sets some aside for people."""
     fund, clinic, pharmacy, bank = sessions
-    issue: Issue = applications.offered("issue")
-    pay: Payments = applications.offered("payments")
+    issue: Issue = plugins.offered("issue")
+    pay: Payments = plugins.offered("payments")
     dollars = await issue(bank, "USD", LIMIT)
     rules = contract.Open(
         name=NAME,

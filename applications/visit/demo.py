@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final, NamedTuple
 
-from consilium import applications
+from consilium.appkit import plugins
 from consilium.appkit import demo_actors
 from consilium.appkit.cli.local_times import written
 from consilium.appkit.demo_actors import DOCTOR, PATIENT
@@ -43,7 +43,7 @@ async def tell(stage: Stage) -> None:
     doctor = await _licensed(hill, board)
     form, _ = await documents.publish(hill, FORM, "consent.to-video", 1, "text/plain")
     await client.form(hill, form)
-    voucher = await applications.offered("gift")(board, "EUR", GIFT, hill.clock_ms + 90 * DAY_MS)
+    voucher = await plugins.offered("gift")(board, "EUR", GIFT, hill.clock_ms + 90 * DAY_MS)
 
     teller.heading("A clinician offers hours")
     begins_ms = hill.clock_ms + AHEAD_MS
@@ -105,5 +105,5 @@ async def _offer(stage: Stage, clinic: Session, doctor: Doctor, begins_ms: int) 
 
 
 async def _left(stage: Stage, home: Session, voucher: str, what: str) -> None:
-    funds: Any = await applications.offered("funds")(home, voucher)
+    funds: Any = await plugins.offered("funds")(home, voucher)
     stage.teller.answer(f"{what} Her voucher has {funds.amount // 100}.{funds.amount % 100:02} EUR.", True)

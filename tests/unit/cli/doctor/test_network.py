@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from consilium import applications
+from consilium.appkit import contract_digests
 from consilium.cli.doctor.calling import ahead
 from consilium.cli.doctor.examined import Examined
 from consilium.cli.doctor.network import address, parts
@@ -122,7 +122,7 @@ def test_a_running_newcomer_says_what_it_waits_for(reason: str, code: str, detai
 
 
 def test_a_node_with_another_program(two: Two) -> None:
-    older = applications.about().replace("shared=", "shared=1:00 once=")
+    older = contract_digests.about().replace("shared=", "shared=1:00 once=")
     with two.answers(about=older):
         (finding,) = two.sick.findings()
     assert finding.code == "peer.other_program"
