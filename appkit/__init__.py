@@ -9,41 +9,224 @@ from consilium.appkit import errors  # noqa: F401 (declares the package's error 
 from consilium.runtime.lazy_exports import lazy_exports
 
 if TYPE_CHECKING:
-    from consilium.appkit import plugins
-    from consilium.appkit.cli import options
-    from consilium.appkit.cli.commands import group
-    from consilium.appkit.cli.listing import listing
-    from consilium.appkit.cli.output import Answer, example, table
+    from consilium.appkit import demo_actors, plugins, staff_actions
+    from consilium.appkit.active_items import Standing, standing as active_items_of
+    from consilium.appkit.cli import completion, local_times, naming, options, output, qr
+    from consilium.appkit.cli.commands import group, lazy_group
+    from consilium.appkit.cli.help_pages import folded
+    from consilium.appkit.cli.idempotency import Keep, Once, Retyped
+    from consilium.appkit.cli.inputs import (
+        beginning,
+        digits,
+        duration,
+        exact,
+        hexadecimal,
+        identifier,
+        identity_id,
+        in_utf8,
+        is_duration,
+        moment,
+        open_wallet,
+        passphrase,
+        time_from_now,
+        wall_ms,
+    )
+    from consilium.appkit.cli.listing import listing, plain as plain_value
+    from consilium.appkit.cli.local_times import (
+        clock as local_clock,
+        day as local_day,
+        written as format_local_time,
+        zone_of,
+    )
+    from consilium.appkit.cli.naming import Whole
+    from consilium.appkit.cli.nodes import FindNode, Node, find_node, folder_of, require_known
+    from consilium.appkit.cli.output import (
+        Answer,
+        ExitStatus,
+        Report,
+        error_value,
+        example,
+        one_line,
+        plural,
+        say,
+        sheet,
+        table,
+    )
     from consilium.appkit.cli.parameters import argument, option, variant
+    from consilium.appkit.cli.pasted_codes import codes_in
+    from consilium.appkit.cli.patient_lists import patients_in
     from consilium.appkit.cli.runner import reported
-    from consilium.appkit.cli.signing import committed, institution, signed, unsigned
+    from consilium.appkit.cli.signing import (
+        Made,
+        Signer,
+        anybody,
+        committed,
+        institution,
+        nobody,
+        person,
+        signed,
+        unsigned,
+    )
+    from consilium.appkit.cli.start_time import began_s
     from consilium.appkit.cli.timestamps import when
+    from consilium.appkit.demo_actors import DOCTOR, PATIENT, SECOND_PATIENT
+    from consilium.appkit.demo_output import Stage, Teller
+    from consilium.appkit.hooks import (
+        Bind,
+        Budget,
+        Currency,
+        Earned,
+        EarnedBy,
+        EarningKey,
+        FindBudget,
+        FindCurrency,
+        FindFunds,
+        FindPrice,
+        Funds,
+        Issue,
+        MakeEarned,
+        Packs,
+        Payments,
+        Priced,
+        TakeVoucher,
+        Waits,
+    )
     from consilium.appkit.manifest import Application, Store
+    from consilium.appkit.staff_actions import Act, Desk
+    from consilium.runtime.clock import monotonic_s, stopwatch_s, utc_now
+    from consilium.runtime.files import (
+        SECRET_MODE,
+        alone as exclusive_lock,
+        names_in,
+        read_bounded,
+        write_atomically,
+    )
+    from consilium.runtime.retry import CONFLICT, LOCAL_WAIT, Retry
+    from consilium.runtime.sqlite import execute_all, open_book
 else:
     __getattr__ = lazy_exports(__name__)
 
 __all__ = [
+    "CONFLICT",
+    "DOCTOR",
+    "LOCAL_WAIT",
+    "PATIENT",
+    "SECOND_PATIENT",
+    "SECRET_MODE",
+    "Act",
     "Answer",
     "Application",
+    "Bind",
+    "Budget",
+    "Currency",
+    "Desk",
+    "Earned",
+    "EarnedBy",
+    "EarningKey",
+    "ExitStatus",
+    "FindBudget",
+    "FindCurrency",
+    "FindFunds",
+    "FindNode",
+    "FindPrice",
+    "Funds",
+    "Issue",
+    "Keep",
+    "Made",
+    "MakeEarned",
+    "Node",
+    "Once",
+    "Packs",
+    "Payments",
+    "Priced",
+    "Report",
+    "Retry",
+    "Retyped",
+    "Signer",
+    "Stage",
+    "Standing",
     "Store",
+    "TakeVoucher",
+    "Teller",
+    "Waits",
+    "Whole",
+    "active_items_of",
+    "anybody",
     "argument",
+    "began_s",
+    "beginning",
+    "codes_in",
     "committed",
+    "completion",
+    "demo_actors",
+    "digits",
+    "duration",
+    "error_value",
+    "exact",
     "example",
+    "exclusive_lock",
+    "execute_all",
+    "find_node",
+    "folded",
+    "folder_of",
+    "format_local_time",
     "group",
+    "hexadecimal",
+    "identifier",
+    "identity_id",
+    "in_utf8",
     "institution",
+    "is_duration",
+    "lazy_group",
     "listing",
+    "local_clock",
+    "local_day",
+    "local_times",
+    "moment",
+    "monotonic_s",
+    "names_in",
+    "naming",
+    "nobody",
+    "one_line",
+    "open_book",
+    "open_wallet",
     "option",
     "options",
+    "output",
+    "passphrase",
+    "patients_in",
+    "person",
+    "plain_value",
     "plugins",
+    "plural",
+    "qr",
+    "read_bounded",
     "reported",
+    "require_known",
+    "say",
+    "sheet",
     "signed",
+    "staff_actions",
+    "stopwatch_s",
     "table",
+    "time_from_now",
     "unsigned",
+    "utc_now",
     "variant",
+    "wall_ms",
     "when",
+    "write_atomically",
+    "zone_of",
 ]
 
 MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
+    "completion": ("names",),
+    "demo_actors": ("acting_as", "patient", "practitioner", "temporary_stores", "visitor"),
+    "local_times": ("read", "written"),
+    "naming": ("current",),
+    "output": ("table",),
     "plugins": ("all_offered", "offered"),
+    "qr": ("PICTURES", "draw", "inline", "shown"),
+    "staff_actions": ("Act",),
 }
 """The names that applications may use in each exported module. An unlisted module is exported whole."""

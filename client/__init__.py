@@ -8,17 +8,185 @@ from typing import TYPE_CHECKING, Final
 from consilium.runtime.lazy_exports import lazy_exports
 
 if TYPE_CHECKING:
-    from consilium.client.certified_state import CertifiedState
-    from consilium.client.rpc import Committed
+    from consilium.client import private_data
+    from consilium.client.certified_state import CertifiedState, Remembering
+    from consilium.client.crypto import boxes, group, texts
+    from consilium.client.crypto.envelope import HeaderFields
+    from consilium.client.crypto.texts import OPEN_BYTES_MAX
+    from consilium.client.events import EventCursor, first_position, wait_until_visible
+    from consilium.client.format_version import refuse_newer
+    from consilium.client.operations.charts import charts, research
+    from consilium.client.operations.charts.research import RESEARCH, chart_for, kept_out
+    from consilium.client.operations.consent import consent
+    from consilium.client.operations.consent.representation import new_key_proof
+    from consilium.client.operations.identity import carried, patients
+    from consilium.client.operations.identity.carried import Carried
+    from consilium.client.operations.identity.carrying import carry
+    from consilium.client.operations.identity.patients import Member
+    from consilium.client.operations.network import credentials, documents as published_documents
+    from consilium.client.operations.network.history import events_of, in_parts
+    from consilium.client.operations.records import corrections, records
+    from consilium.client.operations.records.records import Payload, general_compartment, import_records
+    from consilium.client.operations.records.writing import lacks_reason
+    from consilium.client.private_data import (
+        BEHIND_RETRY,
+        LETTER_BYTES_MAX,
+        THING_LETTER_BYTES_MAX,
+        letter_digest,
+    )
+    from consilium.client.rpc import BEFORE_ALL, Committed, Cursor, EventAt, RpcClient
     from consilium.client.rpc.letters import check_of
-    from consilium.client.session import Session
+    from consilium.client.rpc.values import Hex16, Hex32, Hex64, decode_json, encode_json
+    from consilium.client.session import RefusedByLedger, Session, new_id, require_at_most, slices
     from consilium.client.signaling import Room
+    from consilium.client.transactions.atomic import Act, as_one
+    from consilium.client.transactions.batching import Keep, Together
     from consilium.client.transactions.dry_run import rehearse
-    from consilium.client.user_files import read_given
+    from consilium.client.transactions.error_origin import reading as reading_private_data, refused_by
+    from consilium.client.transactions.outbox import Outbox, OutboxStore, Outcome, deliver
+    from consilium.client.user_files import (
+        SECRET_MODE,
+        free_path,
+        named_file,
+        private_folder,
+        read_bounded,
+        read_given,
+        read_json,
+        write_json,
+        write_new,
+        write_over,
+    )
+    from consilium.client.wallet import Wallet, save
+    from consilium.client.wallet.did_document import IDENTITY_SYSTEM, did_of_identity, parse_subject
+    from consilium.client.wallet.pseudonyms import institutions_of
+    from consilium.contracts import registry
+    from consilium.contracts.registry import CONTRACTS, Registry, operation
 else:
     __getattr__ = lazy_exports(__name__)
 
-__all__ = ["CertifiedState", "Committed", "Room", "Session", "check_of", "read_given", "rehearse"]
+__all__ = [
+    "BEFORE_ALL",
+    "BEHIND_RETRY",
+    "CONTRACTS",
+    "IDENTITY_SYSTEM",
+    "LETTER_BYTES_MAX",
+    "OPEN_BYTES_MAX",
+    "RESEARCH",
+    "SECRET_MODE",
+    "THING_LETTER_BYTES_MAX",
+    "Act",
+    "Carried",
+    "CertifiedState",
+    "Committed",
+    "Cursor",
+    "EventAt",
+    "EventCursor",
+    "HeaderFields",
+    "Hex16",
+    "Hex32",
+    "Hex64",
+    "Keep",
+    "Member",
+    "Outbox",
+    "OutboxStore",
+    "Outcome",
+    "Payload",
+    "RefusedByLedger",
+    "Registry",
+    "Remembering",
+    "Room",
+    "RpcClient",
+    "Session",
+    "Together",
+    "Wallet",
+    "as_one",
+    "boxes",
+    "carried",
+    "carry",
+    "chart_for",
+    "charts",
+    "check_of",
+    "consent",
+    "corrections",
+    "credentials",
+    "decode_json",
+    "deliver",
+    "did_of_identity",
+    "encode_json",
+    "events_of",
+    "first_position",
+    "free_path",
+    "general_compartment",
+    "group",
+    "import_records",
+    "in_parts",
+    "institutions_of",
+    "kept_out",
+    "lacks_reason",
+    "letter_digest",
+    "named_file",
+    "new_id",
+    "new_key_proof",
+    "operation",
+    "parse_subject",
+    "patients",
+    "private_data",
+    "private_folder",
+    "published_documents",
+    "read_bounded",
+    "read_given",
+    "read_json",
+    "reading_private_data",
+    "records",
+    "refuse_newer",
+    "refused_by",
+    "registry",
+    "rehearse",
+    "require_at_most",
+    "research",
+    "save",
+    "slices",
+    "texts",
+    "wait_until_visible",
+    "write_json",
+    "write_new",
+    "write_over",
+]
 
-MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {}
+MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
+    "boxes": (
+        "BOX_OVERHEAD_BYTES",
+        "BoxKey",
+        "CIPHER_KEY_BYTES",
+        "CIPHER_NONCE_BYTES",
+        "SINGLE_USE",
+        "box_key_of",
+        "decrypt",
+        "encrypt",
+        "new_box_key",
+        "open_sealed",
+        "seal_from",
+        "seal_to",
+    ),
+    "carried": ("Carried", "FILE_BYTES_MAX", "UNSIGNED", "hand_in", "read", "sign", "write"),
+    "charts": ("read_chart",),
+    "consent": ("FOREVER", "grant", "revoke"),
+    "corrections": ("can_correct", "correct"),
+    "credentials": ("issue", "licence_of"),
+    "group": (
+        "hash_to_point",
+        "hash_to_scalar",
+        "multiply",
+        "multiply_base",
+        "prove_equality",
+        "verify_equality",
+    ),
+    "patients": ("Member", "all_members", "member_of", "tag"),
+    "private_data": ("LETTER_BYTES_MAX", "fetch", "leave", "letter_digest"),
+    "published_documents": ("fetch", "fetch_adopted", "find", "publish", "withdraw"),
+    "records": ("enrol",),
+    "registry": ("CONTRACTS", "Registry", "operation"),
+    "research": ("RESEARCH", "kept_out"),
+    "texts": ("LENGTHS", "OPEN_BYTES_MAX", "seal", "unseal"),
+}
 """The names that applications may use in each exported module. An unlisted module is exported whole."""

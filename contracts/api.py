@@ -5,35 +5,161 @@ The names in `__all__` are part of the application API (docs/application-api.md)
 
 from typing import Final
 
-from consilium.contracts.kernel import fields
+from consilium.contracts.kernel import classes, facts, fields, settings, weights
+from consilium.contracts.kernel.calendar import DAY_MS, day_of, is_quarter_day
+from consilium.contracts.kernel.classes import GENERAL, ClassCode
+from consilium.contracts.kernel.counts import SMALLEST
+from consilium.contracts.kernel.earning import about_key, grant, programme_of
+from consilium.contracts.kernel.expiring import ExpiringList
+from consilium.contracts.kernel.facts import FACTS, Fact, FactKind, meant_for
+from consilium.contracts.kernel.letters import LetterKind
 from consilium.contracts.kernel.operation import (
     ID_BYTES,
+    KEY_BYTES,
     Contract,
     EventKind,
     OperationSpec,
     Quota,
     Rank,
     Refusal,
+    Slot,
     application_slot,
     declared,
 )
-from consilium.contracts.people import identity
+from consilium.contracts.kernel.payments import PAID, PLEDGED, payment, pledge
+from consilium.contracts.kernel.rooms import RoomKind
+from consilium.contracts.kernel.workflow import Move, Workflow
+from consilium.contracts.network import documents
+from consilium.contracts.network.documents import (
+    DOCUMENT_BYTES_MAX,
+    NAME_CHARS_MAX,
+    Document,
+    MediaType,
+    Publish,
+    Supply,
+    document_digest,
+)
+from consilium.contracts.people import attestation, carried, credentials, identity, representation, teams
+from consilium.contracts.people.attestation import (
+    Attestation,
+    attestation_digest,
+    institution_of,
+    require_attested,
+)
+from consilium.contracts.people.carried import CarriedAct
+from consilium.contracts.people.identity import IDENTITIES
+from consilium.contracts.records.takeover import check_new_key, replace_keys
 
 __all__ = [
+    "DAY_MS",
+    "DOCUMENT_BYTES_MAX",
+    "FACTS",
+    "GENERAL",
+    "IDENTITIES",
     "ID_BYTES",
+    "KEY_BYTES",
+    "NAME_CHARS_MAX",
+    "PAID",
+    "PLEDGED",
+    "SMALLEST",
+    "Attestation",
+    "CarriedAct",
+    "ClassCode",
     "Contract",
+    "Document",
     "EventKind",
+    "ExpiringList",
+    "Fact",
+    "FactKind",
+    "LetterKind",
+    "MediaType",
+    "Move",
     "OperationSpec",
+    "Publish",
     "Quota",
     "Rank",
     "Refusal",
+    "RoomKind",
+    "Slot",
+    "Supply",
+    "Workflow",
+    "about_key",
     "application_slot",
+    "attestation",
+    "attestation_digest",
+    "carried",
+    "check_new_key",
+    "classes",
+    "credentials",
+    "day_of",
     "declared",
+    "document_digest",
+    "documents",
+    "facts",
     "fields",
+    "grant",
     "identity",
+    "institution_of",
+    "is_quarter_day",
+    "meant_for",
+    "payment",
+    "pledge",
+    "programme_of",
+    "replace_keys",
+    "representation",
+    "require_attested",
+    "settings",
+    "teams",
+    "weights",
 ]
 
 MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
-    "identity": ("require", "require_role"),
+    "attestation": ("institution_of",),
+    "carried": ("CarriedAct", "require"),
+    "classes": ("GENERAL", "NAMES"),
+    "credentials": ("LICENCE", "problem_of", "require_held"),
+    "documents": (
+        "DOCUMENTS",
+        "PIECES",
+        "about",
+        "content_of",
+        "cut",
+        "document_digest",
+        "keep",
+        "newest_of",
+        "places",
+        "publishers",
+        "served",
+    ),
+    "facts": ("FACTS", "Fact"),
+    "identity": (
+        "APPLICATION",
+        "IDENTITIES",
+        "INSTITUTION",
+        "ISSUER",
+        "Identity",
+        "KEYS",
+        "KeyEntry",
+        "PATIENT",
+        "PRACTITIONER",
+        "Suspend",
+        "has_role",
+        "key_standing",
+        "require",
+        "require_institution",
+        "require_role",
+        "standing",
+    ),
+    "representation": (
+        "GUARDIAN",
+        "REPRESENTATIVES_MAX",
+        "account_of",
+        "current",
+        "require_patient",
+        "speaks_as",
+    ),
+    "settings": ("veto_period_ms",),
+    "teams": ("teams_of",),
+    "weights": ("FACT",),
 }
 """The names that applications may use in each exported module. An unlisted module is exported whole."""

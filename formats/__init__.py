@@ -9,15 +9,144 @@ from consilium.formats import errors  # noqa: F401 (declares the package's error
 from consilium.runtime.lazy_exports import lazy_exports
 
 if TYPE_CHECKING:
-    from consilium.formats import money
+    from consilium.formats import csv_reader, csv_writer, dates, money, secret_codes, text_files, typed_dates
+    from consilium.formats.csv_reader import SAMPLE_ROWS, TITLE_ROWS_MAX, Row
+    from consilium.formats.dates import day_of
+    from consilium.formats.fhir import builders, elements, values
+    from consilium.formats.fhir.builders import Json, coded, concept, identity, lean, reference
+    from consilium.formats.fhir.coded_facts import (
+        Resource,
+        codes as codes_of,
+        is_denied,
+        years as age_in_years,
+    )
+    from consilium.formats.fhir.definitions import types as fhir_types
+    from consilium.formats.fhir.document import (
+        DOCUMENT_BYTES_MAX,
+        Document,
+        Found,
+        encoded as encode_document,
+    )
+    from consilium.formats.fhir.elements import YEARS, Member, bounded, in_a_line
+    from consilium.formats.fhir.primitives import REASON
+    from consilium.formats.fhir.strict_json import read_json
+    from consilium.formats.fhir.values import codings, parts
+    from consilium.formats.fhir.xml import parse as parse_xml, parser_for as xml_parser_for, xml_of
+    from consilium.formats.json_duplicate_keys import refuse_repeated
+    from consilium.formats.money import currency_code, digits_of, minor_units, written as format_money
+    from consilium.formats.national_identifiers import ANYWHERE, SCHEMES, OfficialNumber, official_number
+    from consilium.formats.secret_codes import CODE_CHARS, CODE_TEXT_CHARS_MAX, GROUP_CHARS, SECRET_BYTES
+    from consilium.runtime.display_names import (
+        NAME_CHARS_MAX,
+        Known as KnownName,
+        cleaned as clean_name,
+        likeness as name_likeness,
+    )
+    from consilium.runtime.edited_files import read_edited
+    from consilium.runtime.encodings import as_utf8
 else:
     __getattr__ = lazy_exports(__name__)
 
 __all__ = [
+    "ANYWHERE",
+    "CODE_CHARS",
+    "CODE_TEXT_CHARS_MAX",
+    "DOCUMENT_BYTES_MAX",
+    "GROUP_CHARS",
+    "NAME_CHARS_MAX",
+    "REASON",
+    "SAMPLE_ROWS",
+    "SCHEMES",
+    "SECRET_BYTES",
+    "TITLE_ROWS_MAX",
+    "YEARS",
+    "Document",
+    "Found",
+    "Json",
+    "KnownName",
+    "Member",
+    "OfficialNumber",
+    "Resource",
+    "Row",
+    "age_in_years",
+    "as_utf8",
+    "bounded",
+    "builders",
+    "clean_name",
+    "coded",
+    "codes_of",
+    "codings",
+    "concept",
+    "csv_reader",
+    "csv_writer",
+    "currency_code",
+    "dates",
+    "day_of",
+    "digits_of",
+    "elements",
+    "encode_document",
+    "fhir_types",
+    "format_money",
+    "identity",
+    "in_a_line",
+    "is_denied",
+    "lean",
+    "minor_units",
     "money",
+    "name_likeness",
+    "official_number",
+    "parse_xml",
+    "parts",
+    "read_edited",
+    "read_json",
+    "reference",
+    "refuse_repeated",
+    "secret_codes",
+    "text_files",
+    "typed_dates",
+    "values",
+    "xml_of",
+    "xml_parser_for",
 ]
 
 MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
-    "money": ("minor_units", "written"),
+    "builders": ("reference",),
+    "csv_reader": (
+        "NotText",
+        "SAMPLE_CHARS",
+        "TooManyRows",
+        "column_key",
+        "read_exact",
+        "read_sheet",
+        "read_table",
+    ),
+    "csv_writer": ("escape_formula", "write"),
+    "dates": ("EPOCH", "day_of", "format_instant", "parse", "parse_datetime", "parse_day", "to_ms"),
+    "elements": ("bounded",),
+    "money": ("currency_code", "digits_of", "minor_units", "with_currency", "written"),
+    "secret_codes": (
+        "CODE_TEXT_CHARS_MAX",
+        "COVERAGE",
+        "SECRET_BYTES",
+        "SLIP",
+        "SLIP_VIEW",
+        "VOUCHER",
+        "in_text",
+        "read",
+        "read_slip",
+        "write",
+    ),
+    "text_files": ("decode", "decode_lines", "read_json"),
+    "typed_dates": (
+        "THIS_CENTURY",
+        "is_day_first",
+        "is_serial",
+        "parse_clock",
+        "parse_day",
+        "parse_month",
+        "possible_days",
+        "split",
+    ),
+    "values": ("parts", "resources"),
 }
 """The names that applications may use in each exported module. An unlisted module is exported whole."""

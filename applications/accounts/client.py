@@ -31,15 +31,18 @@ from consilium.applications.accounts.operations.queries import (
     programmes as programmes,
 )
 from consilium.applications.accounts.operations.statement import statement as statement
-from consilium.client.certified_state import CertifiedState
-from consilium.client.operations.identity import carried
-from consilium.client.rpc import Committed
-from consilium.client.session import Session, new_id, require_at_most
-from consilium.client.transactions.dry_run import rehearse
-from consilium.contracts import registry
+from consilium.client import (
+    CertifiedState,
+    Committed,
+    Session,
+    carried,
+    new_id,
+    registry,
+    rehearse,
+    require_at_most,
+)
 from consilium.formats import money
-from consilium.ledger import codec
-from consilium.ledger.transaction import VALIDITY_MAX_MS, Transaction, Verified
+from consilium.ledger.api import VALIDITY_MAX_MS, Transaction, Verified, codec
 
 VOUCHERS_MAX: Final = 200
 """That are made at once: they fit into one transaction."""

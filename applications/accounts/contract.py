@@ -24,25 +24,29 @@ from typing import Annotated, Final, Literal, NamedTuple
 
 import msgspec
 
-from consilium.contracts.kernel import fields
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.kernel.earning import grant, programme_of as programme_of
-from consilium.contracts.kernel.expiring import ExpiringList
-from consilium.contracts.kernel.facts import FactKind, meant_for
-from consilium.contracts.kernel.operation import (
+from consilium.contracts.api import (
+    DAY_MS,
     ID_BYTES,
+    PAID,
+    PLEDGED,
     Contract,
     EventKind,
+    ExpiringList,
+    FactKind,
     OperationSpec,
     Quota,
     Refusal,
     application_slot,
+    carried,
+    fields,
+    grant,
+    identity,
+    meant_for,
+    payment,
+    pledge,
+    programme_of as programme_of,
 )
-from consilium.contracts.kernel.payments import PAID, PLEDGED, payment, pledge
-from consilium.contracts.people import carried, identity
-from consilium.ledger import codec
-from consilium.ledger.crypto import Tag
-from consilium.ledger.execution import OperationContext
+from consilium.ledger.api import OperationContext, Tag, codec
 
 AMOUNT_MAX: Final = codec.UINT_MAX
 PARTS_MAX: Final = 64

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from typing import Final
 
-from consilium.appkit.demo_actors import PATIENT
-from consilium.appkit.demo_output import Stage
+from consilium.appkit import PATIENT, Stage
 from consilium.applications.accounts import client
 from consilium.applications.accounts.contract import Part
 from consilium.applications.accounts.model import voucher
 from consilium.applications.accounts.operations.queries import Currency
-from consilium.client.session import Session
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.ledger.errors import Refused
+from consilium.client import Session
+from consilium.contracts.api import DAY_MS
+from consilium.ledger.api import Refused
 
 INSTITUTIONS: Final = ("North Hospital", "Linden Pharmacy", "Harbour Pharmacy", "Trust Bank")
 HOSPITAL, LINDEN, HARBOUR, BANK = range(4)

@@ -5,17 +5,16 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 
-from consilium.appkit.hooks import Budget, Currency, Earned, Funds, Priced, Waits
+from consilium.appkit import Budget, Currency, Earned, Funds, Priced, Waits
 from consilium.applications.accounts import client, contract
 from consilium.applications.accounts.contract import CURRENCIES, Awaited, Part, Pledge, currency_of, free
 from consilium.applications.accounts.errors import NO_MONEY
 from consilium.applications.accounts.model import voucher
 from consilium.applications.accounts.operations import queries, voucher_holder
 from consilium.applications.accounts.operations.queries import Pledged
-from consilium.client.operations.identity.carried import Carried
-from consilium.client.session import Session
+from consilium.client import Carried, Session
 from consilium.formats import money
-from consilium.ledger.errors import Refused
+from consilium.ledger.api import Refused
 
 
 async def currency(session: Session, code: str | None, partner: bytes) -> Currency:

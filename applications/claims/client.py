@@ -35,29 +35,37 @@ from consilium.applications.claims.model.private_data import (
     PaymentText,
     SignedReply,
 )
-from consilium.client import private_data as letters
-from consilium.client.certified_state import CertifiedState, Remembering
-from consilium.client.operations.identity import carried
-from consilium.client.operations.identity.carried import Carried
-from consilium.client.private_data import letter_digest
-from consilium.client.rpc import Committed
-from consilium.client.session import Session
-from consilium.client.transactions.dry_run import rehearse
-from consilium.client.transactions.outbox import Outbox, OutboxStore, deliver
-from consilium.client.wallet.pseudonyms import institutions_of
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.kernel.facts import FACTS, Fact, FactKind, meant_for
-from consilium.contracts.kernel.letters import LetterKind
-from consilium.contracts.kernel.operation import ID_BYTES
-from consilium.contracts.kernel.payments import PAID, payment as payment_subject
-from consilium.contracts.people import identity
-from consilium.contracts.registry import CONTRACTS, Registry, operation
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused
-from consilium.ledger.transaction import (
-    TRANSACTION_BYTES_MAX,
-    Operation,
+from consilium.client import (
+    CONTRACTS,
+    Carried,
+    CertifiedState,
+    Committed,
+    Outbox,
+    OutboxStore,
+    Registry,
+    Remembering,
+    Session,
+    carried,
+    deliver,
+    institutions_of,
+    letter_digest,
+    operation,
+    private_data as letters,
+    rehearse,
 )
+from consilium.contracts.api import (
+    DAY_MS,
+    FACTS,
+    ID_BYTES,
+    PAID,
+    Fact,
+    FactKind,
+    LetterKind,
+    identity,
+    meant_for,
+    payment as payment_subject,
+)
+from consilium.ledger.api import TRANSACTION_BYTES_MAX, Operation, Refused, codec
 
 VERSIONS_AHEAD: Final = 4
 """So many versions of a coverage are asked for at a time."""

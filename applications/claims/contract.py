@@ -19,24 +19,25 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from consilium.contracts.kernel import fields
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.kernel.facts import FactKind, meant_for
-from consilium.contracts.kernel.letters import LetterKind
-from consilium.contracts.kernel.operation import (
+from consilium.contracts.api import (
+    DAY_MS,
     ID_BYTES,
+    PAID,
     Contract,
     EventKind,
+    FactKind,
+    LetterKind,
     OperationSpec,
     Quota,
     Refusal,
     application_slot,
+    carried,
+    fields,
+    identity,
+    meant_for,
+    payment,
 )
-from consilium.contracts.kernel.payments import PAID, payment
-from consilium.contracts.people import carried, identity
-from consilium.ledger import codec
-from consilium.ledger.crypto import Digest, Tag
-from consilium.ledger.execution import OperationContext
+from consilium.ledger.api import Digest, OperationContext, Tag, codec
 
 LINES_MAX: Final = 100
 MARKS_MAX: Final = 256

@@ -10,9 +10,7 @@ from typing import Final, NamedTuple
 
 from nacl.utils import random
 
-from consilium.appkit import demo_actors
-from consilium.appkit.demo_actors import PATIENT
-from consilium.appkit.demo_output import Stage, Teller
+from consilium.appkit import PATIENT, Stage, Teller, demo_actors
 from consilium.applications.claims.cli import parsers
 from consilium.applications.claims.cli.context import Office, opened_with
 from consilium.applications.claims.model import explanations
@@ -21,9 +19,8 @@ from consilium.applications.claims.model.documents import Bill
 from consilium.applications.claims.model.totals import in_words
 from consilium.applications.claims.store import Book, KnownClaim
 from consilium.applications.claims.workflows import patient_claims
-from consilium.client.operations.network import documents
-from consilium.client.session import Session
-from consilium.ledger.errors import Refused
+from consilium.client import Session, published_documents as documents
+from consilium.ledger.api import Refused
 
 INSTITUTIONS: Final = ("Hill Clinic", "North Health Plan", "South Mutual", "West Hospital")
 CLINIC, NORTH, SOUTH, WEST = range(4)

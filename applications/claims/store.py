@@ -20,6 +20,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final, Literal, NamedTuple, TypeVar
 
+from consilium.appkit import execute_all, open_book
 from consilium.applications.claims.client import Unfinished
 from consilium.applications.claims.contract import Claim
 from consilium.applications.claims.errors import ANOTHERS_BOOK, BOOK_UNUSABLE
@@ -27,11 +28,8 @@ from consilium.applications.claims.model.cards import Card, View
 from consilium.applications.claims.model.documents import Bill, Names
 from consilium.applications.claims.model.nullifiers import mark_of
 from consilium.applications.claims.model.private_data import BillText, CoverText, PaymentText, SignedReply
-from consilium.client.crypto.texts import OPEN_BYTES_MAX
-from consilium.client.transactions.outbox import Outcome
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused, refused_by_others
-from consilium.runtime.sqlite import execute_all, open_book
+from consilium.client import OPEN_BYTES_MAX, Outcome
+from consilium.ledger.api import Refused, codec, refused_by_others
 
 BOOK_FILE: Final = "claims.sqlite"
 """How the file is called beside a wallet."""

@@ -19,8 +19,7 @@ from typing import Final
 
 import msgspec
 
-from consilium.appkit import plugins
-from consilium.appkit.hooks import Waits
+from consilium.appkit import Waits, plugins
 from consilium.applications.datasets import contract
 from consilium.applications.datasets.contract import Ordered, Word
 from consilium.applications.datasets.contract.duo import Answer, Asked, Condition
@@ -37,22 +36,29 @@ from consilium.applications.datasets.operations.queries import (
     orders as orders,
     read_leaflet,
 )
-from consilium.client.certified_state import CertifiedState
-from consilium.client.operations.charts import research
-from consilium.client.operations.network import documents
-from consilium.client.rpc import Committed
-from consilium.client.session import Session, new_id
-from consilium.client.transactions.atomic import Act, as_one
-from consilium.client.transactions.dry_run import rehearse
-from consilium.contracts import registry
-from consilium.contracts.kernel import facts
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.kernel.earning import programme_of
-from consilium.contracts.kernel.payments import PLEDGED, pledge
-from consilium.contracts.network import documents as published
-from consilium.contracts.network.documents import MediaType
+from consilium.client import (
+    Act,
+    CertifiedState,
+    Committed,
+    Session,
+    as_one,
+    new_id,
+    published_documents as documents,
+    registry,
+    rehearse,
+    research,
+)
+from consilium.contracts.api import (
+    DAY_MS,
+    PLEDGED,
+    MediaType,
+    documents as published,
+    facts,
+    pledge,
+    programme_of,
+)
 from consilium.formats import money
-from consilium.ledger import codec
+from consilium.ledger.api import codec
 
 DOCUMENT: Final = "datasets.offer"
 """All that an institution says of its offers stands under this name."""

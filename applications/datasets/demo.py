@@ -4,19 +4,15 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from consilium.appkit import demo_actors, plugins
-from consilium.appkit.demo_actors import PATIENT, SECOND_PATIENT
-from consilium.appkit.demo_output import Stage
+from consilium.appkit import PATIENT, SECOND_PATIENT, Stage, demo_actors, plugins
 from consilium.applications.datasets import client
 from consilium.applications.datasets.contract.duo import Asked
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model.delivery import Row
 from consilium.applications.datasets.operations import queries
 from consilium.applications.datasets.operations.queries import Known
-from consilium.client.operations.charts import research
-from consilium.client.operations.consent import consent
-from consilium.client.session import Session, new_id
-from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.client import Session, consent, new_id, research
+from consilium.contracts.api import DAY_MS
 
 INSTITUTIONS: Final = ("North Hospital", "Lake University", "Harbour Clinic", "Trust Bank")
 HOSPITAL, UNIVERSITY = range(2)

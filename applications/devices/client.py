@@ -10,17 +10,21 @@ from typing import Final, NamedTuple, TypeVar
 
 from consilium.applications.devices import contract
 from consilium.applications.devices.contract import Anchor, Gateway, Look, StandingPlan
-from consilium.client.certified_state import CertifiedState
-from consilium.client.events import EventCursor
-from consilium.client.operations.network.history import events_of
-from consilium.client.operations.records import records
-from consilium.client.rpc import BEFORE_ALL, Committed, Cursor
-from consilium.client.session import Session
-from consilium.client.transactions.dry_run import rehearse
-from consilium.client.wallet import Wallet
-from consilium.contracts import registry
-from consilium.contracts.people import identity
-from consilium.ledger import codec
+from consilium.client import (
+    BEFORE_ALL,
+    CertifiedState,
+    Committed,
+    Cursor,
+    EventCursor,
+    Session,
+    Wallet,
+    events_of,
+    records,
+    registry,
+    rehearse,
+)
+from consilium.contracts.api import identity
+from consilium.ledger.api import codec
 
 _RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
 _W = TypeVar("_W", bound=codec.Wire)

@@ -19,8 +19,7 @@ from typing import Annotated, Final
 
 import msgspec
 
-from consilium.contracts.kernel import fields, weights
-from consilium.contracts.kernel.operation import (
+from consilium.contracts.api import (
     ID_BYTES,
     Contract,
     EventKind,
@@ -28,12 +27,13 @@ from consilium.contracts.kernel.operation import (
     Quota,
     Refusal,
     application_slot,
+    attestation,
+    fields,
+    identity,
+    teams,
+    weights,
 )
-from consilium.contracts.people import attestation, identity, teams
-from consilium.ledger import codec, merkle
-from consilium.ledger.crypto import Digest, Tag
-from consilium.ledger.execution import OperationContext
-from consilium.ledger.state import StateReader
+from consilium.ledger.api import Digest, OperationContext, StateReader, Tag, codec, merkle
 
 MINUTE_MS: Final = 60_000
 MINUTE_MAX: Final = codec.UINT_MAX // MINUTE_MS

@@ -10,9 +10,7 @@ from functools import partial
 from typing import Any, Final
 from zoneinfo import ZoneInfo
 
-from consilium.appkit import demo_actors
-from consilium.appkit.demo_actors import PATIENT, SECOND_PATIENT
-from consilium.appkit.demo_output import Stage, Teller
+from consilium.appkit import PATIENT, SECOND_PATIENT, Stage, Teller, demo_actors
 from consilium.applications.devices import client, contract
 from consilium.applications.devices.cli import output
 from consilium.applications.devices.model.acceptance import Binding, Outcome
@@ -26,12 +24,9 @@ from consilium.applications.devices.store.days import Kept, gaps, readings
 from consilium.applications.devices.workflows import daily_record
 from consilium.applications.devices.workflows.hub import Gateway, follow
 from consilium.applications.devices.workflows.recording import record_due
-from consilium.client.operations.charts import charts
-from consilium.client.session import Session, new_id
-from consilium.client.wallet import Wallet
-from consilium.contracts.kernel.operation import ID_BYTES
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused
+from consilium.client import Session, Wallet, charts, new_id
+from consilium.contracts.api import ID_BYTES
+from consilium.ledger.api import Refused, codec
 
 INSTITUTIONS: Final = ("Harbour Clinic", "Night Service", "Linden Practice", "Medical Board")
 CLINIC, NIGHT = range(2)

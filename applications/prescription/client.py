@@ -50,17 +50,20 @@ from consilium.applications.prescription.operations.submission import (
     signed_for,
     submitted,
 )
-from consilium.client.operations.identity import carried
-from consilium.client.private_data import letter_digest
-from consilium.client.rpc import Committed, RpcClient
-from consilium.client.session import Session
-from consilium.client.transactions.error_origin import reading, refused_by as refused_by
-from consilium.client.transactions.outbox import Outbox
-from consilium.client.wallet import Wallet
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.registry import operation
-from consilium.ledger.errors import Refused
-from consilium.ledger.transaction import Operation
+from consilium.client import (
+    Committed,
+    Outbox,
+    RpcClient,
+    Session,
+    Wallet,
+    carried,
+    letter_digest,
+    operation,
+    reading_private_data as reading,
+    refused_by as refused_by,
+)
+from consilium.contracts.api import DAY_MS
+from consilium.ledger.api import Operation, Refused
 
 # --- doctors --------------------------------------------------------------------------------------------------------
 

@@ -22,25 +22,23 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from consilium.contracts.kernel import fields
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.kernel.facts import FactKind
-from consilium.contracts.kernel.letters import LetterKind
-from consilium.contracts.kernel.operation import (
+from consilium.contracts.api import (
+    DAY_MS,
     ID_BYTES,
     Contract,
     EventKind,
+    FactKind,
+    LetterKind,
     OperationSpec,
     Quota,
     Rank,
     Refusal,
     application_slot,
+    carried,
+    fields,
+    identity,
 )
-from consilium.contracts.people import carried, identity
-from consilium.ledger import codec
-from consilium.ledger.crypto import Tag
-from consilium.ledger.execution import OperationContext
-from consilium.ledger.state import StateReader
+from consilium.ledger.api import OperationContext, StateReader, Tag, codec
 
 WHOLE: Final = 720_720
 """The parts of every prescription: all numbers up to 16 divide it."""

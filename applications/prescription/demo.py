@@ -8,9 +8,7 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Final
 
-from consilium.appkit import demo_actors
-from consilium.appkit.demo_actors import DOCTOR, PATIENT
-from consilium.appkit.demo_output import Stage, Teller
+from consilium.appkit import DOCTOR, PATIENT, Stage, Teller, demo_actors
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import Found
 from consilium.applications.prescription.formats import orders, typed_orders
@@ -18,10 +16,9 @@ from consilium.applications.prescription.formats.typed_orders import Amount, Ord
 from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.workflows import status_text
 from consilium.applications.prescription.workflows.dispensing_point import in_turn
-from consilium.client.session import Session
-from consilium.client.wallet import Wallet
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.ledger.errors import Refused
+from consilium.client import Session, Wallet
+from consilium.contracts.api import DAY_MS
+from consilium.ledger.api import Refused
 
 INSTITUTIONS: Final = ("Hillside Practice", "Linden Pharmacy", "Harbour Pharmacy", "Medical Board")
 PRACTICE, LINDEN, HARBOUR, BOARD = range(4)

@@ -13,7 +13,7 @@ from typing import Annotated, Any, Final
 
 import msgspec
 
-from consilium.appkit.staff_actions import Act, Desk
+from consilium.appkit import Act, Desk
 from consilium.applications.prescription import client
 from consilium.applications.prescription.client import Found
 from consilium.applications.prescription.errors import GIVEN_MEANWHILE
@@ -25,7 +25,7 @@ from consilium.applications.prescription.workflows import prescribing
 from consilium.applications.prescription.workflows.dispensing import Given
 from consilium.applications.prescription.workflows.dispensing_point import Counter, at_desk
 from consilium.applications.prescription.workflows.status_text import Seen
-from consilium.ledger.errors import Refused
+from consilium.ledger.api import Refused
 
 HELD_MAX: Final = 200
 

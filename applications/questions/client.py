@@ -33,18 +33,20 @@ from consilium.applications.questions.operations.queries import (
     tables as tables,
 )
 from consilium.applications.questions.store import Answer, Shelf
-from consilium.client.certified_state import CertifiedState
-from consilium.client.operations.charts.research import RESEARCH as RESEARCH, kept_out
-from consilium.client.operations.network import documents
-from consilium.client.rpc import Committed
-from consilium.client.session import Session, new_id
-from consilium.client.transactions.dry_run import rehearse
-from consilium.contracts import registry
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.network import documents as published
-from consilium.contracts.network.documents import MediaType
+from consilium.client import (
+    RESEARCH as RESEARCH,
+    CertifiedState,
+    Committed,
+    Session,
+    kept_out,
+    new_id,
+    published_documents as documents,
+    registry,
+    rehearse,
+)
+from consilium.contracts.api import DAY_MS, MediaType, documents as published
 from consilium.formats import text_files
-from consilium.ledger import codec
+from consilium.ledger.api import codec
 
 DOCUMENT: Final = "questions.asked"
 """All questions that an institution publishes stand under this name."""

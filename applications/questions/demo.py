@@ -8,17 +8,15 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
-from consilium.appkit import demo_actors
-from consilium.appkit.demo_output import Stage
+from consilium.appkit import Stage, demo_actors
 from consilium.applications.questions import client, contract
 from consilium.applications.questions.model import design, rows
 from consilium.applications.questions.model.rows import Row
 from consilium.applications.questions.operations import queries
 from consilium.applications.questions.operations.queries import Asked, Table
 from consilium.applications.questions.store import Shelf
-from consilium.client.operations.consent import consent
-from consilium.client.session import Session
-from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.client import Session, consent
+from consilium.contracts.api import DAY_MS
 
 INSTITUTIONS: Final = ("North Hospital", "Lake University", "Harbour Clinic", "Hill Practice")
 UNIVERSITY, CLINIC = 1, 2

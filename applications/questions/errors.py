@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from consilium.contracts.kernel.operation import Refusal, declared
+from consilium.contracts.api import Refusal, declared
 
 BAD_DATA: Final = Refusal(
     "questions.bad_data",

@@ -12,10 +12,10 @@ from typing import Final, TypeVar
 
 import msgspec
 
+from consilium.appkit import names_in, read_bounded, write_atomically
 from consilium.applications.questions.contract import BOTH_WAYS, EXACT, Way
 from consilium.applications.questions.errors import SHELF
-from consilium.client.user_files import SECRET_MODE, private_folder
-from consilium.runtime.files import names_in, read_bounded, write_atomically
+from consilium.client import SECRET_MODE, private_folder
 
 FILE_BYTES_MAX: Final = 256 * 1024 * 1024
 TABLE, ANSWER = ".table", ".answer"

@@ -8,21 +8,30 @@ from typing import Annotated
 import msgspec
 from msgspec.structs import astuple
 
-from consilium.appkit.cli import options
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import exact, open_wallet, when
-from consilium.appkit.cli.naming import Whole
-from consilium.appkit.cli.nodes import require_known
-from consilium.appkit.cli.output import Answer, example, table
-from consilium.appkit.cli.parameters import argument, variant
-from consilium.appkit.cli.signing import Made, anybody, committed, person, signed, unsigned
+from consilium.appkit import (
+    Answer,
+    Made,
+    Whole,
+    anybody,
+    argument,
+    committed,
+    exact,
+    example,
+    group,
+    open_wallet,
+    options,
+    person,
+    require_known,
+    signed,
+    table,
+    unsigned,
+    variant,
+    when,
+)
 from consilium.applications.recovery import client
 from consilium.applications.recovery.contract import ProposeRecovery
-from consilium.client.rpc.values import Hex16, Hex32, Hex64
-from consilium.client.session import Session
-from consilium.client.user_files import read_json, write_json
-from consilium.client.wallet import Wallet
-from consilium.ledger.crypto import KEY_BYTES
+from consilium.client import Hex16, Hex32, Hex64, Session, Wallet, read_json, write_json
+from consilium.ledger.api import KEY_BYTES
 
 app = group()
 

@@ -6,11 +6,7 @@ Each act is certified when it returns, so that whoever looks next sees it.
 from __future__ import annotations
 
 from consilium.applications.recovery import contract
-from consilium.client.certified_state import CertifiedState
-from consilium.client.operations.consent.representation import new_key_proof
-from consilium.client.rpc import Committed
-from consilium.client.session import Session
-from consilium.client.wallet import Wallet
+from consilium.client import CertifiedState, Committed, Session, Wallet, new_key_proof
 
 
 async def offer(session: Session, patient: bytes, fresh: Wallet) -> contract.ProposeRecovery:

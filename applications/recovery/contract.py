@@ -16,8 +16,7 @@ from typing import Annotated, Final
 
 import msgspec
 
-from consilium.contracts.kernel import fields, settings
-from consilium.contracts.kernel.operation import (
+from consilium.contracts.api import (
     ID_BYTES,
     Contract,
     EventKind,
@@ -26,15 +25,13 @@ from consilium.contracts.kernel.operation import (
     Rank,
     Refusal,
     application_slot,
-)
-from consilium.contracts.people import representation
-from consilium.contracts.records.takeover import (
     check_new_key,
+    fields,
     replace_keys,
+    representation,
+    settings,
 )
-from consilium.ledger import codec
-from consilium.ledger.execution import OperationContext
-from consilium.ledger.state import StateReader
+from consilium.ledger.api import OperationContext, StateReader, codec
 
 LIFETIME_MS: Final = 30 * 24 * 60 * 60 * 1000
 """A proposal that was not approved by then lapses, and so does one that was not completed so long after its waiting

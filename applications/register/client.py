@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from datetime import date
 from typing import Final
 
+from consilium.appkit import CONFLICT
 from consilium.applications.register import contract
 from consilium.applications.register.contract import Paper
 from consilium.applications.register.errors import BAD_FILE
@@ -25,13 +26,9 @@ from consilium.applications.register.operations import commitments, matching, qu
 from consilium.applications.register.operations.matching import Place
 from consilium.applications.register.operations.publishing import TOGETHER_BYTES_MAX, Desk, submit
 from consilium.applications.register.operations.queries import find as find, look as look, read as read
-from consilium.client.rpc import Committed
-from consilium.client.session import RefusedByLedger, Session
-from consilium.contracts import registry
-from consilium.contracts.network.documents import MediaType
-from consilium.ledger.errors import Refused
-from consilium.ledger.transaction import Operation
-from consilium.runtime.retry import CONFLICT
+from consilium.client import Committed, RefusedByLedger, Session, registry
+from consilium.contracts.api import MediaType
+from consilium.ledger.api import Operation, Refused
 
 TOGETHER_MAX: Final = 12
 """Registrations in one transaction."""

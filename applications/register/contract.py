@@ -15,9 +15,8 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from consilium.contracts.kernel import fields
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.kernel.operation import (
+from consilium.contracts.api import (
+    DAY_MS,
     ID_BYTES,
     Contract,
     EventKind,
@@ -25,14 +24,11 @@ from consilium.contracts.kernel.operation import (
     Quota,
     Refusal,
     application_slot,
+    documents,
+    fields,
+    identity,
 )
-from consilium.contracts.network import documents
-from consilium.contracts.people import identity
-from consilium.ledger import codec
-from consilium.ledger.crypto import Digest, Tag
-from consilium.ledger.errors import Refused
-from consilium.ledger.execution import OperationContext
-from consilium.ledger.state import StateReader
+from consilium.ledger.api import Digest, OperationContext, Refused, StateReader, Tag, codec
 
 NUMBER_CHARS_MAX: Final = 40
 NUMBERS_MAX: Final = 16

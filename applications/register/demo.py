@@ -5,13 +5,13 @@ from __future__ import annotations
 from datetime import date, timedelta
 from typing import Any, Final
 
-from consilium.appkit.demo_output import Stage
+from consilium.appkit import Stage
 from consilium.applications.register import client
 from consilium.applications.register.cli import output
 from consilium.applications.register.model import dates, registration
 from consilium.applications.register.model.registration import Registration
 from consilium.applications.register.operations import commitments
-from consilium.client.operations.network import documents
+from consilium.client import published_documents as documents
 
 INSTITUTIONS: Final = ("North Hospital", "Ethics Committee", "Harbour Clinic", "Open Journal")
 SPONSOR, COMMITTEE, OTHER, JOURNAL = range(4)

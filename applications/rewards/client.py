@@ -16,8 +16,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from consilium.appkit import plugins
-from consilium.appkit.hooks import Bind, Earned, MakeEarned
+from consilium.appkit import Bind, Earned, MakeEarned, plugins
 from consilium.applications.rewards import contract
 from consilium.applications.rewards.errors import NO_BUDGET, WRONG_NUMBER
 from consilium.applications.rewards.model.codes import Member
@@ -31,21 +30,23 @@ from consilium.applications.rewards.operations.queries import (
     programmes as programmes,
     seen as seen,
 )
-from consilium.client.certified_state import CertifiedState
-from consilium.client.operations.identity import carried, patients
-from consilium.client.operations.identity.carried import Carried
-from consilium.client.operations.identity.carrying import carry
-from consilium.client.rpc import Committed
-from consilium.client.session import Session, require_at_most
-from consilium.client.transactions.atomic import as_one
-from consilium.client.transactions.batching import Keep
-from consilium.client.transactions.dry_run import rehearse
-from consilium.contracts import registry
-from consilium.contracts.kernel.earning import about_key
-from consilium.contracts.kernel.operation import ID_BYTES
-from consilium.formats.national_identifiers import OfficialNumber
-from consilium.ledger import codec
-from consilium.ledger.crypto import SigningKey
+from consilium.client import (
+    Carried,
+    CertifiedState,
+    Committed,
+    Keep,
+    Session,
+    as_one,
+    carried,
+    carry,
+    patients,
+    registry,
+    rehearse,
+    require_at_most,
+)
+from consilium.contracts.api import ID_BYTES, about_key
+from consilium.formats import OfficialNumber
+from consilium.ledger.api import SigningKey, codec
 
 CONFIRMED_MAX: Final = 200
 """At once: they fit into one transaction."""

@@ -22,23 +22,26 @@ from typing import Annotated, Final
 
 import msgspec
 
-from consilium.contracts.kernel import fields
-from consilium.contracts.kernel.calendar import DAY_MS, day_of
-from consilium.contracts.kernel.earning import about_key, grant, programme_of
-from consilium.contracts.kernel.facts import FactKind, meant_for
-from consilium.contracts.kernel.operation import (
+from consilium.contracts.api import (
+    DAY_MS,
     ID_BYTES,
     Contract,
     EventKind,
+    FactKind,
     OperationSpec,
     Quota,
     Refusal,
+    about_key,
     application_slot,
+    carried,
+    day_of,
+    fields,
+    grant,
+    identity,
+    meant_for,
+    programme_of,
 )
-from consilium.contracts.people import carried, identity
-from consilium.ledger import codec
-from consilium.ledger.crypto import Tag
-from consilium.ledger.execution import OperationContext
+from consilium.ledger.api import OperationContext, Tag, codec
 
 NAME_CHARS_MAX: Final = 64
 SCHEME_CHARS_MAX: Final = 24

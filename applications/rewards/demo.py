@@ -7,20 +7,14 @@ from typing import Final
 
 from nacl.utils import random
 
-from consilium.appkit import plugins
-from consilium.appkit import demo_actors
-from consilium.appkit.demo_actors import PATIENT
-from consilium.appkit.demo_output import Stage
-from consilium.appkit.hooks import Issue, Payments, TakeVoucher
+from consilium.appkit import PATIENT, Issue, Payments, Stage, TakeVoucher, demo_actors, plugins
 from consilium.applications.rewards import client, contract
 from consilium.applications.rewards.cli.output import written
 from consilium.applications.rewards.client import Places
 from consilium.applications.rewards.model import codes
-from consilium.client.session import Session
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.kernel.earning import programme_of
-from consilium.contracts.kernel.operation import ID_BYTES
-from consilium.ledger.errors import Refused
+from consilium.client import Session
+from consilium.contracts.api import DAY_MS, ID_BYTES, programme_of
+from consilium.ledger.api import Refused
 
 INSTITUTIONS: Final = ("Health Fund", "North Clinic", "Linden Pharmacy", "Trust Bank")
 FUND, CLINIC, PHARMACY, BANK = range(4)

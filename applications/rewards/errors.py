@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from consilium.contracts.kernel.operation import Refusal, declared
+from consilium.contracts.api import Refusal, declared
 
 BAD_CODE: Final = Refusal(
     "rewards.bad_code",

@@ -10,10 +10,8 @@ from collections.abc import Sequence
 
 from consilium.applications.supply import contract
 from consilium.applications.supply.contract import Goods, packs
-from consilium.client.certified_state import CertifiedState
-from consilium.client.rpc import Committed
-from consilium.client.session import Session
-from consilium.contracts.kernel.operation import ID_BYTES
+from consilium.client import CertifiedState, Committed, Session
+from consilium.contracts.api import ID_BYTES
 
 
 def new_id() -> bytes:

@@ -7,9 +7,7 @@ from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Final, NamedTuple
 
-from consilium.appkit import demo_actors
-from consilium.appkit.demo_actors import PATIENT
-from consilium.appkit.demo_output import Stage, Teller
+from consilium.appkit import PATIENT, Stage, Teller, demo_actors
 from consilium.applications.supply import client
 from consilium.applications.supply.cli import context, output, selling
 from consilium.applications.supply.formats.codes import scanned
@@ -18,9 +16,9 @@ from consilium.applications.supply.model.pack_receipts import Note
 from consilium.applications.supply.store.database import Book
 from consilium.applications.supply.workflows import inventory, recalls, typed_events
 from consilium.applications.supply.workflows.verify import verify
-from consilium.client.session import Session
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.ledger.errors import Refused
+from consilium.client import Session
+from consilium.contracts.api import DAY_MS
+from consilium.ledger.api import Refused
 
 INSTITUTIONS: Final = ("Northwind Medicines", "Linden Pharmacy", "Harbour Pharmacy", "Medicines Agency")
 MAKER, LINDEN, HARBOUR, AGENCY = range(4)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from consilium.contracts.kernel.operation import Refusal, declared
+from consilium.contracts.api import Refusal, declared
 
 ALREADY_PACKED: Final = Refusal(
     "supply.already_packed",

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 
-from consilium.appkit.cli.nodes import Node
+from consilium.appkit import Node
 from consilium.applications.supply.cli import context, selling
 from consilium.applications.supply.workflows import typed_events
-from consilium.client.session import Session
+from consilium.client import Session
 
 
 @asynccontextmanager

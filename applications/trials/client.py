@@ -52,21 +52,22 @@ from consilium.applications.trials.operations import (
 from consilium.applications.trials.operations.national_identifiers import Tagger
 from consilium.applications.trials.operations.recruiting import Invited
 from consilium.applications.trials.store import Asked, Batch, Book
-from consilium.client import private_data
-from consilium.client.certified_state import CertifiedState
-from consilium.client.operations.identity import carried
-from consilium.client.operations.identity.carried import Carried
-from consilium.client.operations.identity.carrying import carry
-from consilium.client.private_data import letter_digest
-from consilium.client.rpc import Committed
-from consilium.client.session import Session, new_id
-from consilium.client.transactions.dry_run import rehearse
-from consilium.contracts import registry
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.network.documents import MediaType
-from consilium.contracts.registry import Registry
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused
+from consilium.client import (
+    Carried,
+    CertifiedState,
+    Committed,
+    Registry,
+    Session,
+    carried,
+    carry,
+    letter_digest,
+    new_id,
+    private_data,
+    registry,
+    rehearse,
+)
+from consilium.contracts.api import DAY_MS, MediaType
+from consilium.ledger.api import Refused, codec
 
 DAYS_IF_FATAL: Final = 7
 DAYS: Final = 15

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from consilium.appkit.demo_output import Stage
+from consilium.appkit import Stage
 from consilium.applications.trials import client
 from consilium.applications.trials.contract.participants import Consent
 from consilium.applications.trials.contract.trial import Design, Drawing
@@ -18,9 +18,8 @@ from consilium.applications.trials.model import participant_key
 from consilium.applications.trials.model.participant_key import Slip
 from consilium.applications.trials.operations import data_entry, emergency, results, unblinded
 from consilium.applications.trials.store import Book, Person
-from consilium.client.operations.identity.carried import Carried
-from consilium.client.session import Session
-from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.client import Carried, Session
+from consilium.contracts.api import DAY_MS
 
 INSTITUTIONS: Final = ("Harbour Research", "North Hospital", "Ethics Committee", "Trial Pharmacy")
 SPONSOR, SITE, COMMITTEE, KEEPER = range(4)

@@ -19,13 +19,11 @@ from typing import IO, Annotated, Final
 
 import msgspec
 
+from consilium.appkit import LOCAL_WAIT, SECRET_MODE
 from consilium.applications.trials.errors import BAD_BOOK
 from consilium.applications.trials.model import audit_trail
 from consilium.applications.trials.model.private_data import Entry, require_text
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused
-from consilium.runtime.files import SECRET_MODE
-from consilium.runtime.retry import LOCAL_WAIT
+from consilium.ledger.api import Refused, codec
 
 BOOK_BYTES_MAX: Final = 256 * 1024 * 1024
 NAME_CHARS_MAX: Final = 200

@@ -24,15 +24,9 @@ from consilium.applications.vaccination.errors import NOT_PROVED
 from consilium.applications.vaccination.model import certificate, entry, fields, verification
 from consilium.applications.vaccination.model.certificate import Certificate
 from consilium.applications.vaccination.model.entry import Vaccination
-from consilium.client.certified_state import CertifiedState
-from consilium.client.rpc import Committed
-from consilium.client.session import RefusedByLedger, Session
-from consilium.client.transactions.dry_run import rehearse
-from consilium.contracts import registry
-from consilium.contracts.kernel.earning import about_key
-from consilium.ledger import codec
-from consilium.ledger.crypto import SigningKey, Tag
-from consilium.ledger.errors import InvariantBroken, Refused
+from consilium.client import CertifiedState, Committed, RefusedByLedger, Session, registry, rehearse
+from consilium.contracts.api import about_key
+from consilium.ledger.api import InvariantBroken, Refused, SigningKey, Tag, codec
 
 AT_ONCE: Final = 16
 """Certificates that are on their way at a time."""

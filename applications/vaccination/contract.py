@@ -16,25 +16,23 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from consilium.contracts.kernel import fields
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.kernel.earning import about_key
-from consilium.contracts.kernel.facts import FactKind
-from consilium.contracts.kernel.operation import (
+from consilium.contracts.api import (
+    DAY_MS,
     ID_BYTES,
     KEY_BYTES,
     Contract,
     EventKind,
+    FactKind,
     OperationSpec,
     Quota,
     Rank,
     Refusal,
+    about_key,
     application_slot,
+    fields,
+    identity,
 )
-from consilium.contracts.people import identity
-from consilium.ledger import codec
-from consilium.ledger.execution import OperationContext
-from consilium.ledger.state import StateReader
+from consilium.ledger.api import OperationContext, StateReader, codec
 
 NAME_CHARS_MAX: Final = 64
 USED_WITHIN_MS: Final = 400 * DAY_MS

@@ -7,8 +7,7 @@ from typing import Final
 
 import msgspec
 
-from consilium.appkit.demo_actors import PATIENT
-from consilium.appkit.demo_output import Stage
+from consilium.appkit import PATIENT, Stage
 from consilium.applications.vaccination import client
 from consilium.applications.vaccination.cli import output
 from consilium.applications.vaccination.formats import qr_codes
@@ -16,8 +15,8 @@ from consilium.applications.vaccination.model import certificate, fields, verifi
 from consilium.applications.vaccination.model.certificate import Certificate
 from consilium.applications.vaccination.model.entry import Vaccination
 from consilium.applications.vaccination.model.vaccines import Code
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.ledger.errors import Refused
+from consilium.contracts.api import DAY_MS
+from consilium.ledger.api import Refused
 
 INSTITUTIONS: Final = ("North Hospital", "Harbour Clinic", "Linden Practice", "Health Office")
 HOSPITAL, CLINIC, _, OFFICE = range(4)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from consilium.applications.vaccination import contract
 from consilium.applications.vaccination.model import certificate
-from consilium.client.user_files import named_file, read_given
-from consilium.ledger.crypto import SigningKey
+from consilium.client import named_file, read_given
+from consilium.ledger.api import SigningKey
 
 
 def earned_by() -> tuple[str, ...]:

@@ -20,8 +20,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from consilium.appkit import plugins
-from consilium.appkit.hooks import Waits
+from consilium.appkit import Waits, plugins
 from consilium.applications.visit import contract
 from consilium.applications.visit.errors import BAD_LETTER, NOT_PAID
 from consilium.applications.visit.model import booking_note, booking_token
@@ -40,24 +39,24 @@ from consilium.applications.visit.operations.queries import (
     show as show,
     visits as visits,
 )
-from consilium.client import private_data
-from consilium.client.certified_state import CertifiedState
-from consilium.client.operations.identity import carried
-from consilium.client.operations.identity.carried import Carried
-from consilium.client.operations.identity.carrying import carry
-from consilium.client.rpc import Committed
-from consilium.client.session import Session, new_id
-from consilium.client.transactions.atomic import Act, as_one
-from consilium.client.transactions.dry_run import rehearse
-from consilium.client.wallet import Wallet
-from consilium.contracts import registry
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.people.attestation import Attestation, attestation_digest
+from consilium.client import (
+    Act,
+    Carried,
+    CertifiedState,
+    Committed,
+    Session,
+    Wallet,
+    as_one,
+    carried,
+    carry,
+    new_id,
+    private_data,
+    registry,
+    rehearse,
+)
+from consilium.contracts.api import DAY_MS, Attestation, attestation_digest
 from consilium.formats import money
-from consilium.ledger import codec
-from consilium.ledger.crypto import SigningKey
-from consilium.ledger.errors import Refused
-from consilium.ledger.transaction import VALIDITY_MAX_MS, Operation
+from consilium.ledger.api import VALIDITY_MAX_MS, Operation, Refused, SigningKey, codec
 
 READ_AT_ONCE: Final = 8
 """Letters."""

@@ -27,32 +27,33 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from consilium.contracts.kernel import fields
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.kernel.earning import about_key
-from consilium.contracts.kernel.expiring import ExpiringList
-from consilium.contracts.kernel.facts import FactKind
-from consilium.contracts.kernel.letters import LetterKind
-from consilium.contracts.kernel.operation import (
+from consilium.contracts.api import (
+    DAY_MS,
     ID_BYTES,
+    PLEDGED,
+    Attestation,
     Contract,
     EventKind,
+    ExpiringList,
+    FactKind,
+    LetterKind,
     OperationSpec,
     Quota,
     Rank,
     Refusal,
+    RoomKind,
+    about_key,
     application_slot,
+    carried,
+    credentials,
+    documents,
+    fields,
+    identity,
+    institution_of,
+    pledge,
+    require_attested,
 )
-from consilium.contracts.kernel.payments import PLEDGED, pledge
-from consilium.contracts.kernel.rooms import RoomKind
-from consilium.contracts.network import documents
-from consilium.contracts.people import carried, credentials, identity
-from consilium.contracts.people.attestation import Attestation, institution_of, require_attested
-from consilium.ledger import codec
-from consilium.ledger.crypto import Tag
-from consilium.ledger.errors import Refused
-from consilium.ledger.execution import OperationContext
-from consilium.ledger.state import StateReader
+from consilium.ledger.api import OperationContext, Refused, StateReader, Tag, codec
 
 MINUTE_MS: Final = 60 * 1000
 HOUR_MS: Final = 60 * MINUTE_MS

@@ -4,19 +4,13 @@ from __future__ import annotations
 
 from typing import Any, Final, NamedTuple
 
-from consilium.appkit import plugins
-from consilium.appkit import demo_actors
-from consilium.appkit.cli.local_times import written
-from consilium.appkit.demo_actors import DOCTOR, PATIENT
-from consilium.appkit.demo_output import Stage
+from consilium.appkit import DOCTOR, PATIENT, Stage, demo_actors, format_local_time as written, plugins
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.cli import parsers
 from consilium.applications.visit.client import Hours, Letter, Slip, desk_of
-from consilium.client.operations.network import credentials, documents
-from consilium.client.session import Session
-from consilium.client.wallet import Wallet
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.ledger.errors import Refused
+from consilium.client import Session, Wallet, credentials, published_documents as documents
+from consilium.contracts.api import DAY_MS
+from consilium.ledger.api import Refused
 
 INSTITUTIONS: Final = ("Hill Clinic", "Lake Clinic", "Harbour Hospital", "Medical Board")
 HILL, LAKE, HARBOUR, BOARD = range(4)

@@ -7,8 +7,8 @@ from typing import Final
 
 from consilium.applications.visit import contract
 from consilium.applications.visit.model import booking_token
-from consilium.client.user_files import named_file
-from consilium.ledger.crypto import SigningKey
+from consilium.client import named_file
+from consilium.ledger.api import SigningKey
 
 _SLIP: Final = re.compile(rf"(?:^|[#/=])\s*{booking_token.WORD}[^#/=.]*$", re.IGNORECASE)
 """The word begins the last part: names of files and hosts have it too."""

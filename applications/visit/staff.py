@@ -11,11 +11,9 @@ from typing import Annotated, Final
 
 import msgspec
 
-from consilium.appkit import staff_actions
-from consilium.appkit.staff_actions import Desk
+from consilium.appkit import Desk, staff_actions
 from consilium.applications.visit import client, contract
-from consilium.ledger import codec
-from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX
+from consilium.ledger.api import OPERATION_BODY_BYTES_MAX, codec
 
 LETTERS_MAX: Final = contract.PLACES_MAX
 """That are asked for at a time."""

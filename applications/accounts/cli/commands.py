@@ -5,14 +5,29 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated, Final, Literal
 
-from consilium.appkit.cli import naming, options
-from consilium.appkit.cli.commands import lazy_group
-from consilium.appkit.cli.idempotency import Keep
-from consilium.appkit.cli.inputs import hexadecimal, identifier, identity_id, when
-from consilium.appkit.cli.nodes import Node, require_known
-from consilium.appkit.cli.output import Answer, Report, example
-from consilium.appkit.cli.parameters import argument, option, variant
-from consilium.appkit.cli.signing import Made, anybody, committed, signed, unsigned
+from consilium.appkit import (
+    Answer,
+    Keep,
+    Made,
+    Node,
+    Report,
+    anybody,
+    argument,
+    committed,
+    example,
+    hexadecimal,
+    identifier,
+    identity_id,
+    lazy_group,
+    naming,
+    option,
+    options,
+    require_known,
+    signed,
+    unsigned,
+    variant,
+    when,
+)
 from consilium.applications.accounts import client, contract
 from consilium.applications.accounts.cli import output, parsers
 from consilium.applications.accounts.cli.context import Desk, NoteOption
@@ -32,14 +47,10 @@ from consilium.applications.accounts.model.voucher import Voucher
 from consilium.applications.accounts.operations import queries
 from consilium.applications.accounts.operations.queries import Waiting
 from consilium.applications.accounts.operations.statement import to_csv
-from consilium.client.rpc import Committed
-from consilium.client.session import Session, new_id
-from consilium.client.user_files import SECRET_MODE, free_path, write_new
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.kernel.operation import ID_BYTES
+from consilium.client import SECRET_MODE, Committed, Session, free_path, new_id, write_new
+from consilium.contracts.api import DAY_MS, ID_BYTES
 from consilium.formats import money
-from consilium.ledger.codec import UINT_MAX
-from consilium.ledger.errors import Refused
+from consilium.ledger.api import UINT_MAX, Refused
 
 MODULES: Final = {"holds": ("show", "pledge", "collect", "waive", "bind", "grant")}
 """The commands of other modules."""

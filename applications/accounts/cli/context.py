@@ -10,15 +10,9 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Final
 
-from consilium.appkit.cli.idempotency import Keep, Once, Retyped
-from consilium.appkit.cli.nodes import Node, folder_of
-from consilium.appkit.cli.output import Report
-from consilium.appkit.cli.parameters import option
-from consilium.client.rpc import Committed
-from consilium.client.session import Session
-from consilium.client.user_files import SECRET_MODE, private_folder, read_bounded, write_over
-from consilium.ledger.errors import Refused
-from consilium.runtime.files import alone
+from consilium.appkit import Keep, Node, Once, Report, Retyped, exclusive_lock as alone, folder_of, option
+from consilium.client import SECRET_MODE, Committed, Session, private_folder, read_bounded, write_over
+from consilium.ledger.api import Refused
 
 FOLDER: Final = "accounts"
 NOTES_FILE: Final = "notes"

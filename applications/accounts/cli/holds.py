@@ -4,14 +4,25 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from consilium.appkit.cli import options
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.idempotency import Keep
-from consilium.appkit.cli.inputs import duration, identifier, identity_id, when
-from consilium.appkit.cli.nodes import Node
-from consilium.appkit.cli.output import Answer, Report, example
-from consilium.appkit.cli.parameters import argument, option
-from consilium.appkit.cli.signing import anybody, committed, signed, unsigned
+from consilium.appkit import (
+    Answer,
+    Keep,
+    Node,
+    Report,
+    anybody,
+    argument,
+    committed,
+    duration,
+    example,
+    group,
+    identifier,
+    identity_id,
+    option,
+    options,
+    signed,
+    unsigned,
+    when,
+)
 from consilium.applications.accounts import client, contract
 from consilium.applications.accounts.cli import output, parsers
 from consilium.applications.accounts.cli.context import Desk
@@ -20,8 +31,7 @@ from consilium.applications.accounts.contract import Awaited
 from consilium.applications.accounts.model.voucher import Voucher
 from consilium.applications.accounts.operations import queries
 from consilium.applications.accounts.operations.queries import Pledged
-from consilium.client.rpc import Committed
-from consilium.client.session import Session
+from consilium.client import Committed, Session
 
 app = group()
 

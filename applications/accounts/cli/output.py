@@ -10,14 +10,12 @@ from typing import Any, Final, NamedTuple
 
 from rich.console import Group, RenderableType
 
-from consilium.appkit.cli import naming, qr
-from consilium.appkit.cli.inputs import when
-from consilium.appkit.cli.output import Answer, table
+from consilium.appkit import Answer, naming, qr, table, when
 from consilium.applications.accounts.contract import Held, Rule, free, waiting
 from consilium.applications.accounts.model.voucher import Voucher
 from consilium.applications.accounts.operations.queries import Balance, Currency, Waiting
 from consilium.applications.accounts.operations.statement import VOUCHERS, Statement
-from consilium.client.user_files import SECRET_MODE, write_new
+from consilium.client import SECRET_MODE, write_new
 from consilium.formats import money
 
 PICTURES_MAX: Final = 3

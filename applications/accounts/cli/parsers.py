@@ -8,11 +8,20 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Annotated, Final, NamedTuple
 
-from consilium.appkit.cli import naming
-from consilium.appkit.cli.inputs import beginning, duration, hexadecimal, identity_id, moment, wall_ms, when
-from consilium.appkit.cli.parameters import argument, option
-from consilium.appkit.cli.pasted_codes import codes_in
-from consilium.appkit.cli.signing import Made
+from consilium.appkit import (
+    Made,
+    argument,
+    beginning,
+    codes_in,
+    duration,
+    hexadecimal,
+    identity_id,
+    moment,
+    naming,
+    option,
+    wall_ms,
+    when,
+)
 from consilium.applications.accounts import contract
 from consilium.applications.accounts.client import VOUCHERS_MAX
 from consilium.applications.accounts.errors import BAD_CODE, NO_PROGRAMME
@@ -20,12 +29,16 @@ from consilium.applications.accounts.model import voucher
 from consilium.applications.accounts.model.voucher import Voucher
 from consilium.applications.accounts.operations import queries
 from consilium.applications.accounts.operations.queries import Currency, Waiting
-from consilium.client.session import Session
-from consilium.client.user_files import named_file
-from consilium.contracts.kernel.operation import ID_BYTES
-from consilium.formats import money
-from consilium.ledger.errors import Refused
-from consilium.runtime.display_names import NAME_CHARS_MAX, Known, cleaned, likeness
+from consilium.client import Session, named_file
+from consilium.contracts.api import ID_BYTES
+from consilium.formats import (
+    NAME_CHARS_MAX,
+    KnownName as Known,
+    clean_name as cleaned,
+    money,
+    name_likeness as likeness,
+)
+from consilium.ledger.api import Refused
 
 HELD: Final = "a hold's id"
 UNKNOWN_OPTIONS: Final = {"ignore_unknown_options": True}

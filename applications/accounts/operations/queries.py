@@ -9,17 +9,13 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 
-from consilium.appkit.active_items import Standing, standing
+from consilium.appkit import Standing, active_items_of as standing
 from consilium.applications.accounts import contract
 from consilium.applications.accounts.contract import Booked
 from consilium.applications.accounts.errors import NO_MONEY, SEVERAL_CURRENCIES
-from consilium.client.events import first_position
-from consilium.client.operations.network.history import events_of
-from consilium.client.rpc import Cursor, EventAt
-from consilium.client.session import Session
+from consilium.client import Cursor, EventAt, Session, events_of, first_position
 from consilium.formats import money
-from consilium.ledger import codec
-from consilium.ledger.execution import EVENT_BYTES_MAX
+from consilium.ledger.api import EVENT_BYTES_MAX, codec
 
 
 @dataclass(frozen=True, slots=True)

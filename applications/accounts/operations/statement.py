@@ -16,12 +16,10 @@ from consilium.applications.accounts import contract
 from consilium.applications.accounts.contract import Booked
 from consilium.applications.accounts.operations import queries
 from consilium.applications.accounts.operations.queries import Currency
-from consilium.client.events import first_position
-from consilium.client.rpc import BEFORE_ALL, EventAt
-from consilium.client.session import Session
-from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.client import BEFORE_ALL, EventAt, Session, first_position
+from consilium.contracts.api import DAY_MS
 from consilium.formats import csv_writer, money
-from consilium.ledger.codec import UINT_MAX
+from consilium.ledger.api import UINT_MAX
 
 COLUMNS: Final = (
     "entry",

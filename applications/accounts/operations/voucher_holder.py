@@ -12,8 +12,7 @@ from __future__ import annotations
 from consilium.applications.accounts import contract
 from consilium.applications.accounts.contract import Awaited
 from consilium.applications.accounts.model.voucher import Voucher
-from consilium.client.operations.identity import carried
-from consilium.client.operations.identity.carried import Carried
+from consilium.client import Carried, carried
 
 
 def pledge(

@@ -8,10 +8,10 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Hashable, Sequence
 from typing import Final, NamedTuple, TypeVar
 
-from consilium.appkit.cli.output import Answer, ExitStatus
+from consilium.appkit import Answer, ExitStatus
 from consilium.applications.claims.cli.tables import Json, table
 from consilium.applications.claims.formats.input_items import Part, Parts
-from consilium.ledger.errors import Refused
+from consilium.ledger.api import Refused
 
 AT_ONCE: Final = 64
 """What is done within moments goes as one transaction."""

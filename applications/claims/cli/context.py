@@ -13,9 +13,7 @@ from typing import Annotated, Final
 
 import typer
 
-from consilium.appkit.cli.nodes import Node, folder_of
-from consilium.appkit.cli.parameters import argument, option
-from consilium.appkit.cli.pasted_codes import codes_in
+from consilium.appkit import Node, argument, codes_in, folder_of, option
 from consilium.applications.claims import client
 from consilium.applications.claims.cli.tables import Seen
 from consilium.applications.claims.contract import PAYMENTS, is_over
@@ -28,10 +26,8 @@ from consilium.applications.claims.workflows import billing
 from consilium.applications.claims.workflows.billing import Billing
 from consilium.applications.claims.workflows.payer import Paying
 from consilium.applications.claims.workflows.sync import News, catch_up
-from consilium.client.session import Session
-from consilium.client.transactions.batching import Together
-from consilium.client.user_files import named_file
-from consilium.ledger.errors import Refused
+from consilium.client import Session, Together, named_file
+from consilium.ledger.api import Refused
 
 SIDES: Final[tuple[Side, ...]] = ("payer", "provider")
 DOCUMENTS: Final = (".json", ".ndjson", ".xml")

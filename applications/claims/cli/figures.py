@@ -7,17 +7,22 @@ from typing import Annotated, Any
 
 from msgspec.structs import asdict
 
-from consilium.appkit.cli import options
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import identity_id
-from consilium.appkit.cli.nodes import Node
-from consilium.appkit.cli.output import Answer, ExitStatus, example, table
-from consilium.appkit.cli.parameters import argument, variant
-from consilium.appkit.cli.signing import unsigned
+from consilium.appkit import (
+    Answer,
+    ExitStatus,
+    Node,
+    argument,
+    example,
+    group,
+    identity_id,
+    options,
+    table,
+    unsigned,
+    variant,
+)
 from consilium.applications.claims.model import figures as yearly
 from consilium.applications.claims.model.figures import FILE_BYTES_MAX, Figures, Row
-from consilium.client.session import Session
-from consilium.client.user_files import read_given, write_new
+from consilium.client import Session, read_given, write_new
 
 app = group()
 

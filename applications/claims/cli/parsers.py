@@ -29,13 +29,9 @@ from consilium.applications.claims.model.documents import (
 )
 from consilium.applications.claims.store import KnownClaim, KnownCover
 from consilium.applications.claims.workflows.eligibility import Question, read_questions
-from consilium.contracts.network.documents import NAME_CHARS_MAX
-from consilium.formats import money, typed_dates
-from consilium.formats.fhir.builders import Json, lean
-from consilium.formats.fhir.document import encoded
-from consilium.formats.fhir.values import parts
-from consilium.ledger.crypto import Tag
-from consilium.ledger.errors import Refused
+from consilium.contracts.api import NAME_CHARS_MAX
+from consilium.formats import Json, encode_document as encoded, lean, money, parts, typed_dates
+from consilium.ledger.api import Refused, Tag
 
 PERSON: Final = "urn:consilium:person"
 COVERAGE: Final = "urn:consilium:coverage"

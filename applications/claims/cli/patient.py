@@ -9,12 +9,18 @@ from typing import Annotated
 
 import msgspec
 
-from consilium.appkit.cli import naming, options
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import identity_id
-from consilium.appkit.cli.output import Answer, example, one_line
-from consilium.appkit.cli.parameters import argument, option
-from consilium.appkit.cli.signing import unsigned
+from consilium.appkit import (
+    Answer,
+    argument,
+    example,
+    group,
+    identity_id,
+    naming,
+    one_line,
+    option,
+    options,
+    unsigned,
+)
 from consilium.applications.claims import client
 from consilium.applications.claims.cli import context, parsers
 from consilium.applications.claims.formats.fhir_explanation import write_explanation
@@ -24,10 +30,9 @@ from consilium.applications.claims.model.explanations import day_in_words
 from consilium.applications.claims.workflows import confirmations, patient_claims
 from consilium.applications.claims.workflows.patient_claims import Mine
 from consilium.applications.claims.workflows.payer import SLIPS_OF_A_DAY
-from consilium.client.session import Session
-from consilium.client.user_files import SECRET_MODE, free_path, write_new
-from consilium.formats.fhir.document import encoded
-from consilium.ledger.errors import Refused
+from consilium.client import SECRET_MODE, Session, free_path, write_new
+from consilium.formats import encode_document as encoded
+from consilium.ledger.api import Refused
 
 app = group()
 

@@ -10,14 +10,21 @@ from importlib.resources import files
 from pathlib import Path
 from typing import Annotated, Final
 
-from consilium.appkit import plugins
-from consilium.appkit.cli import naming, options
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import hexadecimal
-from consilium.appkit.cli.nodes import Node
-from consilium.appkit.cli.output import Answer, example
-from consilium.appkit.cli.parameters import argument, option, variant
-from consilium.appkit.cli.signing import anybody, signed
+from consilium.appkit import (
+    Answer,
+    Node,
+    anybody,
+    argument,
+    example,
+    group,
+    hexadecimal,
+    naming,
+    option,
+    options,
+    plugins,
+    signed,
+    variant,
+)
 from consilium.applications.claims.cli import batches, parsers, printout, tables
 from consilium.applications.claims.cli.batches import Outcome
 from consilium.applications.claims.cli.context import BookOption, Office, opened
@@ -35,13 +42,10 @@ from consilium.applications.claims.model.totals import counted_in
 from consilium.applications.claims.plans import examples
 from consilium.applications.claims.store import KnownClaim, KnownPayment
 from consilium.applications.claims.workflows.payer import TOGETHER_MAX, Account, Due
-from consilium.client.operations.network import documents
-from consilium.client.session import Session
-from consilium.client.user_files import free_path, read_given, write_new
-from consilium.contracts.network.documents import DOCUMENT_BYTES_MAX, document_digest
+from consilium.client import Session, free_path, published_documents as documents, read_given, write_new
+from consilium.contracts.api import DOCUMENT_BYTES_MAX, document_digest
 from consilium.formats import money
-from consilium.ledger.crypto import DIGEST_BYTES
-from consilium.ledger.errors import Refused
+from consilium.ledger.api import DIGEST_BYTES, Refused
 
 app = group()
 

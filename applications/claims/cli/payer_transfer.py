@@ -9,13 +9,21 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated, Any
 
-from consilium.appkit.cli import options
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import identity_id
-from consilium.appkit.cli.nodes import Node
-from consilium.appkit.cli.output import Answer, example, table
-from consilium.appkit.cli.parameters import argument, option, variant
-from consilium.appkit.cli.signing import anybody, signed, unsigned
+from consilium.appkit import (
+    Answer,
+    Node,
+    anybody,
+    argument,
+    example,
+    group,
+    identity_id,
+    option,
+    options,
+    signed,
+    table,
+    unsigned,
+    variant,
+)
 from consilium.applications.claims import client
 from consilium.applications.claims.cli.context import BookOption, ClaimArgument, opened, whole_card
 from consilium.applications.claims.errors import UNKNOWN_CARD
@@ -24,9 +32,8 @@ from consilium.applications.claims.model import archive
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.store import Book, KnownCover
 from consilium.applications.claims.workflows import payer_transfer
-from consilium.client.session import Session
-from consilium.client.user_files import SECRET_MODE, free_path, read_given, write_new
-from consilium.ledger.receipt_format import RECEIPT_BYTES_MAX
+from consilium.client import SECRET_MODE, Session, free_path, read_given, write_new
+from consilium.ledger.api import RECEIPT_BYTES_MAX
 
 app = group()
 

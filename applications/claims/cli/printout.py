@@ -9,14 +9,13 @@ from typing import Final, NamedTuple
 
 from rich.console import Group
 
-from consilium.appkit.cli import qr
-from consilium.appkit.cli.output import Answer
+from consilium.appkit import Answer, qr
 from consilium.applications.claims.cli.tables import Json, Told
 from consilium.applications.claims.formats.fhir_patients import patient_of
 from consilium.applications.claims.model.cards import LINK, Card
 from consilium.applications.claims.model.documents import Cover
 from consilium.applications.claims.model.explanations import day_in_words
-from consilium.client.user_files import SECRET_MODE, write_new
+from consilium.client import SECRET_MODE, write_new
 
 _PAGE: Final = """<!doctype html>
 <html lang="en"><meta charset="utf-8"><title>Card</title>

@@ -10,12 +10,20 @@ from typing import Annotated, NamedTuple
 
 from msgspec.structs import replace
 
-from consilium.appkit.cli import options
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.nodes import Node
-from consilium.appkit.cli.output import Answer, example
-from consilium.appkit.cli.parameters import argument, option, variant
-from consilium.appkit.cli.signing import Made, anybody, committed, signed
+from consilium.appkit import (
+    Answer,
+    Made,
+    Node,
+    anybody,
+    argument,
+    committed,
+    example,
+    group,
+    option,
+    options,
+    signed,
+    variant,
+)
 from consilium.applications.claims import client
 from consilium.applications.claims.cli import batches, context, parsers, tables
 from consilium.applications.claims.cli.batches import Outcome
@@ -33,9 +41,8 @@ from consilium.applications.claims.workflows import confirmations, eligibility
 from consilium.applications.claims.workflows.billing import used_on
 from consilium.applications.claims.workflows.confirmations import SLIP_BYTES_MAX, Handed
 from consilium.applications.claims.workflows.coverage_match import as_payer_names, called as called_in, meant
-from consilium.client.session import Session
-from consilium.client.user_files import read_given, write_new
-from consilium.ledger.errors import Refused
+from consilium.client import Session, read_given, write_new
+from consilium.ledger.api import Refused
 
 app = group()
 

@@ -8,11 +8,7 @@ from typing import Annotated
 
 import typer
 
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.nodes import Node
-from consilium.appkit.cli.output import Answer, example
-from consilium.appkit.cli.parameters import argument, option
-from consilium.appkit.cli.signing import anybody, signed
+from consilium.appkit import Answer, Node, anybody, argument, example, group, option, signed
 from consilium.applications.claims import client
 from consilium.applications.claims.cli import tables
 from consilium.applications.claims.cli.context import BookOption, ClaimArgument, Office, opened
@@ -21,8 +17,7 @@ from consilium.applications.claims.contract import CLEARED_MAX
 from consilium.applications.claims.errors import UNKNOWN_PAYMENT
 from consilium.applications.claims.formats.fhir_export import write_remittance, write_reply
 from consilium.applications.claims.store import KnownClaim, KnownPayment
-from consilium.client.session import Session
-from consilium.client.user_files import SECRET_MODE, free_path, private_folder, write_new
+from consilium.client import SECRET_MODE, Session, free_path, private_folder, write_new
 
 app = group()
 

@@ -9,9 +9,7 @@ from typing import Any, NamedTuple
 from rich.console import Console, ConsoleOptions, Group, RenderableType, RenderResult
 from rich.text import Text
 
-from consilium.appkit.cli import naming, output
-from consilium.appkit.cli.help_pages import folded
-from consilium.appkit.cli.output import Answer, one_line, plural
+from consilium.appkit import Answer, folded, naming, one_line, output, plural
 from consilium.applications.claims.contract import Claim, units_left
 from consilium.applications.claims.formats.fhir_patients import patient_of
 from consilium.applications.claims.model import explanations
@@ -22,7 +20,7 @@ from consilium.applications.claims.store import KnownClaim, KnownPayment
 from consilium.applications.claims.workflows.billing import called as called
 from consilium.applications.claims.workflows.eligibility import Eligibility, Offer, sentence
 from consilium.formats import money
-from consilium.ledger.errors import Refused
+from consilium.ledger.api import Refused
 
 Json = dict[str, Any]
 

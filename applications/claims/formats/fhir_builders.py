@@ -9,9 +9,7 @@ from typing import Final
 
 from consilium.applications.claims.model.documents import Decided, Names, Reply
 from consilium.applications.claims.model.reasons import REASONS, SYSTEM
-from consilium.formats import money
-from consilium.formats.fhir import builders
-from consilium.formats.fhir.builders import Json, coded, concept
+from consilium.formats import Json, builders, coded, concept, money
 
 HL7: Final = "http://terminology.hl7.org/CodeSystem/"
 CARIN: Final = "http://hl7.org/fhir/us/carin-bb/"

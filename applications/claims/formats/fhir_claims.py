@@ -9,7 +9,7 @@ from consilium.applications.claims.contract import How, Use
 from consilium.applications.claims.formats.fhir_lines import SEQUENCE_MAX, lines_of, require_few
 from consilium.applications.claims.formats.fhir_resource import Resource, day_in, words
 from consilium.applications.claims.model.documents import NAMES_MAX, Bill, Insurance, Names, Related
-from consilium.formats.fhir.elements import Member, bounded
+from consilium.formats import Member, bounded
 
 USES: Final = frozenset({"", "claim", "predetermination", "preauthorization"})
 URGENT: Final = frozenset({"stat"})

@@ -6,7 +6,7 @@ from typing import Final
 
 from consilium.applications.claims.formats.fhir_resource import Resource, day_in, words
 from consilium.applications.claims.model.documents import Cover
-from consilium.formats.fhir.elements import bounded
+from consilium.formats import bounded
 
 ORDER_MAX: Final = 99
 FOR_EVER: Final = 2200

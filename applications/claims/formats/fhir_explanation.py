@@ -18,12 +18,18 @@ from consilium.applications.claims.formats.fhir_builders import CARIN
 from consilium.applications.claims.formats.fhir_resource import Source, words
 from consilium.applications.claims.model.adjudication import day_of
 from consilium.applications.claims.model.documents import Bill, Decided, Line, Reply, same
-from consilium.formats.fhir.builders import Json, coded, concept, identity, lean
-from consilium.formats.fhir.definitions import types
-from consilium.formats.fhir.document import encoded
-from consilium.formats.fhir.elements import Member
-from consilium.formats.fhir.values import parts
-from consilium.ledger.errors import Refused
+from consilium.formats import (
+    Json,
+    Member,
+    coded,
+    concept,
+    encode_document as encoded,
+    fhir_types as types,
+    identity,
+    lean,
+    parts,
+)
+from consilium.ledger.api import Refused
 
 PROFILES: Final = {
     "institutional": "Outpatient-Institutional",

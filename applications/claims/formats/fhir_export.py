@@ -20,8 +20,7 @@ from consilium.applications.claims.formats.fhir_builders import HL7
 from consilium.applications.claims.formats.fhir_explanation import came_as, original, write_explanation
 from consilium.applications.claims.model import reasons
 from consilium.applications.claims.model.documents import Bill, Cover, Decided, Paid, Remittance, Reply
-from consilium.formats.fhir.builders import Json, coded, identity, lean
-from consilium.formats.fhir.document import encoded
+from consilium.formats import Json, coded, encode_document as encoded, identity, lean
 
 __all__ = ["write_cover", "write_explanation", "write_remittance", "write_reply"]
 

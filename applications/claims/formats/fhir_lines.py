@@ -17,10 +17,8 @@ from consilium.applications.claims.contract import LINES_MAX
 from consilium.applications.claims.errors import TOO_MANY_LINES
 from consilium.applications.claims.formats.fhir_resource import Resource, day_in
 from consilium.applications.claims.model.documents import Line, Names
-from consilium.formats.fhir.elements import Member, bounded
-from consilium.formats.money import digits_of
-from consilium.ledger.codec import UINT_MAX
-from consilium.ledger.errors import Refused
+from consilium.formats import Member, bounded, digits_of
+from consilium.ledger.api import UINT_MAX, Refused
 
 SEQUENCE_MAX: Final = 2**31 - 1
 ABSENT: Final = "http://terminology.hl7.org/CodeSystem/data-absent-reason|"

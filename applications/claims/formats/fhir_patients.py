@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from consilium.applications.claims.formats.fhir_resource import Resource, Source
 from consilium.applications.claims.model.documents import Bill, Cover, Names
-from consilium.ledger.errors import Refused
+from consilium.ledger.api import Refused
 
 
 def patient_of(said: Bill | Cover) -> str:

@@ -23,9 +23,8 @@ from consilium.applications.claims.formats.fhir_builders import HL7
 from consilium.applications.claims.formats.fhir_export import write_cover, write_reply
 from consilium.applications.claims.formats.fhir_resource import ABOUT_CLAIMS, Source
 from consilium.applications.claims.model.documents import Bill, Cover, Decided, Line, Reply, same
-from consilium.formats.fhir.builders import Json, coded, concept, identity, lean
-from consilium.formats.fhir.document import Found, encoded
-from consilium.ledger.errors import Refused
+from consilium.formats import Found, Json, coded, concept, encode_document as encoded, identity, lean
+from consilium.ledger.api import Refused
 
 OF_OTHERS: Final = frozenset({"implicitRules", "insurance", "related"})
 """Members of a claim that lead to other coverages and claims."""

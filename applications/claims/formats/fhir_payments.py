@@ -16,7 +16,7 @@ from consilium.applications.claims.model.documents import (
     Paid,
     Remittance,
 )
-from consilium.formats.fhir.elements import Member, bounded
+from consilium.formats import Member, bounded
 
 
 def remittance_of(resource: Resource, notices: Sequence[Resource] = ()) -> Remittance:

@@ -13,11 +13,18 @@ from typing import Any, Final
 
 from consilium.applications.claims.errors import BAD_DOCUMENT, BAD_MEMBER, OTHER_CURRENCY, TOO_LONG
 from consilium.applications.claims.model.documents import DOCUMENT_BYTES_MAX, Names
-from consilium.formats import typed_dates
-from consilium.formats.fhir.document import Document, Found
-from consilium.formats.fhir.elements import YEARS, Member, bounded
-from consilium.formats.money import currency_code, digits_of, minor_units
-from consilium.ledger.errors import Refused
+from consilium.formats import (
+    YEARS,
+    Document,
+    Found,
+    Member,
+    bounded,
+    currency_code,
+    digits_of,
+    minor_units,
+    typed_dates,
+)
+from consilium.ledger.api import Refused
 
 ABOUT_CLAIMS: Final = frozenset(
     {

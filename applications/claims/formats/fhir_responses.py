@@ -17,9 +17,8 @@ from consilium.applications.claims.formats.fhir_claims import use_of
 from consilium.applications.claims.formats.fhir_lines import SEQUENCE_MAX
 from consilium.applications.claims.formats.fhir_resource import Resource, day_in, words
 from consilium.applications.claims.model.documents import Decided, Names, Reply
-from consilium.formats.fhir.elements import Member, bounded
-from consilium.ledger.codec import UINT_MAX
-from consilium.ledger.errors import Refused
+from consilium.formats import Member, bounded
+from consilium.ledger.api import UINT_MAX, Refused
 
 ANSWERED_MAX: Final = 4 * LINES_MAX
 OUTCOMES: Final = frozenset({"", "complete", "error", "partial", "queued"})

@@ -11,8 +11,8 @@ from typing import Generic, NamedTuple, TypeVar
 
 from consilium.applications.claims.formats.fhir_resource import Resource, Source
 from consilium.applications.claims.model.json_positions import lines_of
-from consilium.ledger.errors import Refused
-from consilium.runtime.encodings import as_utf8
+from consilium.formats import as_utf8
+from consilium.ledger.api import Refused
 
 _T = TypeVar("_T")
 

@@ -34,7 +34,7 @@ from consilium.applications.claims.model.plan_terms import (
     version_for as version_for,
 )
 from consilium.applications.claims.model.reasons import Reason
-from consilium.ledger import codec
+from consilium.ledger.api import codec
 
 UNITS_MAX: Final = 10**12
 UNIT_PLACES_MAX: Final = 6

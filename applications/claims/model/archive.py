@@ -20,14 +20,9 @@ from consilium.applications.claims.errors import OTHER_COPY
 from consilium.applications.claims.model import private_data
 from consilium.applications.claims.model.cards import View
 from consilium.applications.claims.model.private_data import AppealText, BillText, SignedReply
-from consilium.client import private_data as letters
-from consilium.client.private_data import LETTER_BYTES_MAX, letter_digest
-from consilium.client.session import Session
-from consilium.contracts.kernel.letters import LetterKind
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused
-from consilium.ledger.genesis import Genesis
-from consilium.ledger.receipt import verify_receipt
+from consilium.client import LETTER_BYTES_MAX, Session, letter_digest, private_data as letters
+from consilium.contracts.api import LetterKind
+from consilium.ledger.api import Genesis, Refused, codec, verify_receipt
 
 COPY_BYTES_MAX: Final = 4 * LETTER_BYTES_MAX
 

@@ -22,11 +22,9 @@ from nacl.utils import random
 
 from consilium.applications.claims.contract import claim_of
 from consilium.applications.claims.errors import BAD_CODE
-from consilium.client.crypto import group
-from consilium.client.wallet import Wallet
-from consilium.formats import secret_codes
-from consilium.formats.secret_codes import SECRET_BYTES as SECRET_BYTES
-from consilium.ledger.crypto import SigningKey, Tag
+from consilium.client import Wallet, group
+from consilium.formats import SECRET_BYTES as SECRET_BYTES, secret_codes
+from consilium.ledger.api import SigningKey, Tag
 
 LINK: Final = "consilium:coverage/"
 

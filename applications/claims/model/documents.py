@@ -14,7 +14,7 @@ from typing import Annotated, Final, Literal
 import msgspec
 
 from consilium.applications.claims.contract import LINES_MAX, How, Use
-from consilium.ledger import codec
+from consilium.ledger.api import codec
 
 DOCUMENT_BYTES_MAX: Final = 1024 * 1024 - 64 * 1024
 """Of one claim or answer, with all that it refers to: what it says, and the rest of its sealed text, fit together."""

@@ -28,15 +28,9 @@ from msgspec.structs import asdict, astuple
 
 from consilium.applications.claims.contract import ANSWER_MS, CHANGED, HOUR_MS, Changed
 from consilium.applications.claims.errors import BAD_FIGURES, YEAR_UNKNOWN
-from consilium.client.operations.network.history import events_of
-from consilium.client.rpc import Cursor
-from consilium.client.session import Session
-from consilium.client.wallet.did_document import did_of_identity, parse_subject
-from consilium.formats import csv_reader, csv_writer, text_files
-from consilium.formats.json_duplicate_keys import refuse_repeated
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused
-from consilium.ledger.execution import EVENT_BYTES_MAX, Event
+from consilium.client import Cursor, Session, did_of_identity, events_of, parse_subject
+from consilium.formats import csv_reader, csv_writer, refuse_repeated, text_files
+from consilium.ledger.api import EVENT_BYTES_MAX, Event, Refused, codec
 
 FILE_BYTES_MAX: Final = 64 * 1024
 YEARS: Final = range(1970, 10_000)

@@ -22,12 +22,9 @@ from typing import Final
 from consilium.applications.claims.contract import MARKS_MAX
 from consilium.applications.claims.errors import TOO_MANY_LINES
 from consilium.applications.claims.model.documents import Bill, Line
-from consilium.client.crypto import group
-from consilium.client.wallet import Wallet
-from consilium.contracts.kernel.operation import ID_BYTES
-from consilium.ledger import codec
-from consilium.ledger.crypto import Tag
-from consilium.ledger.errors import Refused
+from consilium.client import Wallet, group
+from consilium.contracts.api import ID_BYTES
+from consilium.ledger.api import Refused, Tag, codec
 
 _LINE: Final = Tag("consilium/claims/line/1")
 _PROOF: Final = Tag("consilium/claims/line-proof/1")

@@ -22,11 +22,9 @@ import msgspec
 from consilium.applications.claims.errors import BAD_PLAN
 from consilium.applications.claims.model.documents import Names, Word
 from consilium.applications.claims.model.json_positions import lines_of
-from consilium.contracts.network.documents import DOCUMENT_BYTES_MAX
-from consilium.formats import money
-from consilium.formats.fhir.strict_json import read_json
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused
+from consilium.contracts.api import DOCUMENT_BYTES_MAX
+from consilium.formats import money, read_json
+from consilium.ledger.api import Refused, codec
 
 FORM: Final = 1
 """The newest form of such a file that this program reads."""

@@ -19,11 +19,8 @@ from consilium.applications.claims.contract import MARKS_MAX, PAYERS_MAX, Eviden
 from consilium.applications.claims.errors import TOO_LONG, UNREADABLE
 from consilium.applications.claims.model.documents import Bill, Cover, Remittance, Reply
 from consilium.applications.claims.model.nullifiers import Proof
-from consilium.client.crypto import boxes, texts
-from consilium.client.wallet import Wallet
-from consilium.ledger import codec
-from consilium.ledger.crypto import Digest, Tag, verify
-from consilium.ledger.errors import Refused
+from consilium.client import Wallet, boxes, texts
+from consilium.ledger.api import Digest, Refused, Tag, codec, verify
 
 REASON_CHARS_MAX: Final = 10_000
 HINT_BYTES: Final = 16 + boxes.BOX_OVERHEAD_BYTES

@@ -26,8 +26,8 @@ from consilium.applications.claims.errors import (
     SUMS_DIFFER as SUMS_DIFFER,
 )
 from consilium.applications.claims.model.documents import Bill, Decided, Line, Names, Remittance, Reply
-from consilium.formats.money import digits_of, written
-from consilium.ledger.errors import Refused
+from consilium.formats import digits_of, format_money as written
+from consilium.ledger.api import Refused
 
 REASONS_SINCE: Final = date(2026, 1, 1)
 """Since then whoever denies an authorisation names a specific reason (CMS-0057-F, 42 CFR 422.122). A denied claim has

@@ -20,6 +20,7 @@ from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
 from typing import Final
 
+from consilium.appkit import CONFLICT
 from consilium.applications.claims import client
 from consilium.applications.claims.client import Slip
 from consilium.applications.claims.contract import (
@@ -57,9 +58,8 @@ from consilium.applications.claims.model.private_data import BillText, SignedRep
 from consilium.applications.claims.store import About, Book, BookOutbox, KnownClaim, KnownCover
 from consilium.applications.claims.workflows import coverage_match
 from consilium.applications.claims.workflows.published_plans import Plans
-from consilium.client.session import Session
-from consilium.ledger.errors import Refused
-from consilium.runtime.retry import CONFLICT
+from consilium.client import Session
+from consilium.ledger.api import Refused
 
 FIRST_TO_WAKE: Final = timedelta(hours=14)
 LAST_TO_SLEEP: Final = timedelta(hours=12)

@@ -11,10 +11,8 @@ from consilium.applications.claims import contract
 from consilium.applications.claims.client import Slip
 from consilium.applications.claims.errors import BAD_SLIP
 from consilium.applications.claims.model import cards
-from consilium.client.format_version import refuse_newer
-from consilium.client.operations.identity import carried
-from consilium.client.rpc.values import decode_json, encode_json
-from consilium.formats.secret_codes import CODE_TEXT_CHARS_MAX
+from consilium.client import carried, decode_json, encode_json, refuse_newer
+from consilium.formats import CODE_TEXT_CHARS_MAX
 
 FORMAT: Final = "consilium-claims-slip/1"
 SLIP_BYTES_MAX: Final = 2 * carried.FILE_BYTES_MAX

@@ -15,7 +15,7 @@ from consilium.applications.claims.errors import NOT_COVERED, UNKNOWN_CARD
 from consilium.applications.claims.model.adjudication import covers
 from consilium.applications.claims.model.documents import Bill, Names, differ, same
 from consilium.applications.claims.store import KnownCover
-from consilium.formats.fhir.elements import bounded
+from consilium.formats import bounded
 
 
 def meant(found: Sequence[KnownCover], linked: Collection[bytes], bill: Bill) -> KnownCover:

@@ -30,10 +30,8 @@ from consilium.applications.claims.model.adjudication import Plan, Spent, Used, 
 from consilium.applications.claims.model.documents import Bill, Cover, Currency, Line, Names, Sum, Word, same
 from consilium.applications.claims.model.explanations import day_in_words, explained
 from consilium.applications.claims.model.reasons import NOT_NEEDED, SYSTEM
-from consilium.formats.fhir.builders import Json, coded, concept, lean
-from consilium.formats.fhir.document import encoded
-from consilium.formats.fhir.elements import Member
-from consilium.ledger import codec
+from consilium.formats import Json, Member, coded, concept, encode_document as encoded, lean
+from consilium.ledger.api import codec
 
 NO_COVERAGE: Final = f"{HL7}adjudication-error|a001"
 """It does not say which coverage it is about: in FHIR's words, an identifier is missing."""

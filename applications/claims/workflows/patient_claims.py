@@ -15,11 +15,9 @@ from consilium.applications.claims import client
 from consilium.applications.claims.contract import Claim
 from consilium.applications.claims.model.cards import Card, View
 from consilium.applications.claims.model.private_data import BillText, SignedReply
-from consilium.client.operations.network.history import in_parts
-from consilium.client.session import Session
-from consilium.client.wallet.pseudonyms import institutions_of
-from consilium.contracts.people.identity import IDENTITIES
-from consilium.ledger.errors import Refused
+from consilium.client import Session, in_parts, institutions_of
+from consilium.contracts.api import IDENTITIES
+from consilium.ledger.api import Refused
 
 AHEAD: Final = 4
 """Of each provider, so many claims are asked for at a time."""

@@ -22,6 +22,7 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 from nacl.utils import random
 
+from consilium.appkit import Retry
 from consilium.applications.claims import client, contract
 from consilium.applications.claims.contract import (
     ENTRIES_MAX,
@@ -52,13 +53,9 @@ from consilium.applications.claims.model.private_data import (
 from consilium.applications.claims.store import Book, BookOutbox, KnownClaim, KnownCover, KnownPayment
 from consilium.applications.claims.workflows.billing import LAST_TO_SLEEP, resume, used_on
 from consilium.applications.claims.workflows.published_plans import Plans
-from consilium.client import private_data
-from consilium.client.session import Session
-from consilium.client.transactions.atomic import as_one
-from consilium.client.transactions.error_origin import reading
-from consilium.contracts.kernel.operation import ID_BYTES
-from consilium.ledger.errors import Refused
-from consilium.runtime.retry import Retry
+from consilium.client import Session, as_one, private_data, reading_private_data as reading
+from consilium.contracts.api import ID_BYTES
+from consilium.ledger.api import Refused
 
 SLIPS_OF_A_DAY: Final = 16
 """That a patient gives one provider."""

@@ -42,15 +42,19 @@ from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.model.documents import Bill, Names, Reply
 from consilium.applications.claims.model.private_data import HINT_BYTES, hint, hinted
 from consilium.applications.claims.store import Book, KnownClaim, KnownCover, Moved
-from consilium.client.certified_state import CertifiedState
-from consilium.client.crypto import boxes
-from consilium.client.format_version import refuse_newer
-from consilium.client.rpc.values import Hex16, Hex32, Hex64, decode_json, encode_json
-from consilium.client.session import Session
-from consilium.contracts.people import identity
-from consilium.ledger import codec
-from consilium.ledger.crypto import Digest, Tag, verify
-from consilium.ledger.errors import Refused
+from consilium.client import (
+    CertifiedState,
+    Hex16,
+    Hex32,
+    Hex64,
+    Session,
+    boxes,
+    decode_json,
+    encode_json,
+    refuse_newer,
+)
+from consilium.contracts.api import identity
+from consilium.ledger.api import Digest, Refused, Tag, codec, verify
 
 FORMAT: Final = "consilium-claims-move/1"
 ASKED_BYTES_MAX: Final = 2_048

@@ -11,9 +11,8 @@ from typing import Final
 
 from consilium.applications.claims.model import adjudication
 from consilium.applications.claims.model.adjudication import Plan
-from consilium.client.operations.network import documents
-from consilium.client.session import Session
-from consilium.contracts.network.documents import Document
+from consilium.client import Session, published_documents as documents
+from consilium.contracts.api import Document
 
 VERSIONS_MAX: Final = 32
 """Of a plan that are looked through."""

@@ -18,12 +18,8 @@ from consilium.applications.claims.contract import CHANGED, PAYMENTS, Changed, C
 from consilium.applications.claims.store import Book, KnownClaim, KnownPayment
 from consilium.applications.claims.workflows.billing import Billing
 from consilium.applications.claims.workflows.payer import Paying
-from consilium.client.events import EventCursor
-from consilium.client.operations.network.history import in_parts
-from consilium.client.session import Session
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused
-from consilium.ledger.execution import EVENT_BYTES_MAX
+from consilium.client import EventCursor, Session, in_parts
+from consilium.ledger.api import EVENT_BYTES_MAX, Refused, codec
 
 
 @dataclass(slots=True)

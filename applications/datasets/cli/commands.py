@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from consilium.appkit.cli.commands import lazy_group
+from consilium.appkit import lazy_group
 
 MODULES: Final = {
     "offers": ("offers", "show", "ask", "place", "offer"),

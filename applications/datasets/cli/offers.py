@@ -5,12 +5,22 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated
 
-from consilium.appkit.cli import completion, options
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import identifier, identity_id, when
-from consilium.appkit.cli.output import Answer, example
-from consilium.appkit.cli.parameters import argument, option
-from consilium.appkit.cli.signing import committed, institution, signed, unsigned
+from consilium.appkit import (
+    Answer,
+    argument,
+    committed,
+    completion,
+    example,
+    group,
+    identifier,
+    identity_id,
+    institution,
+    option,
+    options,
+    signed,
+    unsigned,
+    when,
+)
 from consilium.applications.datasets import client
 from consilium.applications.datasets.cli import output
 from consilium.applications.datasets.cli.parsers import Diseases, OfferArgument, RequestArgument
@@ -18,8 +28,7 @@ from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model import delivery, ontology
 from consilium.applications.datasets.operations import queries
 from consilium.applications.datasets.operations.queries import Known
-from consilium.client.session import Session
-from consilium.client.user_files import read_given
+from consilium.client import Session, read_given
 
 app = group()
 

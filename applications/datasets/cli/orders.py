@@ -7,12 +7,19 @@ from functools import partial
 from pathlib import Path
 from typing import Annotated
 
-from consilium.appkit.cli import options
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import identity_id, when
-from consilium.appkit.cli.output import Answer, example
-from consilium.appkit.cli.parameters import argument, option
-from consilium.appkit.cli.signing import committed, institution, signed
+from consilium.appkit import (
+    Answer,
+    argument,
+    committed,
+    example,
+    group,
+    identity_id,
+    institution,
+    option,
+    options,
+    signed,
+    when,
+)
 from consilium.applications.datasets import client, contract
 from consilium.applications.datasets.cli import output
 from consilium.applications.datasets.cli.parsers import (
@@ -25,9 +32,8 @@ from consilium.applications.datasets.cli.parsers import (
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model import delivery
 from consilium.applications.datasets.operations import queries, researcher_checks
-from consilium.client.session import Session
-from consilium.client.user_files import SECRET_MODE, free_path, read_given, read_json, write_new, write_over
-from consilium.ledger.errors import Refused
+from consilium.client import SECRET_MODE, Session, free_path, read_given, read_json, write_new, write_over
+from consilium.ledger.api import Refused
 
 app = group()
 

@@ -7,16 +7,13 @@ from typing import Any, Final
 
 from rich.console import Group
 
-from consilium.appkit.active_items import Standing
-from consilium.appkit.cli.inputs import when
-from consilium.appkit.cli.listing import plain
-from consilium.appkit.cli.output import Answer, table
+from consilium.appkit import Answer, Standing, plain_value as plain, table, when
 from consilium.applications.datasets.contract import Ordered, duo
 from consilium.applications.datasets.contract.duo import Terms
 from consilium.applications.datasets.model import duo_codes, visa_requirements
 from consilium.applications.datasets.model.visas import Read
 from consilium.applications.datasets.operations.queries import Known
-from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.contracts.api import DAY_MS
 
 NEXT: Final[Mapping[str, str]] = {
     "asked": "the offer's institution decides",

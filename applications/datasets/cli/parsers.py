@@ -5,12 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated
 
-from consilium.appkit.cli.inputs import identifier
-from consilium.appkit.cli.parameters import argument, option
-from consilium.appkit.cli.signing import Made
+from consilium.appkit import Made, argument, identifier, option
 from consilium.applications.datasets.model import ontology
 from consilium.applications.datasets.model.ontology import Ontology
-from consilium.client.user_files import read_given
+from consilium.client import read_given
 
 OfferArgument = Annotated[
     bytes, argument("OFFER", "As `offers` lists it.", parser=identifier("an offer's id"))

@@ -5,12 +5,20 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated
 
-from consilium.appkit.cli import options
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import identifier, identity_id, when
-from consilium.appkit.cli.output import Answer, example
-from consilium.appkit.cli.parameters import argument, option
-from consilium.appkit.cli.signing import institution, signed, unsigned
+from consilium.appkit import (
+    Answer,
+    argument,
+    example,
+    group,
+    identifier,
+    identity_id,
+    institution,
+    option,
+    options,
+    signed,
+    unsigned,
+    when,
+)
 from consilium.applications.datasets import client
 from consilium.applications.datasets.cli import output
 from consilium.applications.datasets.cli.parsers import (
@@ -23,9 +31,7 @@ from consilium.applications.datasets.contract import FORBIDDEN, duo
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model import visa_requirements, visas
 from consilium.applications.datasets.operations import queries, researcher_checks
-from consilium.client.rpc.values import encode_json
-from consilium.client.session import Session
-from consilium.client.user_files import read_given, write_new
+from consilium.client import Session, encode_json, read_given, write_new
 
 app = group()
 

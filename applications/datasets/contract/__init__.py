@@ -23,28 +23,35 @@ import msgspec
 
 from consilium.applications.datasets.contract import duo
 from consilium.applications.datasets.contract.duo import Answer, Asked, Disease, Terms
-from consilium.contracts.kernel import fields
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.kernel.expiring import ExpiringList
-from consilium.contracts.kernel.facts import FactKind
-from consilium.contracts.kernel.operation import (
+from consilium.contracts.api import (
+    DAY_MS,
     ID_BYTES,
+    PLEDGED,
     Contract,
     EventKind,
+    ExpiringList,
+    FactKind,
+    Move,
     OperationSpec,
     Quota,
     Refusal,
+    Workflow,
     application_slot,
+    documents,
+    fields,
+    identity,
+    pledge,
 )
-from consilium.contracts.kernel.payments import PLEDGED, pledge
-from consilium.contracts.kernel.workflow import Move, Workflow
-from consilium.contracts.network import documents
-from consilium.contracts.people import identity
-from consilium.ledger import codec
-from consilium.ledger.crypto import DIGEST_BYTES, Digest, Tag, verify
-from consilium.ledger.errors import Refused
-from consilium.ledger.execution import OperationContext
-from consilium.ledger.state import StateReader
+from consilium.ledger.api import (
+    DIGEST_BYTES,
+    Digest,
+    OperationContext,
+    Refused,
+    StateReader,
+    Tag,
+    codec,
+    verify,
+)
 
 OFFERS_MAX: Final = 128
 """Of one institution, at a time."""

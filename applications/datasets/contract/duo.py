@@ -18,8 +18,8 @@ from typing import Annotated, Final, Literal, NamedTuple, get_args
 
 import msgspec
 
-from consilium.contracts.kernel import fields
-from consilium.ledger import codec
+from consilium.contracts.api import fields
+from consilium.ledger.api import codec
 
 DISEASES_MAX: Final = 16
 REGIONS_MAX: Final = 64

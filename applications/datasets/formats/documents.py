@@ -27,10 +27,9 @@ from consilium.applications.datasets.model import duo_codes
 from consilium.applications.datasets.model.delivery import PATIENT, PERSON
 from consilium.applications.datasets.model.ontology import Ontology
 from consilium.applications.datasets.model.visa_requirements import Demand, demand
-from consilium.contracts.kernel.operation import Refusal
+from consilium.contracts.api import Refusal
 from consilium.formats import text_files
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused
+from consilium.ledger.api import Refused, codec
 
 FILE_BYTES_MAX: Final = 1024 * 1024
 FIELDS_MAX: Final = 1_000

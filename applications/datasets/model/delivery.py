@@ -13,10 +13,9 @@ from random import SystemRandom
 from typing import Final
 
 from consilium.applications.datasets.errors import BAD_DATA, NOT_SEEN
-from consilium.client.crypto import boxes
+from consilium.client import boxes
 from consilium.formats import csv_reader, csv_writer
-from consilium.ledger.crypto import Digest, Tag
-from consilium.ledger.errors import Refused
+from consilium.ledger.api import Digest, Refused, Tag
 
 DATA_BYTES_MAX: Final = 256 * 1024 * 1024
 SEALED_BYTES_MAX: Final = DATA_BYTES_MAX + boxes.BOX_OVERHEAD_BYTES

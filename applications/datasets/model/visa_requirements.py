@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from consilium.applications.datasets.errors import BAD_REQUEST
 from consilium.applications.datasets.model.visas import Read, Visa
-from consilium.runtime.encodings import as_utf8
+from consilium.formats import as_utf8
 
 PATTERN_CHARS_MAX: Final = 4_096
 PATTERN, SPLIT, CONST = "pattern:", "split_pattern:", "const:"

@@ -22,8 +22,7 @@ from joserfc.errors import JoseError, SecurityWarning
 from joserfc.jwk import KeySet, RSAKey
 
 from consilium.applications.datasets.errors import BAD_KEYS, BAD_PASSPORT
-from consilium.formats import dates
-from consilium.runtime.encodings import as_utf8
+from consilium.formats import as_utf8, dates
 
 ALGORITHMS: Final = ("RS256", "ES256")
 """Those that GA4GH names."""

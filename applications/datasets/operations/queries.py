@@ -6,15 +6,11 @@ import json
 from dataclasses import dataclass
 from functools import partial
 
-from consilium.appkit import plugins
-from consilium.appkit.active_items import Standing, standing
+from consilium.appkit import Standing, active_items_of as standing, plugins
 from consilium.applications.datasets import contract
 from consilium.applications.datasets.contract import Offer, Offered, Ordered
-from consilium.client.certified_state import CertifiedState
-from consilium.client.operations.network import documents
-from consilium.client.operations.network.history import in_parts
-from consilium.client.session import Session
-from consilium.contracts.network import documents as published
+from consilium.client import CertifiedState, Session, in_parts, published_documents as documents
+from consilium.contracts.api import documents as published
 from consilium.formats import money
 
 

@@ -17,7 +17,7 @@ from consilium.applications.datasets.model import visa_requirements
 from consilium.applications.datasets.model.visa_requirements import Demand
 from consilium.applications.datasets.model.visas import Read
 from consilium.applications.datasets.operations.queries import Leaflet
-from consilium.client.rpc.values import Hex16, Hex32, Hex64
+from consilium.client import Hex16, Hex32, Hex64
 
 FORMAT: Final = "consilium-datasets-word/1"
 ISSUERS_TOLD_MAX: Final = 8

@@ -6,13 +6,19 @@ from functools import partial
 from secrets import token_bytes
 from typing import Annotated
 
-from consilium.appkit.cli import options
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import duration
-from consilium.appkit.cli.nodes import Node
-from consilium.appkit.cli.output import Answer, example
-from consilium.appkit.cli.parameters import argument, option, variant
-from consilium.appkit.cli.signing import anybody, signed
+from consilium.appkit import (
+    Answer,
+    Node,
+    anybody,
+    argument,
+    duration,
+    example,
+    group,
+    option,
+    options,
+    signed,
+    variant,
+)
 from consilium.applications.devices import client, contract
 from consilium.applications.devices.cli import context, output
 from consilium.applications.devices.cli.context import AllOption, BookOption, LooksArgument, WhoOption, opened
@@ -21,8 +27,8 @@ from consilium.applications.devices.model.entries import SALT_BYTES
 from consilium.applications.devices.store import alerts, assignments
 from consilium.applications.devices.store.alerts import Plan
 from consilium.applications.devices.workflows.hub import asked_by_others, follow
-from consilium.client.session import Session, new_id
-from consilium.ledger.errors import Refused
+from consilium.client import Session, new_id
+from consilium.ledger.api import Refused
 
 app = group()
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from consilium.appkit.cli.commands import lazy_group
+from consilium.appkit import lazy_group
 
 MODULES: Final = {
     "patients": ("list", "readings", "plot", "plot-file", "bind", "release", "stop"),

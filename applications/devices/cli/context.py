@@ -9,17 +9,15 @@ from pathlib import Path
 from typing import Annotated, Final, NamedTuple
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from consilium.appkit.cli.inputs import identity_id
-from consilium.appkit.cli.nodes import Node, folder_of
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit import Node, argument, folder_of, identity_id, option
 from consilium.applications.devices.errors import ANOTHERS_BOOK
 from consilium.applications.devices.model.readings import WORD_CHARS_MAX
 from consilium.applications.devices.store import alerts
 from consilium.applications.devices.store.alerts import Look, State
 from consilium.applications.devices.store.database import BOOK_FILE, Book, Owner
-from consilium.client.session import Session
-from consilium.contracts.people import identity
-from consilium.ledger.errors import Refused
+from consilium.client import Session
+from consilium.contracts.api import identity
+from consilium.ledger.api import Refused
 
 EMPLOYED: Final = (identity.APPLICATION, identity.PRACTITIONER)
 LOCALTIME: Final = Path("/etc/localtime")

@@ -9,13 +9,27 @@ from functools import partial
 from pathlib import Path
 from typing import Annotated, Final
 
-from consilium.appkit.cli import options
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import digits, duration, identity_id, passphrase
-from consilium.appkit.cli.nodes import Node
-from consilium.appkit.cli.output import Answer, Report, example, say
-from consilium.appkit.cli.parameters import argument, option, variant
-from consilium.appkit.cli.signing import anybody, committed, institution, nobody, signed
+from consilium.appkit import (
+    Answer,
+    Node,
+    Report,
+    anybody,
+    argument,
+    committed,
+    digits,
+    duration,
+    example,
+    group,
+    identity_id,
+    institution,
+    nobody,
+    option,
+    options,
+    passphrase,
+    say,
+    signed,
+    variant,
+)
 from consilium.applications.devices import client
 from consilium.applications.devices.cli import output
 from consilium.applications.devices.cli.context import BookOption, DeviceArgument, opened
@@ -23,10 +37,8 @@ from consilium.applications.devices.store import assignments
 from consilium.applications.devices.store.pruning import KEPT_MS, KEPT_MS_MIN
 from consilium.applications.devices.workflows import listener, proofs
 from consilium.applications.devices.workflows.hub import Done, Gateway, is_away
-from consilium.client.session import Session
-from consilium.client.user_files import free_path, read_given, write_new
-from consilium.client.wallet import Wallet, save
-from consilium.ledger.errors import Refused
+from consilium.client import Session, Wallet, free_path, read_given, save, write_new
+from consilium.ledger.api import Refused
 
 FILE_BYTES_MAX: Final = 64 * 1024 * 1024
 LOOK_EVERY_S: Final = 1.0

@@ -9,10 +9,7 @@ from zoneinfo import ZoneInfo
 
 from msgspec import to_builtins
 
-from consilium.appkit.cli import naming
-from consilium.appkit.cli.naming import Whole
-from consilium.appkit.cli.output import Answer, error_value, table
-from consilium.appkit.cli.timestamps import when
+from consilium.appkit import Answer, Whole, error_value, naming, table, when
 from consilium.applications.devices import contract
 from consilium.applications.devices.client import KnownGateway
 from consilium.applications.devices.model.acceptance import Verdict, run_told

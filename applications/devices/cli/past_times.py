@@ -8,11 +8,10 @@ import re
 from datetime import UTC, date, datetime, time, tzinfo
 from typing import Final, NamedTuple
 
-from consilium.appkit.cli.inputs import duration
+from consilium.appkit import duration
 from consilium.applications.devices.model.timestamps import at
-from consilium.formats import typed_dates
-from consilium.formats.dates import day_of
-from consilium.ledger.errors import Refused
+from consilium.formats import day_of, typed_dates
+from consilium.ledger.api import Refused
 
 AHEAD_MS: Final = 60_000
 """So far a clock that somebody read may be ahead."""

@@ -5,13 +5,19 @@ from __future__ import annotations
 from functools import partial
 from typing import Annotated, Any, Final
 
-from consilium.appkit.cli import options
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import duration
-from consilium.appkit.cli.nodes import Node
-from consilium.appkit.cli.output import Answer, example
-from consilium.appkit.cli.parameters import argument, option, variant
-from consilium.appkit.cli.signing import anybody, signed
+from consilium.appkit import (
+    Answer,
+    Node,
+    anybody,
+    argument,
+    duration,
+    example,
+    group,
+    option,
+    options,
+    signed,
+    variant,
+)
 from consilium.applications.devices.cli import output, plot_commands
 from consilium.applications.devices.cli.context import BookOption, DeviceArgument, opened
 from consilium.applications.devices.cli.past_times import HELP as past_times, Past, past
@@ -19,14 +25,9 @@ from consilium.applications.devices.errors import NOT_A_PATIENT
 from consilium.applications.devices.model.acceptance import Binding
 from consilium.applications.devices.store import assignments, patients
 from consilium.applications.devices.store.days import Kept, gaps, readings
-from consilium.client.operations.records.records import general_compartment
-from consilium.client.operations.records.writing import lacks_reason
-from consilium.client.session import Session
-from consilium.contracts.kernel import classes
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.people import identity
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused
+from consilium.client import Session, general_compartment, lacks_reason
+from consilium.contracts.api import DAY_MS, classes, identity
+from consilium.ledger.api import Refused, codec
 
 ROWS_MAX: Final = 500
 

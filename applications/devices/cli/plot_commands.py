@@ -11,13 +11,18 @@ from pathlib import Path
 from typing import Annotated, Any, Final, Literal
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from consilium.appkit.cli import options
-from consilium.appkit.cli.inputs import wall_ms
-from consilium.appkit.cli.nodes import Node
-from consilium.appkit.cli.output import Answer
-from consilium.appkit.cli.parameters import argument, option, variant
-from consilium.appkit.cli.runner import reported
-from consilium.appkit.cli.signing import anybody, signed
+from consilium.appkit import (
+    Answer,
+    Node,
+    anybody,
+    argument,
+    option,
+    options,
+    reported,
+    signed,
+    variant,
+    wall_ms,
+)
 from consilium.applications.devices.cli import plot_selection, plots
 from consilium.applications.devices.cli.context import BookOption, opened, zone_here
 from consilium.applications.devices.cli.past_times import HELP as past_times, Past, past
@@ -27,9 +32,8 @@ from consilium.applications.devices.model.readings import Reading
 from consilium.applications.devices.model.timestamps import HOUR_MS, at, day_of
 from consilium.applications.devices.store import assignments, days
 from consilium.applications.devices.store.days import Kept, Mark
-from consilium.client.session import Session
-from consilium.client.user_files import read_given, write_new
-from consilium.ledger.errors import Refused
+from consilium.client import Session, read_given, write_new
+from consilium.ledger.api import Refused
 
 FILE_BYTES_MAX: Final = 32 * 1024 * 1024
 HOURS_ALONE_MS: Final = 6 * HOUR_MS

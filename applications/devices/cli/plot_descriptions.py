@@ -8,7 +8,7 @@ from datetime import UTC, date, datetime, timedelta, tzinfo
 from decimal import Decimal
 from typing import Final
 
-from consilium.appkit.cli.output import plural
+from consilium.appkit import plural
 from consilium.applications.devices.model.series import (
     GAP_INTERVALS,
     Overview,
@@ -19,7 +19,7 @@ from consilium.applications.devices.model.series import (
 )
 from consilium.applications.devices.model.timestamps import DAY_MS, HOUR_MS
 from consilium.applications.devices.model.units import shown
-from consilium.formats.dates import day_of
+from consilium.formats import day_of
 
 DETAILED_MS: Final = 3 * DAY_MS
 """Up to so much time each reading is drawn, beyond that each day."""

@@ -26,7 +26,7 @@ from consilium.applications.devices.errors import NO_PLOTS
 from consilium.applications.devices.model.measurements import Kind
 from consilium.applications.devices.model.series import Series
 from consilium.applications.devices.model.timestamps import HOUR_MS
-from consilium.formats.dates import day_of
+from consilium.formats import day_of
 
 INCHES: Final = (9.0, 4.4)
 DOTS_PER_INCH: Final = 160

@@ -29,8 +29,7 @@ from consilium.applications.devices.model.readings import (
 )
 from consilium.applications.devices.model.timestamps import span
 from consilium.applications.devices.model.units import ucum
-from consilium.formats.fhir.document import Document, Found
-from consilium.formats.fhir.elements import Member
+from consilium.formats import Document, Found, Member
 
 KNOWN: Final = ("Observation", "Device", "DeviceMetric", "DeviceUseStatement")
 GATEWAY: Final = f"{IEEE}|531981"

@@ -16,9 +16,16 @@ from consilium.applications.devices.model.measurements import IEEE, LOINC, kind_
 from consilium.applications.devices.model.readings import Device, Reading, Value
 from consilium.applications.devices.model.timestamps import written
 from consilium.applications.devices.model.units import UNITS, shown
-from consilium.formats.fhir.builders import Json, coded, concept, identity, lean, reference
-from consilium.formats.fhir.document import encoded
-from consilium.formats.fhir.primitives import REASON
+from consilium.formats import (
+    REASON,
+    Json,
+    coded,
+    concept,
+    encode_document as encoded,
+    identity,
+    lean,
+    reference,
+)
 
 HL7: Final = "http://terminology.hl7.org/CodeSystem/"
 UCUM: Final = "http://unitsofmeasure.org"

@@ -14,8 +14,7 @@ from consilium.applications.devices.formats import fhir_references, fhir_values
 from consilium.applications.devices.model.measurements import IEEE
 from consilium.applications.devices.model.readings import ClockNote, Names, Reading, Remark
 from consilium.applications.devices.model.timestamps import span
-from consilium.formats.fhir.document import Document, Found
-from consilium.formats.fhir.elements import Member
+from consilium.formats import Document, Found, Member
 
 NUMBER_SYSTEM: Final = "urn:consilium:reading"
 """Under it an Observation of ours has the run and the number of its reading, as `2/41`."""

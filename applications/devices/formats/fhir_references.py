@@ -12,9 +12,7 @@ from typing import Final
 
 from consilium.applications.devices.errors import BAD_MEMBER
 from consilium.applications.devices.model.readings import NAMES_MAX, Names
-from consilium.formats.fhir import elements
-from consilium.formats.fhir.document import Document, Found
-from consilium.formats.fhir.elements import Member
+from consilium.formats import Document, Found, Member, elements
 
 _TYPED: Final = re.compile(r"(?:.*/)?([A-Z][A-Za-z]+)/([^/]+)(?:/_history/.*)?")
 

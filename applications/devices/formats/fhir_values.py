@@ -12,7 +12,7 @@ from consilium.applications.devices.formats.fhir_references import bounded, code
 from consilium.applications.devices.model import units
 from consilium.applications.devices.model.measurements import is_measurable, kind_of, measured
 from consilium.applications.devices.model.readings import READINGS_MAX, VALUES_MAX, Names, Value
-from consilium.formats.fhir.elements import Member
+from consilium.formats import Member
 
 DIGITS_MAX: Final = 40
 EXPONENT_MAX: Final = 1_000

@@ -39,7 +39,7 @@ from consilium.applications.devices.model.readings import ClockNote, Reading, Va
 from consilium.applications.devices.model.timestamps import at, shown_by_a_clock
 from consilium.applications.devices.model.units import UNITS, ucum
 from consilium.formats import dates
-from consilium.ledger import codec
+from consilium.ledger.api import codec
 
 LINE_BYTES_MAX: Final = 1024 * 1024
 

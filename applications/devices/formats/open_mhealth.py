@@ -35,10 +35,8 @@ from consilium.applications.devices.model.readings import (
     Value,
 )
 from consilium.applications.devices.model.timestamps import span
-from consilium.formats.fhir.elements import in_a_line
-from consilium.formats.fhir.strict_json import read_json
-from consilium.ledger.errors import Refused
-from consilium.runtime.encodings import as_utf8
+from consilium.formats import as_utf8, in_a_line, read_json
+from consilium.ledger.api import Refused
 
 DOCUMENT_BYTES_MAX: Final = 16 * 1024 * 1024
 DEPTH_MAX: Final = 16

@@ -18,8 +18,7 @@ from consilium.applications.devices.formats.fhir import read_fhir
 from consilium.applications.devices.formats.open_mhealth import read_open_mhealth
 from consilium.applications.devices.formats.tables import read_table
 from consilium.applications.devices.model.readings import Contents, Names
-from consilium.formats.fhir.elements import in_a_line
-from consilium.runtime.encodings import as_utf8
+from consilium.formats import as_utf8, in_a_line
 
 HEAD_BYTES: Final = 4_096
 FENCE: Final = b"```"

@@ -13,8 +13,7 @@ from consilium.applications.devices.errors import BAD_DOCUMENT, BAD_TABLE, TOO_M
 from consilium.applications.devices.formats.table_cells import is_number, parts_of_time
 from consilium.applications.devices.model.readings import READINGS_MAX
 from consilium.applications.devices.model.units import UNITS, ucum
-from consilium.formats import csv_reader, typed_dates
-from consilium.formats.csv_reader import SAMPLE_ROWS, TITLE_ROWS_MAX, Row
+from consilium.formats import SAMPLE_ROWS, TITLE_ROWS_MAX, Row, csv_reader, typed_dates
 
 TABLE_BYTES_MAX: Final = 32 * 1024 * 1024
 NO_UNIT: Final = frozenset(("", "-", "--", "n/a", "none", "unit", "units", "einheit"))

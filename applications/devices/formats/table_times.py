@@ -15,8 +15,7 @@ from typing import Final
 from consilium.applications.devices.errors import BAD_TABLE
 from consilium.applications.devices.formats.table_cells import parts_of_time
 from consilium.applications.devices.model.timestamps import at
-from consilium.formats import dates, typed_dates
-from consilium.formats.csv_reader import Row
+from consilium.formats import Row, dates, typed_dates
 
 SPAN: Final = timedelta(days=1)
 

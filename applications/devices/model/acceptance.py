@@ -24,10 +24,8 @@ from consilium.applications.devices.errors import (
 )
 from consilium.applications.devices.model.measurements import kind_of
 from consilium.applications.devices.model.readings import ClockNote, Reading, Value
-from consilium.contracts.kernel.classes import GENERAL
-from consilium.contracts.kernel.operation import Refusal
-from consilium.ledger import codec
-from consilium.ledger.crypto import Tag
+from consilium.contracts.api import GENERAL, Refusal
+from consilium.ledger.api import Tag, codec
 
 LATE_MS: Final = 60 * MINUTE_MS
 """What arrives so long after it was taken is late: whoever waited for it has waited in vain."""

@@ -15,7 +15,7 @@ from datetime import date, timedelta, tzinfo
 from typing import Final, Literal
 
 from consilium.applications.devices.model.readings import Reading
-from consilium.formats.dates import day_of
+from consilium.formats import day_of
 
 PERIOD: Final = timedelta(days=30)
 LONG_DAYS_MIN: Final = 16

@@ -14,10 +14,8 @@ import msgspec
 
 from consilium.applications.devices.errors import BAD_MEMBER
 from consilium.applications.devices.model.readings import ClockNote, Names, Reading
-from consilium.contracts.kernel.classes import ClassCode
-from consilium.ledger import codec, merkle
-from consilium.ledger.crypto import Digest, Tag
-from consilium.ledger.errors import Refused
+from consilium.contracts.api import ClassCode
+from consilium.ledger.api import Digest, Refused, Tag, codec, merkle
 
 ENTRY_BYTES_MAX: Final = 64 * 1024
 SALT_BYTES: Final = 16

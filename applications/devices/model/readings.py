@@ -14,7 +14,7 @@ from typing import Annotated, Final
 
 import msgspec
 
-from consilium.ledger import codec
+from consilium.ledger.api import codec
 
 WORD_CHARS_MAX: Final = 200
 NAMES_MAX: Final = 16

@@ -23,7 +23,7 @@ from typing import Final, Literal
 from consilium.applications.devices.model.measurements import GLUCOSE, Kind, kind_of
 from consilium.applications.devices.model.readings import VOID, Reading, Value
 from consilium.applications.devices.model.timestamps import QUARTER_MS
-from consilium.formats.dates import day_of
+from consilium.formats import day_of
 
 GAP_INTERVALS: Final = 3
 """So many of a series' own intervals may pass between two readings before something is missing."""

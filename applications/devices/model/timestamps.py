@@ -8,8 +8,7 @@ from __future__ import annotations
 from datetime import UTC, datetime, tzinfo
 from typing import Final
 
-from consilium.formats import dates
-from consilium.formats.fhir.elements import YEARS
+from consilium.formats import YEARS, dates
 
 SECOND_MS: Final = 1_000
 QUARTER_MS: Final = 15 * 60 * SECOND_MS

@@ -17,9 +17,8 @@ from consilium.applications.devices.model.entries import Watched, reading_of
 from consilium.applications.devices.model.measurements import kind_of
 from consilium.applications.devices.store.assignments import append, person_of
 from consilium.applications.devices.store.days import Day, Days, Mark, mark_for_the_night
-from consilium.contracts.kernel.classes import GENERAL
-from consilium.contracts.kernel.operation import ID_BYTES
-from consilium.ledger import codec
+from consilium.contracts.api import GENERAL, ID_BYTES
+from consilium.ledger.api import codec
 
 BY_HAND: Final = "somebody asked for it"
 LOOKED_BACK: Final = 400

@@ -23,8 +23,8 @@ from consilium.applications.devices.model.entries import Bound, Entry, Revoked
 from consilium.applications.devices.model.readings import Names
 from consilium.applications.devices.model.serial_numbers import ends_so, folded, is_same, printed
 from consilium.applications.devices.store.days import Day, Days, mark_days
-from consilium.contracts.kernel.classes import GENERAL
-from consilium.ledger import codec
+from consilium.contracts.api import GENERAL
+from consilium.ledger.api import codec
 
 NEAR_MAX: Final = 5
 """So many that may be meant are named."""

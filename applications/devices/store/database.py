@@ -25,13 +25,11 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 
+from consilium.appkit import SECRET_MODE, Retry, execute_all, open_book
 from consilium.applications.devices.errors import ANOTHERS_BOOK, BOOK_UNUSABLE
 from consilium.applications.devices.model.acceptance import Outcome
 from consilium.applications.devices.model.readings import ClockNote, Reading
 from consilium.applications.devices.store.ingestion import Taking
-from consilium.runtime.files import SECRET_MODE
-from consilium.runtime.retry import Retry
-from consilium.runtime.sqlite import execute_all, open_book
 
 BOOK_FILE: Final = "devices.sqlite"
 """How the file is called beside a wallet."""

@@ -19,7 +19,7 @@ from consilium.applications.devices.model.acceptance import UNCOUNTED
 from consilium.applications.devices.model.entries import reading_of
 from consilium.applications.devices.model.readings import Reading
 from consilium.applications.devices.model.timestamps import HOUR_MS, at
-from consilium.formats.dates import day_of
+from consilium.formats import day_of
 
 OVER_AFTER_MS: Final = HOUR_MS
 """So long a day is waited for after its end: most of what is late comes within it."""

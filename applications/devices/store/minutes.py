@@ -15,7 +15,7 @@ from consilium.applications.devices.contract import Anchor, minute_leaf
 from consilium.applications.devices.errors import NOT_KEPT
 from consilium.applications.devices.model import entries
 from consilium.applications.devices.model.entries import Shown
-from consilium.ledger import codec, merkle
+from consilium.ledger.api import codec, merkle
 
 PEAKS_BYTES_MAX: Final = merkle.MOUNTAIN_RANGE_BYTES_MAX
 

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from consilium.applications.devices.store import alerts, assignments
 from consilium.applications.devices.store.assignments import Held
 from consilium.applications.devices.store.days import Days, Kept, Mark, gaps, readings
-from consilium.ledger import codec
+from consilium.ledger.api import codec
 
 
 class Row(NamedTuple):

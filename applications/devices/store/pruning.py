@@ -12,7 +12,7 @@ from typing import Final
 from consilium.applications.devices.contract import MINUTE_MS
 from consilium.applications.devices.model.timestamps import DAY_MS
 from consilium.applications.devices.store.days import Days
-from consilium.formats.dates import day_of
+from consilium.formats import day_of
 
 KEPT_MS: Final = 400 * DAY_MS
 KEPT_MS_MIN: Final = 35 * DAY_MS

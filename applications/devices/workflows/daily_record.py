@@ -25,8 +25,8 @@ from consilium.applications.devices.model.timestamps import written
 from consilium.applications.devices.model.units import shown
 from consilium.applications.devices.store.alerts import Look
 from consilium.applications.devices.store.days import Gap, Kept, Mark
-from consilium.client.crypto.envelope import HeaderFields
-from consilium.formats.fhir.document import encoded
+from consilium.client import HeaderFields
+from consilium.formats import encode_document as encoded
 
 MEDIA_TYPE: Final = "application/fhir+json"
 SECOND_MS: Final = 1_000

@@ -25,10 +25,9 @@ from consilium.applications.devices.store import alerts, minutes
 from consilium.applications.devices.store.database import Book, Owner
 from consilium.applications.devices.store.pruning import KEPT_MS, prune
 from consilium.applications.devices.workflows.recording import Recorded, all_of, record_due
-from consilium.client.rpc import BEFORE_ALL, Cursor
-from consilium.client.session import RefusedByLedger, Session
-from consilium.contracts.people import identity
-from consilium.ledger.errors import Refused
+from consilium.client import BEFORE_ALL, Cursor, RefusedByLedger, Session
+from consilium.contracts.api import identity
+from consilium.ledger.api import Refused
 
 SILENCE_MINUTES: Final = 5
 """So often it is asked whose devices are silent."""

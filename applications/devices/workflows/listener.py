@@ -16,7 +16,7 @@ from typing import Any, BinaryIO, Final
 
 import msgspec
 
-from consilium.appkit.cli.output import error_value
+from consilium.appkit import error_value
 from consilium.applications.devices.errors import BAD_LINE
 from consilium.applications.devices.formats import readers
 from consilium.applications.devices.formats.hub_messages import LINE_BYTES_MAX, is_of_a_device, read_line
@@ -24,7 +24,7 @@ from consilium.applications.devices.model.acceptance import Outcome, Verdict
 from consilium.applications.devices.model.entries import require_readable
 from consilium.applications.devices.model.readings import ClockNote, Names, Reading
 from consilium.applications.devices.workflows.hub import Gateway
-from consilium.ledger.errors import Refused
+from consilium.ledger.api import Refused
 
 HOST: Final = "127.0.0.1"
 CHUNK_BYTES: Final = 256 * 1024

@@ -15,12 +15,9 @@ from consilium.applications.devices.model import entries
 from consilium.applications.devices.model.entries import Entry, Shown
 from consilium.applications.devices.store import minutes
 from consilium.applications.devices.store.database import Book, Owner
-from consilium.client.session import Session
-from consilium.ledger import codec, merkle
-from consilium.ledger.errors import Refused
-from consilium.ledger.genesis import Genesis
-from consilium.ledger.receipt import decode_receipt, verify_receipt
-from consilium.runtime.encodings import as_utf8
+from consilium.client import Session
+from consilium.formats import as_utf8
+from consilium.ledger.api import Genesis, Refused, codec, decode_receipt, merkle, verify_receipt
 
 PROOF_VERSION: Final = 1
 PROOF_BYTES_MAX: Final = 20 * 1024 * 1024

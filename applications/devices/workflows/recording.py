@@ -17,14 +17,18 @@ from consilium.applications.devices.store import alerts, assignments
 from consilium.applications.devices.store.database import Book, Owner
 from consilium.applications.devices.store.days import Day, Days, gaps, readings
 from consilium.applications.devices.workflows import daily_record
-from consilium.client.operations.records import corrections
-from consilium.client.operations.records.records import Payload, import_records
-from consilium.client.session import RefusedByLedger, Session, new_id
-from consilium.client.transactions.batching import Together
-from consilium.client.transactions.outbox import Outbox, Outcome
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused
-from consilium.ledger.transaction import TRANSACTION_BYTES_MAX
+from consilium.client import (
+    Outbox,
+    Outcome,
+    Payload,
+    RefusedByLedger,
+    Session,
+    Together,
+    corrections,
+    import_records,
+    new_id,
+)
+from consilium.ledger.api import TRANSACTION_BYTES_MAX, Refused, codec
 
 AT_ONCE: Final = 32
 """Days that are on their way at a time."""

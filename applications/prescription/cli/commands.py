@@ -6,13 +6,23 @@ from functools import partial
 from pathlib import Path
 from typing import Annotated
 
-from consilium.appkit.cli import options
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import identity_id, open_wallet, when
-from consilium.appkit.cli.nodes import Node
-from consilium.appkit.cli.output import Answer, Report, example
-from consilium.appkit.cli.parameters import argument, option, variant
-from consilium.appkit.cli.signing import Made, committed, signed
+from consilium.appkit import (
+    Answer,
+    Made,
+    Node,
+    Report,
+    argument,
+    committed,
+    example,
+    group,
+    identity_id,
+    open_wallet,
+    option,
+    options,
+    signed,
+    variant,
+    when,
+)
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.cli import printout
 from consilium.applications.prescription.client import Found
@@ -31,10 +41,8 @@ from consilium.applications.prescription.workflows.dispensing_point import (
     naming_who,
     onlooker,
 )
-from consilium.client.session import Session
-from consilium.client.user_files import SECRET_MODE, free_path, read_given, write_new
-from consilium.client.wallet import Wallet
-from consilium.ledger.errors import Refused
+from consilium.client import SECRET_MODE, Session, Wallet, free_path, read_given, write_new
+from consilium.ledger.api import Refused
 
 app = group()
 

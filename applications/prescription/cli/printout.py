@@ -10,13 +10,12 @@ from typing import Any, Final, NamedTuple
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from consilium.appkit.cli import qr
-from consilium.appkit.cli.output import Answer
+from consilium.appkit import Answer, qr
 from consilium.applications.prescription.formats.fhir import Order
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.workflows.dispensing_point import value
 from consilium.applications.prescription.workflows.status_text import Seen, ordered
-from consilium.client.user_files import SECRET_MODE, write_new
+from consilium.client import SECRET_MODE, write_new
 
 _PAGE: Final = """<!doctype html>
 <html lang="en"><meta charset="utf-8"><title>Prescription</title>

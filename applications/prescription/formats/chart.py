@@ -6,9 +6,9 @@ import json
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from consilium.client.user_files import read_given
-from consilium.formats.fhir import values
-from consilium.ledger.errors import Refused
+from consilium.client import read_given
+from consilium.formats import values
+from consilium.ledger.api import Refused
 
 FILE_BYTES_MAX: Final = 64 * 1024 * 1024
 FILES_MAX: Final = 100_000

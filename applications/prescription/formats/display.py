@@ -7,8 +7,8 @@ from typing import Any
 from consilium.applications.prescription.formats import fhir
 from consilium.applications.prescription.formats.fhir_values import document_of
 from consilium.applications.prescription.model.document import WORD_CHARS_MAX, Prescription
-from consilium.formats.fhir import values
-from consilium.ledger.errors import Refused
+from consilium.formats import values
+from consilium.ledger.api import Refused
 
 
 def patient_of(prescription: Prescription) -> str:

@@ -36,10 +36,8 @@ from consilium.applications.prescription.model.document import (
 )
 from consilium.applications.prescription.rules import form
 from consilium.applications.prescription.rules.form import Rules
-from consilium.formats.fhir import values
-from consilium.formats.fhir.document import Document, Found
-from consilium.formats.fhir.elements import Member
-from consilium.ledger.errors import Refused
+from consilium.formats import Document, Found, Member, values
+from consilium.ledger.api import Refused
 
 PART: Final = "https://fhir.kbv.de/StructureDefinition/KBV_EX_ERP_Multiple_Prescription"
 """Germany's extension for one part of several, with a period of its own."""

@@ -7,8 +7,7 @@ from decimal import Decimal
 from typing import Any, Final
 
 from consilium.applications.prescription.errors import BAD_DOCUMENT, BAD_MEMBER
-from consilium.formats.fhir.document import Document, Found
-from consilium.formats.fhir.elements import Member
+from consilium.formats import Document, Found, Member
 
 DAYS_MAX: Final = 100_000
 OTHERS: Final = frozenset(

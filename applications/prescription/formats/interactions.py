@@ -18,9 +18,9 @@ from itertools import combinations
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from consilium.client.user_files import read_given
+from consilium.client import read_given
 from consilium.formats import csv_reader
-from consilium.ledger.errors import Refused
+from consilium.ledger.api import Refused
 
 TABLE_BYTES_MAX: Final = 64 * 1024 * 1024
 TITLES: Final = ("first", "second", "severity", "sentence")

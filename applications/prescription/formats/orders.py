@@ -16,11 +16,10 @@ from consilium.applications.prescription.model.limits import limits_of
 from consilium.applications.prescription.rules import form
 from consilium.applications.prescription.rules.adopted import rules_in_force
 from consilium.applications.prescription.rules.form import PLAIN
-from consilium.client.session import Session
-from consilium.client.user_files import read_given
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.formats.fhir.document import DOCUMENT_BYTES_MAX
-from consilium.ledger.errors import Refused
+from consilium.client import Session, read_given
+from consilium.contracts.api import DAY_MS
+from consilium.formats import DOCUMENT_BYTES_MAX
+from consilium.ledger.api import Refused
 
 
 class Ordered(NamedTuple):

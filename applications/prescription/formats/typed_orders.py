@@ -14,7 +14,7 @@ import msgspec
 
 from consilium.applications.prescription.formats.fhir_values import amount_of, member_of
 from consilium.applications.prescription.model.document import Dispense, Prescription
-from consilium.ledger.errors import Refused
+from consilium.ledger.api import Refused
 
 PACK: Final = "urn:consilium:pack"
 """The extension with what the patient keeps of a pack: a recall is found by it."""

@@ -16,7 +16,7 @@ from typing import Final
 from consilium.applications.prescription.contract import WHOLE
 from consilium.applications.prescription.errors import NO_AMOUNT
 from consilium.applications.prescription.model.document import Limits
-from consilium.ledger.crypto import Tag
+from consilium.ledger.api import Tag
 
 AMOUNT_MAX: Final = Decimal(10) ** 12
 PLACES_MAX: Final = 6

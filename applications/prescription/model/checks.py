@@ -33,8 +33,8 @@ from consilium.applications.prescription.model.document import (
     is_noted,
     is_signed,
 )
-from consilium.contracts.people import identity
-from consilium.ledger.state import StateReader
+from consilium.contracts.api import identity
+from consilium.ledger.api import StateReader
 
 UNSAID: Final = frozenset({"", "1"})
 """Units that say nothing."""

@@ -16,11 +16,8 @@ from typing import Annotated, Final, Literal, TypeVar
 import msgspec
 
 from consilium.applications.prescription.errors import TEXT_DIFFERS, TOO_LONG
-from consilium.client.crypto import texts
-from consilium.client.wallet import Wallet
-from consilium.ledger import codec
-from consilium.ledger.crypto import Digest, Tag, verify
-from consilium.ledger.errors import Refused
+from consilium.client import Wallet, texts
+from consilium.ledger.api import Digest, Refused, Tag, codec, verify
 
 ENTRIES_MAX: Final = 1_024
 DISPENSES_MAX: Final = 64

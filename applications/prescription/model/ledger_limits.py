@@ -14,7 +14,7 @@ from consilium.applications.prescription import contract
 from consilium.applications.prescription.model import amounts
 from consilium.applications.prescription.model.document import Limits
 from consilium.applications.prescription.model.slip import Slip
-from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.contracts.api import DAY_MS
 
 PERIODS_DAYS: Final = (370, 732)
 """How long a slip can last on the chain: a year, with the days that zones and leap years add, or two."""

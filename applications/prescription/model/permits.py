@@ -14,9 +14,7 @@ from consilium.applications.prescription import contract
 from consilium.applications.prescription.errors import BAD_PERMIT
 from consilium.applications.prescription.model import slip
 from consilium.applications.prescription.model.slip import CODE_TEXT_CHARS_MAX, View
-from consilium.client.format_version import refuse_newer
-from consilium.client.operations.identity import carried
-from consilium.client.rpc.values import decode_json, encode_json
+from consilium.client import carried, decode_json, encode_json, refuse_newer
 
 FORMAT: Final = "consilium-prescription-permit/1"
 CLAIM: Final = "prescription.claim"

@@ -15,14 +15,14 @@ from nacl.utils import random
 
 from consilium.applications.prescription import contract
 from consilium.applications.prescription.errors import BAD_CODE, LOOK_ONLY
-from consilium.formats import secret_codes
-from consilium.formats.secret_codes import (
+from consilium.formats import (
     CODE_CHARS as CODE_CHARS,
     CODE_TEXT_CHARS_MAX as CODE_TEXT_CHARS_MAX,
     GROUP_CHARS as GROUP_CHARS,
     SECRET_BYTES as SECRET_BYTES,
+    secret_codes,
 )
-from consilium.ledger.crypto import SigningKey, Tag
+from consilium.ledger.api import SigningKey, Tag
 
 OPENED_MAX: Final = 8
 LINK: Final = "consilium:slip/"

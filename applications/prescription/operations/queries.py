@@ -18,20 +18,21 @@ from consilium.applications.prescription import contract
 from consilium.applications.prescription.model import amounts, checks, document
 from consilium.applications.prescription.model.document import Note, Text
 from consilium.applications.prescription.model.slip import Slip, View
-from consilium.client import private_data
-from consilium.client.certified_state import CertifiedState, Remembering
-from consilium.client.events import wait_until_visible
-from consilium.client.operations.network.history import in_parts
-from consilium.client.private_data import BEHIND_RETRY, letter_digest
-from consilium.client.rpc import BEFORE_ALL, RpcClient
-from consilium.client.session import Session
-from consilium.client.transactions.error_origin import reading
-from consilium.contracts.kernel.letters import LetterKind
-from consilium.contracts.people import identity
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused
-from consilium.ledger.execution import EVENT_BYTES_MAX
-from consilium.ledger.state import Change
+from consilium.client import (
+    BEFORE_ALL,
+    BEHIND_RETRY,
+    CertifiedState,
+    Remembering,
+    RpcClient,
+    Session,
+    in_parts,
+    letter_digest,
+    private_data,
+    reading_private_data as reading,
+    wait_until_visible,
+)
+from consilium.contracts.api import LetterKind, identity
+from consilium.ledger.api import EVENT_BYTES_MAX, Change, Refused, codec
 
 NAMES_AHEAD_MAX: Final = 32
 MOVE_VISIBLE_TIMEOUT_S: Final = 15.0

@@ -16,24 +16,24 @@ from consilium.applications.prescription import contract
 from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.operations.queries import Found, free, look
-from consilium.client import private_data as letters
-from consilium.client.certified_state import CertifiedState
-from consilium.client.crypto import texts
-from consilium.client.operations.identity import carried
-from consilium.client.private_data import letter_digest
-from consilium.client.rpc import Committed, RpcClient
-from consilium.client.session import RefusedByLedger, Session
-from consilium.client.transactions.dry_run import rehearse
-from consilium.client.transactions.outbox import Outbox, OutboxStore, deliver
-from consilium.contracts import registry
-from consilium.contracts.kernel.letters import LetterKind
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused
-from consilium.ledger.transaction import (
-    TRANSACTION_BYTES_MAX,
-    VALIDITY_MAX_MS,
-    Operation,
+from consilium.client import (
+    CertifiedState,
+    Committed,
+    Outbox,
+    OutboxStore,
+    RefusedByLedger,
+    RpcClient,
+    Session,
+    carried,
+    deliver,
+    letter_digest,
+    private_data as letters,
+    registry,
+    rehearse,
+    texts,
 )
+from consilium.contracts.api import LetterKind
+from consilium.ledger.api import TRANSACTION_BYTES_MAX, VALIDITY_MAX_MS, Operation, Refused, codec
 
 UNFINISHED_VERSION: Final = 1
 

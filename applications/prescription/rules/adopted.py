@@ -8,9 +8,8 @@ from typing import Final
 from consilium.applications.prescription.errors import BAD_RULES
 from consilium.applications.prescription.rules import form
 from consilium.applications.prescription.rules.form import Rules
-from consilium.client.operations.network import documents
-from consilium.client.rpc import RpcClient
-from consilium.ledger.errors import Refused
+from consilium.client import RpcClient, published_documents as documents
+from consilium.ledger.api import Refused
 
 ALIASES: Final = {"UK": "GB", "": form.PLAIN, "ANY": form.PLAIN}
 NONE: Final = frozenset({"documents.not_adopted", "documents.unknown", "documents.withdrawn"})

@@ -12,21 +12,16 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from consilium.appkit import plugins
-from consilium.appkit.cli.inputs import moment, wall_ms
-from consilium.appkit.cli.nodes import Node
-from consilium.appkit.hooks import Packs
+from consilium.appkit import Node, Packs, moment, plugins, wall_ms
 from consilium.applications.prescription import client
 from consilium.applications.prescription.client import Found
 from consilium.applications.prescription.formats import fhir, typed_orders
 from consilium.applications.prescription.model.document import Dispense, Prescription
 from consilium.applications.prescription.operations.submission import Keep
 from consilium.applications.prescription.workflows.dispensing_point import Counter
-from consilium.client.session import Session
-from consilium.client.transactions.atomic import as_one
-from consilium.client.user_files import read_given
-from consilium.formats.fhir.document import DOCUMENT_BYTES_MAX
-from consilium.ledger.errors import Refused
+from consilium.client import Session, as_one, read_given
+from consilium.formats import DOCUMENT_BYTES_MAX
+from consilium.ledger.api import Refused
 
 _TIME: Final = re.compile(r"\d{4}-\d{2}-\d{2}[T ]\d", re.ASCII)
 

@@ -16,13 +16,7 @@ from typing import Annotated, Any, Final
 import msgspec
 import typer
 
-from consilium.appkit.cli import options
-from consilium.appkit.cli.nodes import Node, folder_of
-from consilium.appkit.cli.output import Answer, Report
-from consilium.appkit.cli.parameters import option
-from consilium.appkit.cli.signing import Signer, anybody
-from consilium.appkit.cli.start_time import began_s
-from consilium.appkit.staff_actions import Desk
+from consilium.appkit import Answer, Desk, Node, Report, Signer, anybody, began_s, folder_of, option, options
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import Found, Unfinished
 from consilium.applications.prescription.errors import GIVEN_MEANWHILE
@@ -32,10 +26,8 @@ from consilium.applications.prescription.operations.submission import Interrupte
 from consilium.applications.prescription.workflows import status_text
 from consilium.applications.prescription.workflows.slip_store import SlipFolder
 from consilium.applications.prescription.workflows.status_text import Seen
-from consilium.client.session import RefusedByLedger, Session
-from consilium.client.transactions.outbox import Outbox
-from consilium.client.wallet import Wallet
-from consilium.ledger.errors import Refused
+from consilium.client import Outbox, RefusedByLedger, Session, Wallet
+from consilium.ledger.api import Refused
 
 FOLDER: Final = "slips"
 ELSEWHERE: Final = frozenset({contract.NOT_THE_HOLDER.code, contract.WITH_A_PHARMACY.code})

@@ -22,10 +22,9 @@ from consilium.applications.prescription.errors import BAD_DOCUMENT
 from consilium.applications.prescription.formats.fhir_values import document_of
 from consilium.applications.prescription.model.document import Dispense, Entry, Prescription, Text
 from consilium.applications.prescription.workflows.status_text import State, state_of
-from consilium.client.wallet.did_document import IDENTITY_SYSTEM
-from consilium.formats.fhir.document import encoded
-from consilium.formats.fhir.xml import xml_of
-from consilium.ledger.errors import Refused
+from consilium.client import IDENTITY_SYSTEM
+from consilium.formats import encode_document as encoded, xml_of
+from consilium.ledger.api import Refused
 
 TASK_CODES: Final = "http://hl7.org/fhir/CodeSystem/task-code"
 OTHER: Final = "urn:consilium:prescription"

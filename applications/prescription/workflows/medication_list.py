@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from rich.console import Group
 
-from consilium.appkit.cli.output import Answer, table
+from consilium.appkit import Answer, table
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.formats import chart, interactions
 from consilium.applications.prescription.formats.interactions import Checked
@@ -20,8 +20,8 @@ from consilium.applications.prescription.workflows import status_text
 from consilium.applications.prescription.workflows.dispensing_point import Counter, value
 from consilium.applications.prescription.workflows.slip_store import Kept
 from consilium.applications.prescription.workflows.status_text import Seen
-from consilium.client.operations.network.history import in_parts
-from consilium.ledger.errors import Refused
+from consilium.client import in_parts
+from consilium.ledger.api import Refused
 
 COLUMNS: Final = ("medicine", "what became of it", "last day", "slip")
 OF_SEVERAL: Final = ("patient", "medicine", "what became of it", "last day", "slip")

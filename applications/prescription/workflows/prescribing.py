@@ -10,7 +10,7 @@ from typing import Annotated, Final
 
 import msgspec
 
-from consilium.appkit.staff_actions import Act, Desk
+from consilium.appkit import Act, Desk
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.errors import NOT_SIGNED
 from consilium.applications.prescription.formats import orders, typed_orders
@@ -18,10 +18,9 @@ from consilium.applications.prescription.formats.typed_orders import Order
 from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.model.document import WORD_CHARS_MAX, Text
 from consilium.applications.prescription.workflows.dispensing_point import at_desk
-from consilium.client.crypto import texts
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused
+from consilium.client import texts
+from consilium.contracts.api import DAY_MS
+from consilium.ledger.api import Refused, codec
 
 DIRECTIONS_CHARS_MAX: Final = 2_000
 REPEATS_MAX: Final = 100

@@ -14,17 +14,15 @@ from typing import Annotated, Final
 import msgspec
 from msgspec.structs import replace
 
+from consilium.appkit import read_bounded
 from consilium.applications.prescription.client import Unfinished
 from consilium.applications.prescription.errors import BAD_CODE
 from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.model.slip import View
 from consilium.applications.prescription.workflows.status_text import Seen
-from consilium.client.transactions.outbox import Outcome
-from consilium.client.user_files import SECRET_MODE, named_file, private_folder, write_over
+from consilium.client import SECRET_MODE, Outcome, named_file, private_folder, write_over
 from consilium.formats import secret_codes
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused
-from consilium.runtime.files import read_bounded
+from consilium.ledger.api import Refused, codec
 
 SUFFIX: Final = ".slip"
 FILE_BYTES_MAX: Final = 1024 * 1024

@@ -9,7 +9,7 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from consilium.appkit.cli.timestamps import when
+from consilium.appkit import when
 from consilium.applications.prescription import contract
 from consilium.applications.prescription.client import Found
 from consilium.applications.prescription.formats import display

@@ -7,14 +7,28 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
 
-from consilium.appkit.cli import completion, options
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import digits, duration, identifier, identity_id, when
-from consilium.appkit.cli.nodes import Node, folder_of
-from consilium.appkit.cli.output import Answer, example
-from consilium.appkit.cli.parameters import argument, option
-from consilium.appkit.cli.patient_lists import patients_in
-from consilium.appkit.cli.signing import Made, committed, institution, signed, unsigned
+from consilium.appkit import (
+    Answer,
+    Made,
+    Node,
+    argument,
+    committed,
+    completion,
+    digits,
+    duration,
+    example,
+    folder_of,
+    group,
+    identifier,
+    identity_id,
+    institution,
+    option,
+    options,
+    patients_in,
+    signed,
+    unsigned,
+    when,
+)
 from consilium.applications.questions import client, contract
 from consilium.applications.questions.cli import output
 from consilium.applications.questions.errors import BAD_DATA, SHELF
@@ -23,9 +37,8 @@ from consilium.applications.questions.model.design import Design
 from consilium.applications.questions.model.rows import Row
 from consilium.applications.questions.operations import charts, queries
 from consilium.applications.questions.store import Shelf
-from consilium.client.session import Session
-from consilium.client.user_files import SECRET_MODE, read_given, write_new
-from consilium.ledger.crypto import DIGEST_BYTES
+from consilium.client import SECRET_MODE, Session, read_given, write_new
+from consilium.ledger.api import DIGEST_BYTES
 
 SHELF_FOLDER = "questions"
 """Within a node's folder."""

@@ -7,8 +7,7 @@ from typing import Any, Final
 
 from rich.console import Group
 
-from consilium.appkit.cli.inputs import when
-from consilium.appkit.cli.output import Answer, table
+from consilium.appkit import Answer, table, when
 from consilium.applications.questions.client import Counting
 from consilium.applications.questions.contract import NOISY, Inquiry
 from consilium.applications.questions.operations import results

@@ -19,7 +19,7 @@ from decimal import Decimal
 from typing import Any, Final, Literal
 
 from consilium.applications.questions.errors import BAD_QUESTIONS, OTHER_LIST
-from consilium.contracts.kernel.counts import SMALLEST
+from consilium.contracts.api import SMALLEST
 from consilium.formats import text_files
 
 FILE_BYTES_MAX: Final = 64 * 1024

@@ -15,10 +15,8 @@ from typing import Any
 from consilium.applications.questions.errors import BAD_QUESTIONS
 from consilium.applications.questions.model.design import Column, Design
 from consilium.applications.questions.model.rows import Row, row
-from consilium.client.operations.charts.research import RESEARCH, chart_for
-from consilium.client.operations.network.history import in_parts
-from consilium.client.session import Session
-from consilium.formats.fhir.coded_facts import Resource, codes, is_denied, years
+from consilium.client import RESEARCH, Session, chart_for, in_parts
+from consilium.formats import Resource, age_in_years as years, codes_of as codes, is_denied
 
 SEX, AGE, OBSERVATION = "sex", "age", "Observation"
 

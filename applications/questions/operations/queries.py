@@ -6,17 +6,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from consilium.appkit.active_items import standing
+from consilium.appkit import active_items_of as standing
 from consilium.applications.questions import contract
 from consilium.applications.questions.contract import AskedTable, Inquiry, Standing
 from consilium.applications.questions.model import design
 from consilium.applications.questions.model.design import Design
 from consilium.applications.questions.operations import results
 from consilium.applications.questions.operations.results import Part, Told
-from consilium.client.certified_state import CertifiedState
-from consilium.client.operations.network import documents
-from consilium.client.operations.network.history import in_parts
-from consilium.client.session import Session
+from consilium.client import CertifiedState, Session, in_parts, published_documents as documents
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,13 +6,23 @@ from datetime import datetime
 from pathlib import Path
 from typing import Annotated
 
-from consilium.appkit.cli import options
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import digits, wall_ms, when
-from consilium.appkit.cli.output import Answer, ExitStatus, example
-from consilium.appkit.cli.parameters import argument, option
-from consilium.appkit.cli.runner import reported
-from consilium.appkit.cli.signing import committed, institution, signed, unsigned
+from consilium.appkit import (
+    Answer,
+    ExitStatus,
+    argument,
+    committed,
+    digits,
+    example,
+    group,
+    institution,
+    option,
+    options,
+    reported,
+    signed,
+    unsigned,
+    wall_ms,
+    when,
+)
 from consilium.applications.register import client, contract
 from consilium.applications.register.cli import output, parsers
 from consilium.applications.register.client import Taken
@@ -24,9 +34,8 @@ from consilium.applications.register.model import dates, registration
 from consilium.applications.register.model.registry_numbers import number_of
 from consilium.applications.register.operations import commitments
 from consilium.applications.register.operations.queries import Known
-from consilium.client.session import Session
-from consilium.client.user_files import free_path, read_given, write_new
-from consilium.ledger.receipt import verify_receipt
+from consilium.client import Session, free_path, read_given, write_new
+from consilium.ledger.api import verify_receipt
 
 app = group()
 

@@ -8,9 +8,7 @@ from typing import Any, Final
 
 import msgspec
 
-from consilium.appkit.cli.inputs import when
-from consilium.appkit.cli.listing import plain
-from consilium.appkit.cli.output import Answer, ExitStatus, one_line, table
+from consilium.appkit import Answer, ExitStatus, one_line, plain_value as plain, table, when
 from consilium.applications.register.client import Taken
 from consilium.applications.register.model import dates, facts
 from consilium.applications.register.model.facts import Change, Facts, OutcomeChange, Step, Timing

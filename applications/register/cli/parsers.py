@@ -15,9 +15,9 @@ from consilium.applications.register.model.facts import Step
 from consilium.applications.register.model.registration import Registration
 from consilium.applications.register.model.registry_numbers import number_of
 from consilium.applications.register.operations.queries import Known, Source, find
-from consilium.client.user_files import read_given
-from consilium.contracts.network.documents import DOCUMENT_BYTES_MAX, MediaType
-from consilium.ledger.errors import Refused
+from consilium.client import read_given
+from consilium.contracts.api import DOCUMENT_BYTES_MAX, MediaType
+from consilium.ledger.api import Refused
 
 MEDIA_TYPES: Final[dict[str, MediaType]] = {
     ".csv": "text/csv",

@@ -18,8 +18,7 @@ from consilium.applications.register.formats.registry_codes import code
 from consilium.applications.register.model import registration
 from consilium.applications.register.model.registration import ACTUAL, ESTIMATED, Registration
 from consilium.applications.register.model.registry_numbers import number_of, numbers_in
-from consilium.formats.fhir.document import Document, Found
-from consilium.formats.fhir.elements import Member
+from consilium.formats import Document, Found, Member
 
 KIND: Final = "ResearchStudy"
 NAMESPACE: Final = b"http://hl7.org/fhir"

@@ -11,7 +11,7 @@ from consilium.applications.register.formats.fhir import KIND, OUTCOMES, PHASES,
 from consilium.applications.register.formats.registry_codes import text
 from consilium.applications.register.model.registration import ACTUAL, Registration, lean
 from consilium.applications.register.model.registry_numbers import registry_of
-from consilium.formats.fhir.builders import coded
+from consilium.formats import coded
 
 HL7: Final = "http://terminology.hl7.org/CodeSystem/"
 STATES: Final = "http://hl7.org/fhir/research-study-status"

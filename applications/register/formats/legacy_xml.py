@@ -21,8 +21,8 @@ from consilium.applications.register.formats.registry_codes import code, text
 from consilium.applications.register.model import registration
 from consilium.applications.register.model.dates import in_words, iso
 from consilium.applications.register.model.registration import Registration
-from consilium.formats.fhir.xml import parse, parser_for
-from consilium.ledger.errors import Refused
+from consilium.formats import parse_xml as parse, xml_parser_for as parser_for
+from consilium.ledger.api import Refused
 
 ROOT: Final = "clinical_study"
 ELEMENTS_MAX: Final = 200_000

@@ -22,8 +22,7 @@ from consilium.applications.register.errors import BAD_FILE
 from consilium.applications.register.formats import aact, fhir, fhir_export, legacy_xml
 from consilium.applications.register.model import registration
 from consilium.applications.register.model.registration import Registration
-from consilium.formats.fhir.strict_json import read_json
-from consilium.runtime.encodings import as_utf8
+from consilium.formats import as_utf8, read_json
 
 FILE_BYTES_MAX: Final = 64 * 1024 * 1024
 DEPTH_MAX: Final = 64

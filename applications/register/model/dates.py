@@ -9,7 +9,7 @@ from __future__ import annotations
 from datetime import date
 from typing import Final, Literal, NamedTuple
 
-from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.contracts.api import DAY_MS
 from consilium.formats import dates, typed_dates
 
 YEARS: Final = range(1900, 2201)

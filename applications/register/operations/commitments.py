@@ -12,8 +12,8 @@ from typing import Final
 
 from consilium.applications.register import contract
 from consilium.applications.register.operations.queries import Known
-from consilium.client.wallet import Wallet
-from consilium.ledger.crypto import Tag
+from consilium.client import Wallet
+from consilium.ledger.api import Tag
 
 CODE_BYTES: Final = 16
 

@@ -14,7 +14,7 @@ from consilium.applications.register import contract
 from consilium.applications.register.model.registration import Registration
 from consilium.applications.register.model.registry_numbers import registry_of
 from consilium.applications.register.operations.queries import Known, Source, entries, look
-from consilium.ledger.crypto import Tag
+from consilium.ledger.api import Tag
 
 _TRIAL: Final = Tag("consilium/register-trial/1")
 

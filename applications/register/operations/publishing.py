@@ -11,15 +11,9 @@ from functools import partial
 from typing import Final
 
 from consilium.applications.register.contract import Paper
-from consilium.client.certified_state import CertifiedState
-from consilium.client.rpc import Committed
-from consilium.client.session import Session, slices
-from consilium.contracts import registry
-from consilium.contracts.network import documents
-from consilium.contracts.network.documents import DOCUMENT_BYTES_MAX, MediaType, Publish, Supply
-from consilium.ledger.errors import Refused
-from consilium.ledger.state import StateReader
-from consilium.ledger.transaction import Operation
+from consilium.client import CertifiedState, Committed, Session, registry, slices
+from consilium.contracts.api import DOCUMENT_BYTES_MAX, MediaType, Publish, Supply, documents
+from consilium.ledger.api import Operation, Refused, StateReader
 
 TOGETHER_BYTES_MAX: Final = 80_000
 """Of documents in one transaction: then its weight fits too."""

@@ -19,11 +19,8 @@ from consilium.applications.register.model import facts
 from consilium.applications.register.model.facts import Facts, Heard
 from consilium.applications.register.model.registration import Registration
 from consilium.applications.register.model.registry_numbers import number_of
-from consilium.contracts.kernel.operation import Slot
-from consilium.contracts.network import documents
-from consilium.contracts.network.documents import Document
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused
+from consilium.contracts.api import Document, Slot, documents
+from consilium.ledger.api import Refused, codec
 
 TRIALS_AT_ONCE: Final = 256
 """So many are read together, with all their versions."""

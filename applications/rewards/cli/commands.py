@@ -7,27 +7,38 @@ from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Annotated, cast
 
-from consilium.appkit import plugins
-from consilium.appkit.cli import options
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.idempotency import Keep, Once, Retyped
-from consilium.appkit.cli.inputs import duration, identity_id
-from consilium.appkit.cli.nodes import Node, folder_of
-from consilium.appkit.cli.output import Answer, Report, example
-from consilium.appkit.cli.parameters import argument, option, variant
-from consilium.appkit.cli.runner import reported
-from consilium.appkit.cli.signing import anybody, committed, signed, unsigned
-from consilium.appkit.hooks import FindCurrency
+from consilium.appkit import (
+    Answer,
+    FindCurrency,
+    Keep,
+    Node,
+    Once,
+    Report,
+    Retyped,
+    anybody,
+    argument,
+    committed,
+    duration,
+    example,
+    folder_of,
+    group,
+    identity_id,
+    option,
+    options,
+    plugins,
+    reported,
+    signed,
+    unsigned,
+    variant,
+)
 from consilium.applications.rewards import client, contract
 from consilium.applications.rewards.cli import output, parsers, printout
 from consilium.applications.rewards.cli.parsers import Reward
 from consilium.applications.rewards.model import codes
 from consilium.applications.rewards.model.codes import Member
-from consilium.client.rpc import Committed
-from consilium.client.session import Session
-from consilium.client.user_files import SECRET_MODE, free_path, write_new
-from consilium.formats.national_identifiers import OfficialNumber
-from consilium.ledger.crypto import SigningKey
+from consilium.client import SECRET_MODE, Committed, Session, free_path, write_new
+from consilium.formats import OfficialNumber
+from consilium.ledger.api import SigningKey
 
 FOLDER = "rewards"
 

@@ -8,17 +8,13 @@ from typing import Any, Final
 
 from rich.console import Group, RenderableType
 
-from consilium.appkit.cli import naming, qr
-from consilium.appkit.cli.inputs import when
-from consilium.appkit.cli.output import Answer, table
-from consilium.appkit.cli.signing import committed
-from consilium.appkit.hooks import Budget
+from consilium.appkit import Answer, Budget, committed, naming, qr, table, when
 from consilium.applications.rewards import contract
 from consilium.applications.rewards.client import NewReward
 from consilium.applications.rewards.model import codes
 from consilium.applications.rewards.model.codes import Member
 from consilium.applications.rewards.operations.queries import Found, Reward
-from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.contracts.api import DAY_MS
 from consilium.formats import money
 
 PICTURES_MAX: Final = 2

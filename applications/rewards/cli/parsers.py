@@ -12,25 +12,26 @@ from typing import Final, NamedTuple, TypeVar
 
 import typer
 
-from consilium.appkit import plugins
-from consilium.appkit.cli.nodes import Node, find_node
-from consilium.appkit.hooks import EarnedBy, EarningKey
+from consilium.appkit import EarnedBy, EarningKey, Node, find_node, plugins
 from consilium.applications.rewards import contract
 from consilium.applications.rewards.errors import BAD_CODE, NOTHING_TO_EARN_BY
 from consilium.applications.rewards.model import codes
 from consilium.applications.rewards.model.codes import Member
 from consilium.applications.rewards.operations import queries
 from consilium.applications.rewards.operations.queries import Found
-from consilium.client.operations.identity import patients
-from consilium.client.session import Session
-from consilium.client.user_files import named_file, read_given
-from consilium.contracts.kernel.earning import programme_of
-from consilium.formats import money
-from consilium.formats.national_identifiers import ANYWHERE, SCHEMES, OfficialNumber, official_number
-from consilium.ledger.crypto import SigningKey
-from consilium.ledger.errors import Refused
-from consilium.runtime.display_names import cleaned, likeness
-from consilium.runtime.encodings import as_utf8
+from consilium.client import Session, named_file, patients, read_given
+from consilium.contracts.api import programme_of
+from consilium.formats import (
+    ANYWHERE,
+    SCHEMES,
+    OfficialNumber,
+    as_utf8,
+    clean_name as cleaned,
+    money,
+    name_likeness as likeness,
+    official_number,
+)
+from consilium.ledger.api import Refused, SigningKey
 
 FILE_BYTES_MAX: Final = 1024 * 1024
 NUMBER_CHARS_MAX: Final = 256

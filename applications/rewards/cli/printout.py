@@ -7,10 +7,10 @@ from html import escape
 from pathlib import Path
 from typing import Final
 
-from consilium.appkit.cli import qr
+from consilium.appkit import qr
 from consilium.applications.rewards.model import codes
 from consilium.applications.rewards.model.codes import Member
-from consilium.client.user_files import SECRET_MODE, write_new
+from consilium.client import SECRET_MODE, write_new
 
 _PAGE: Final = """<!doctype html>
 <html lang="en"><meta charset="utf-8"><title>{title}</title>

@@ -16,9 +16,9 @@ from nacl.utils import random
 
 from consilium.applications.rewards import contract
 from consilium.applications.rewards.errors import BAD_CODE
-from consilium.contracts.kernel.operation import ID_BYTES
+from consilium.contracts.api import ID_BYTES
 from consilium.formats import secret_codes
-from consilium.ledger.crypto import SigningKey, Tag
+from consilium.ledger.api import SigningKey, Tag
 
 LINK: Final = "consilium:rewards/"
 MEMBER: Final = "MEMBER"

@@ -5,16 +5,12 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 
-from consilium.appkit import plugins
-from consilium.appkit.hooks import Budget, FindBudget, FindFunds, Funds, MakeEarned
+from consilium.appkit import Budget, FindBudget, FindFunds, Funds, MakeEarned, plugins
 from consilium.applications.rewards import contract
 from consilium.applications.rewards.model.codes import Member
-from consilium.client.operations.network.history import events_of
-from consilium.client.session import Session
-from consilium.contracts.kernel.earning import about_key
-from consilium.contracts.kernel.facts import FACTS, FactKind
-from consilium.ledger import codec
-from consilium.ledger.execution import EVENT_BYTES_MAX
+from consilium.client import Session, events_of
+from consilium.contracts.api import FACTS, FactKind, about_key
+from consilium.ledger.api import EVENT_BYTES_MAX, codec
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,13 +6,25 @@ from datetime import datetime
 from pathlib import Path
 from typing import Annotated
 
-from consilium.appkit.cli import options
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import digits, identity_id, when
-from consilium.appkit.cli.nodes import Node
-from consilium.appkit.cli.output import Answer, Report, example, plural
-from consilium.appkit.cli.parameters import argument, option
-from consilium.appkit.cli.signing import Made, anybody, committed, signed, unsigned
+from consilium.appkit import (
+    Answer,
+    Made,
+    Node,
+    Report,
+    anybody,
+    argument,
+    committed,
+    digits,
+    example,
+    group,
+    identity_id,
+    option,
+    options,
+    plural,
+    signed,
+    unsigned,
+    when,
+)
 from consilium.applications.supply import client, contract
 from consilium.applications.supply.cli import context, dscsa, output, scanning, selling
 from consilium.applications.supply.cli.context import (
@@ -45,10 +57,8 @@ from consilium.applications.supply.workflows import (
 )
 from consilium.applications.supply.workflows.event_rules import Reported
 from consilium.applications.supply.workflows.typed_events import Named, told
-from consilium.client.session import Session
-from consilium.client.user_files import SECRET_MODE, free_path, read_given, write_json, write_new
-from consilium.ledger.crypto import DIGEST_BYTES
-from consilium.ledger.errors import Refused
+from consilium.client import SECRET_MODE, Session, free_path, read_given, write_json, write_new
+from consilium.ledger.api import DIGEST_BYTES, Refused
 
 app = group()
 

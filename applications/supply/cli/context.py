@@ -12,9 +12,7 @@ from typing import Annotated, Final, NoReturn
 import msgspec
 import typer
 
-from consilium.appkit.cli.nodes import Node, folder_of
-from consilium.appkit.cli.parameters import argument, option
-from consilium.appkit.cli.signing import Signer, nobody
+from consilium.appkit import Node, Signer, argument, folder_of, nobody, option
 from consilium.applications.supply.cli.output import day_of
 from consilium.applications.supply.contract import NOT_IN_SHIPMENT, NOT_THE_HOLDER, SOLD_ALREADY, UNKNOWN
 from consilium.applications.supply.errors import HERE_ALREADY
@@ -26,9 +24,9 @@ from consilium.applications.supply.workflows import capture, typed_events
 from consilium.applications.supply.workflows.event_rules import Reported
 from consilium.applications.supply.workflows.lot_transfers import whole_lot
 from consilium.applications.supply.workflows.typed_events import Named
-from consilium.client.session import Session
-from consilium.contracts.kernel.operation import ID_BYTES
-from consilium.ledger.errors import Refused
+from consilium.client import Session
+from consilium.contracts.api import ID_BYTES
+from consilium.ledger.api import Refused
 
 SCANS_MAX: Final = 100_000
 """Codes of one command."""

@@ -24,9 +24,9 @@ from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.store import trades
 from consilium.applications.supply.store.database import Book, lots_of
 from consilium.applications.supply.store.trades import COUNTED, Trade
-from consilium.client.user_files import read_given
+from consilium.client import read_given
 from consilium.formats import csv_reader
-from consilium.ledger.errors import Refused
+from consilium.ledger.api import Refused
 
 TABLE_BYTES_MAX: Final = 64 * 1024 * 1024
 OF_PRODUCT: Final = ("name", "strength", "form", "container")

@@ -9,8 +9,7 @@ from typing import Any, Final
 
 from rich.console import Group, RenderableType
 
-from consilium.appkit.cli import qr
-from consilium.appkit.cli.output import Answer, ExitStatus, plural, sheet, table
+from consilium.appkit import Answer, ExitStatus, plural, qr, sheet, table
 from consilium.applications.supply import contract
 from consilium.applications.supply.contract.packs import Party
 from consilium.applications.supply.model import gs1_keys
@@ -22,8 +21,8 @@ from consilium.applications.supply.workflows.capture import Outcome
 from consilium.applications.supply.workflows.inventory import Coming, Found, Row
 from consilium.applications.supply.workflows.recalls import Holder, Standing
 from consilium.applications.supply.workflows.verify import Verdict
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.ledger.errors import Refused
+from consilium.contracts.api import DAY_MS
+from consilium.ledger.api import Refused
 
 SHELF: Final[tuple[State, ...]] = ("held", "aside", "suspect")
 PICTURES_MAX: Final = 3

@@ -9,14 +9,13 @@ from typing import Any
 
 import typer
 
-from consilium.appkit.cli.output import Answer, ExitStatus, Report, plural
+from consilium.appkit import Answer, ExitStatus, Report, plural, stopwatch_s
 from consilium.applications.supply.cli import output
 from consilium.applications.supply.formats.codes import scanned
 from consilium.applications.supply.store.database import Book
 from consilium.applications.supply.workflows.verify import verify
-from consilium.client.session import Session
-from consilium.ledger.errors import Refused
-from consilium.runtime.clock import stopwatch_s
+from consilium.client import Session
+from consilium.ledger.api import Refused
 
 
 async def one(session: Session, book: Book | None, code: str) -> Answer:

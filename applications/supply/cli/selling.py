@@ -12,7 +12,7 @@ from consilium.applications.supply.model.events import Dispensing
 from consilium.applications.supply.model.pack_receipts import Note
 from consilium.applications.supply.store.database import Book
 from consilium.applications.supply.workflows.typed_events import Named, as_listed, told
-from consilium.client.session import Session
+from consilium.client import Session
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,23 +29,21 @@ from consilium.applications.supply.contract.packs import (
     Party,
     Span,
 )
-from consilium.contracts.kernel import fields
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.kernel.letters import LetterKind
-from consilium.contracts.kernel.operation import (
+from consilium.contracts.api import (
+    DAY_MS,
     ID_BYTES,
     Contract,
     EventKind,
+    LetterKind,
     OperationSpec,
     Quota,
     Rank,
     Refusal,
     application_slot,
+    fields,
+    identity,
 )
-from consilium.contracts.people import identity
-from consilium.ledger import codec
-from consilium.ledger.execution import OperationContext
-from consilium.ledger.state import StateReader
+from consilium.ledger.api import OperationContext, StateReader, codec
 
 PREFIX_DIGITS: Final = 12
 """The longest company prefix; shorter ones are filled up with spaces in state's keys."""

@@ -17,11 +17,8 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from consilium.contracts.kernel import fields
-from consilium.contracts.kernel.operation import ID_BYTES, Refusal, application_slot
-from consilium.ledger import codec
-from consilium.ledger.execution import OperationContext
-from consilium.ledger.state import StateReader
+from consilium.contracts.api import ID_BYTES, Refusal, application_slot, fields
+from consilium.ledger.api import OperationContext, StateReader, codec
 
 CHUNK_PACKS: Final = 240
 """So many parties fit into a byte, even if each pack has another."""

@@ -17,6 +17,7 @@ from typing import Final
 
 import msgspec
 
+from consilium.appkit import utc_now
 from consilium.applications.supply.errors import (
     BAD_CODE,
     COMPRESSED_LINK,
@@ -31,8 +32,7 @@ from consilium.applications.supply.formats.scans import day_of, fields_of, gtin_
 from consilium.applications.supply.formats.urns import of_urn
 from consilium.applications.supply.model.gs1_keys import GTIN_DIGITS, SSCC_DIGITS, Key, Other, gtin, number
 from consilium.applications.supply.model.vocabulary import is_uri
-from consilium.ledger.errors import Refused
-from consilium.runtime.clock import utc_now
+from consilium.ledger.api import Refused
 
 GTIN_DIGITS_MIN: Final = 7
 """Of 8, of which the first may be a zero."""

@@ -18,8 +18,7 @@ from consilium.applications.supply.formats import epcis_json, epcis_xml
 from consilium.applications.supply.formats.event_kinds import event_of
 from consilium.applications.supply.formats.problems import Faults
 from consilium.applications.supply.model.events import ErrorDeclaration, Event
-from consilium.formats.fhir.strict_json import read_json
-from consilium.runtime.encodings import as_utf8
+from consilium.formats import as_utf8, read_json
 
 DOCUMENT_BYTES_MAX: Final = 64 * 1024 * 1024
 """Of a document, unpacked."""

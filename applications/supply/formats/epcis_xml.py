@@ -16,8 +16,8 @@ from typing import Any, Final
 
 from consilium.applications.supply.formats.epcis_json import Json, require_created
 from consilium.applications.supply.formats.problems import Faults, said
-from consilium.formats.fhir.xml import parse, parser_for
-from consilium.ledger.errors import Refused
+from consilium.formats import parse_xml as parse, xml_parser_for as parser_for
+from consilium.ledger.api import Refused
 
 DOCUMENTS: Final = {
     "EPCISDocument": "urn:epcglobal:epcis:xsd:",

@@ -19,7 +19,7 @@ from consilium.applications.supply.model.gs1_keys import LOT_CHARS_MAX, Key, Par
 from consilium.applications.supply.model.timestamps import is_offset, ms_of
 from consilium.applications.supply.model.vocabulary import Vocabulary, is_uri
 from consilium.formats import dates
-from consilium.ledger.errors import Refused
+from consilium.ledger.api import Refused
 
 COUNT_MAX: Final = 2**53
 """Packs in one amount; what counts exactly in every program."""

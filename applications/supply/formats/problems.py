@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from consilium.applications.supply.errors import BAD_DOCUMENT
-from consilium.ledger.errors import Refused
+from consilium.ledger.api import Refused
 
 FAULTS_MAX: Final = 1_000
 """Of one document. A program that writes one thing wrong writes it wrong in every event."""

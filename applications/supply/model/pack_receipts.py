@@ -19,10 +19,10 @@ from urllib.parse import quote, unquote
 from consilium.applications.supply.contract import MADE_OF_MAX
 from consilium.applications.supply.errors import NO_NOTE
 from consilium.applications.supply.model import gs1_keys
-from consilium.client.user_files import read_given
-from consilium.contracts.kernel.operation import ID_BYTES
+from consilium.client import read_given
+from consilium.contracts.api import ID_BYTES
 from consilium.formats import dates
-from consilium.ledger.errors import Refused
+from consilium.ledger.api import Refused
 
 SCHEME: Final = "consilium:pack/"
 FILE_BYTES_MAX: Final = 16 * 1024 * 1024

@@ -15,9 +15,8 @@ import msgspec
 from consilium.applications.supply import contract
 from consilium.applications.supply.contract import packs
 from consilium.applications.supply.model.gs1_keys import GTIN_DIGITS, LOT_CHARS_MAX, SERIAL_CHARS_MAX
-from consilium.client.crypto import boxes
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused
+from consilium.client import boxes
+from consilium.ledger.api import Refused, codec
 
 LIST_VERSION: Final = 1
 LISTED_MAX: Final = 1_000

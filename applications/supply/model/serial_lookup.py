@@ -13,12 +13,9 @@ from typing import Final, NamedTuple
 
 from consilium.applications.supply import contract
 from consilium.applications.supply.model import gs1_keys
-from consilium.client import private_data
-from consilium.client.certified_state import CertifiedState
-from consilium.client.rpc import RpcClient
-from consilium.client.session import Session
-from consilium.contracts.kernel.operation import ID_BYTES
-from consilium.ledger.crypto import SigningKey, Tag
+from consilium.client import CertifiedState, RpcClient, Session, private_data
+from consilium.contracts.api import ID_BYTES
+from consilium.ledger.api import SigningKey, Tag
 
 PAGE_PACKS: Final = 2_048
 """So many entries fit into a letter."""

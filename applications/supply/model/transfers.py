@@ -13,8 +13,8 @@ import msgspec
 from consilium.applications.supply import contract
 from consilium.applications.supply.contract import Goods
 from consilium.applications.supply.contract.packs import Span
-from consilium.contracts import registry
-from consilium.ledger.transaction import Operation
+from consilium.client import registry
+from consilium.ledger.api import Operation
 
 SPANS_TOGETHER: Final = 1_000
 """Of one operation: its body has room for more."""

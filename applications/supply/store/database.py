@@ -23,10 +23,10 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Final, Literal, NamedTuple, TypeVar
 
+from consilium.appkit import execute_all, open_book
 from consilium.applications.supply.errors import ANOTHERS_BOOK, BOOK_UNUSABLE
 from consilium.applications.supply.model import gs1_keys
-from consilium.client.transactions.outbox import Outcome
-from consilium.runtime.sqlite import execute_all, open_book
+from consilium.client import Outcome
 
 BOOK_FILE: Final = "supply.sqlite"
 """How the file is called beside a wallet."""

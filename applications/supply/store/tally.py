@@ -15,7 +15,7 @@ from consilium.applications.supply import contract
 from consilium.applications.supply.contract.packs import MORE_THAN_THERE
 from consilium.applications.supply.errors import INSIDE_ANOTHER
 from consilium.applications.supply.store.database import Pack, State, lots_of
-from consilium.contracts.kernel.operation import Refusal
+from consilium.contracts.api import Refusal
 
 NOWHERE: Final = ""
 """What something lies in that lies in no case."""

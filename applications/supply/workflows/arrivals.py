@@ -12,13 +12,8 @@ from consilium.applications.supply.model import packing_lists
 from consilium.applications.supply.model.transfers import Sent
 from consilium.applications.supply.store import stock, tally
 from consilium.applications.supply.store.database import Book
-from consilium.client import private_data
-from consilium.client.events import EventCursor
-from consilium.client.rpc import BEFORE_ALL, Cursor, RpcClient
-from consilium.client.session import Session
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused
-from consilium.ledger.execution import EVENT_BYTES_MAX
+from consilium.client import BEFORE_ALL, Cursor, EventCursor, RpcClient, Session, private_data
+from consilium.ledger.api import EVENT_BYTES_MAX, Refused, codec
 
 AT_ONCE: Final = 16
 _SEEN: Final = "shipments"

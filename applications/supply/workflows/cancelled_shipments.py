@@ -11,8 +11,7 @@ from consilium.applications.supply import contract
 from consilium.applications.supply.contract import packs
 from consilium.applications.supply.store import tally
 from consilium.applications.supply.store.database import Book, Pack
-from consilium.client.certified_state import CertifiedState
-from consilium.client.session import Session
+from consilium.client import CertifiedState, Session
 
 _CASES: str = """DELETE FROM cases WHERE state = 'coming' AND shipment = ?
     AND name NOT IN (SELECT inside FROM packs WHERE state = 'coming')

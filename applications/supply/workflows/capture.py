@@ -45,16 +45,20 @@ from consilium.applications.supply.store.database import Book, BookOutbox, Lette
 from consilium.applications.supply.workflows import arrivals, cancelled_shipments
 from consilium.applications.supply.workflows.event_rules import Decided, Facts, Reported, Unknown, decide
 from consilium.applications.supply.workflows.serial_publishing import described
-from consilium.client import private_data
-from consilium.client.certified_state import CertifiedState
-from consilium.client.private_data import letter_digest
-from consilium.client.rpc import RpcClient
-from consilium.client.session import RefusedByLedger, Session, slices
-from consilium.client.transactions.dry_run import rehearse
-from consilium.client.transactions.outbox import Outbox, deliver
-from consilium.contracts import registry
-from consilium.ledger.errors import Refused
-from consilium.ledger.transaction import Operation, open_transaction
+from consilium.client import (
+    CertifiedState,
+    Outbox,
+    RefusedByLedger,
+    RpcClient,
+    Session,
+    deliver,
+    letter_digest,
+    private_data,
+    registry,
+    rehearse,
+    slices,
+)
+from consilium.ledger.api import Operation, Refused, open_transaction
 
 TOGETHER_MAX: Final = 512
 """Events of one transaction. Most of them join others."""

@@ -55,7 +55,7 @@ from consilium.applications.supply.model.transfers import Act, Move, Places, Sen
 from consilium.applications.supply.store import stock, tally, trades
 from consilium.applications.supply.store.database import Lot, Origin, Pack, State, lots_of, pack_of
 from consilium.applications.supply.workflows import lot_transfers
-from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.contracts.api import DAY_MS
 
 UNSAID_MS: Final = 10 * 366 * DAY_MS
 """So long a lot is kept whose last day nobody said."""

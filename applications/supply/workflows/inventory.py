@@ -16,8 +16,7 @@ from consilium.applications.supply.store.database import Book, Lot, State, lots_
 from consilium.applications.supply.workflows import arrivals, cancelled_shipments
 from consilium.applications.supply.workflows.recalls import recalled
 from consilium.applications.supply.workflows.typed_events import Named
-from consilium.client.events import EventCursor
-from consilium.client.session import Session
+from consilium.client import EventCursor, Session
 
 RECALLED: Final = contract.RECALL_CHANGED.name
 

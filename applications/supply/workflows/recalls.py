@@ -14,10 +14,8 @@ from consilium.applications.supply import contract
 from consilium.applications.supply.contract import Recalled, packs
 from consilium.applications.supply.contract.packs import CHUNK_PACKS, CHUNKS, COUNTS, PAGES, Answered, Party
 from consilium.applications.supply.model.pack_receipts import Note
-from consilium.client.certified_state import CertifiedState
-from consilium.client.session import Session, slices
-from consilium.contracts import registry
-from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.client import CertifiedState, Session, registry, slices
+from consilium.contracts.api import DAY_MS
 
 MONTHS: Final = 72
 """So far back recalls are looked up, by everybody alike: who asked for less would say when they got something."""

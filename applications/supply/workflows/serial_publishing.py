@@ -12,9 +12,7 @@ from consilium.applications.supply.model import serial_lookup
 from consilium.applications.supply.model.transfers import spans_of
 from consilium.applications.supply.store.database import Book, Letter
 from consilium.applications.supply.workflows.event_rules import Facts
-from consilium.client import private_data
-from consilium.client.private_data import letter_digest
-from consilium.client.session import Session
+from consilium.client import Session, letter_digest, private_data
 
 _Number: TypeAlias = tuple[str, int]
 """A product's GTIN, and which page of its list."""

@@ -13,8 +13,8 @@ from consilium.applications.supply.model import gs1_keys, serial_lookup
 from consilium.applications.supply.model.events import Amount, Event
 from consilium.applications.supply.store.database import Book
 from consilium.applications.supply.workflows.event_rules import Reported
-from consilium.client.session import Session
-from consilium.ledger.errors import Refused
+from consilium.client import Session
+from consilium.ledger.api import Refused
 
 OWN_USE: Final = "04"
 """With these digits begin numbers that a firm gives out for itself: nobody outside of its book sees them."""

@@ -20,13 +20,9 @@ from consilium.applications.supply.formats.codes import Scan
 from consilium.applications.supply.model import gs1_keys, serial_lookup
 from consilium.applications.supply.store.database import Book
 from consilium.applications.supply.store.trades import COUNTED, of_lot
-from consilium.client.certified_state import CertifiedState
-from consilium.client.rpc import RpcClient
-from consilium.client.session import RefusedByLedger, Session
-from consilium.client.transactions.dry_run import rehearse
-from consilium.contracts import registry
-from consilium.contracts.people import identity
-from consilium.ledger.errors import Refused
+from consilium.client import CertifiedState, RefusedByLedger, RpcClient, Session, registry, rehearse
+from consilium.contracts.api import identity
+from consilium.ledger.api import Refused
 
 Source = Literal["book", "maker"]
 

@@ -6,8 +6,7 @@ import itertools
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from consilium.appkit.cli.inputs import when
-from consilium.appkit.cli.output import Answer, ExitStatus, table
+from consilium.appkit import Answer, ExitStatus, table, when
 from consilium.applications.trials.contract import documents
 from consilium.applications.trials.contract.data import Reaction
 from consilium.applications.trials.contract.documents import TrialRegistration

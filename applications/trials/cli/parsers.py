@@ -7,19 +7,14 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Annotated, Final
 
-from consilium.appkit.cli.inputs import identifier
-from consilium.appkit.cli.nodes import Node, folder_of
-from consilium.appkit.cli.parameters import argument, option
+from consilium.appkit import Node, argument, folder_of, identifier, option
 from consilium.applications.trials.contract.trial import UNKNOWN
 from consilium.applications.trials.operations import national_identifiers
 from consilium.applications.trials.operations.national_identifiers import Tagger
 from consilium.applications.trials.store import Book
-from consilium.client.operations.identity import patients
-from consilium.client.session import Session
-from consilium.client.user_files import private_folder, read_given
-from consilium.formats.national_identifiers import OfficialNumber, official_number
-from consilium.ledger.errors import Refused
-from consilium.runtime.encodings import as_utf8
+from consilium.client import Session, patients, private_folder, read_given
+from consilium.formats import OfficialNumber, as_utf8, official_number
+from consilium.ledger.api import Refused
 
 FOLDER: Final = "trials"
 """Beside a node's own files."""

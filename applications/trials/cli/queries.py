@@ -5,12 +5,22 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated, Any
 
-from consilium.appkit.cli import options
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import identity_id, when
-from consilium.appkit.cli.output import Answer, example, table
-from consilium.appkit.cli.parameters import argument, option, variant
-from consilium.appkit.cli.signing import anybody, committed, signed, unsigned
+from consilium.appkit import (
+    Answer,
+    anybody,
+    argument,
+    committed,
+    example,
+    group,
+    identity_id,
+    option,
+    options,
+    signed,
+    table,
+    unsigned,
+    variant,
+    when,
+)
 from consilium.applications.trials.cli import output
 from consilium.applications.trials.cli.parsers import CodeArgument, FormOption, TrialArgument
 from consilium.applications.trials.contract import documents
@@ -18,11 +28,9 @@ from consilium.applications.trials.contract.trial import drawing_of
 from consilium.applications.trials.formats import randomisation_file
 from consilium.applications.trials.model import audit_trail, participant_key, random_draw
 from consilium.applications.trials.operations import data_entry, queries, results, safety, unblinded
-from consilium.client.operations.identity.carrying import carry
-from consilium.client.session import Session
-from consilium.client.user_files import write_new
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.ledger.errors import Refused
+from consilium.client import Session, carry, write_new
+from consilium.contracts.api import DAY_MS
+from consilium.ledger.api import Refused
 
 app = group()
 

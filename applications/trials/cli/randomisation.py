@@ -6,18 +6,25 @@ from contextlib import aclosing
 from pathlib import Path
 from typing import Annotated
 
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import identifier, identity_id, wall_ms
-from consilium.appkit.cli.output import Answer, Report, example
-from consilium.appkit.cli.parameters import option
-from consilium.appkit.cli.signing import anybody, committed, signed
+from consilium.appkit import (
+    Answer,
+    Report,
+    anybody,
+    committed,
+    example,
+    group,
+    identifier,
+    identity_id,
+    option,
+    signed,
+    wall_ms,
+)
 from consilium.applications.trials import client
 from consilium.applications.trials.cli.parsers import ParticipantArgument, Reason, TrialArgument
 from consilium.applications.trials.contract.randomisation import RANDOMISED
 from consilium.applications.trials.formats.randomisation_file import letters
 from consilium.applications.trials.operations import emergency, unblinded
-from consilium.client.events import EventCursor
-from consilium.client.session import Session
+from consilium.client import EventCursor, Session
 
 app = group()
 

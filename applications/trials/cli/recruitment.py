@@ -5,13 +5,24 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated
 
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import digits, identity_id, when
-from consilium.appkit.cli.nodes import Node
-from consilium.appkit.cli.output import Answer, example, table
-from consilium.appkit.cli.parameters import argument, option
-from consilium.appkit.cli.patient_lists import patients_in
-from consilium.appkit.cli.signing import committed, institution, person, signed, unsigned
+from consilium.appkit import (
+    Answer,
+    Node,
+    argument,
+    committed,
+    digits,
+    example,
+    group,
+    identity_id,
+    institution,
+    option,
+    patients_in,
+    person,
+    signed,
+    table,
+    unsigned,
+    when,
+)
 from consilium.applications.trials import client
 from consilium.applications.trials.cli import parsers
 from consilium.applications.trials.cli.parsers import BookOption, TrialArgument
@@ -19,11 +30,9 @@ from consilium.applications.trials.model import eligibility
 from consilium.applications.trials.model.private_data import REACH_CHARS_MAX
 from consilium.applications.trials.operations import recruiting
 from consilium.applications.trials.operations.recruiting import Invited
-from consilium.client.session import Session
-from consilium.client.user_files import read_given
-from consilium.contracts.kernel.counts import SMALLEST
-from consilium.ledger.crypto import DIGEST_BYTES
-from consilium.ledger.errors import Refused
+from consilium.client import Session, read_given
+from consilium.contracts.api import SMALLEST
+from consilium.ledger.api import DIGEST_BYTES, Refused
 
 app = group()
 

@@ -6,13 +6,24 @@ import asyncio
 from pathlib import Path
 from typing import Annotated
 
-from consilium.appkit.cli import options
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import beginning, identity_id, open_wallet
-from consilium.appkit.cli.nodes import FindNode, Node
-from consilium.appkit.cli.output import Answer, example
-from consilium.appkit.cli.parameters import argument, option, variant
-from consilium.appkit.cli.signing import Made, anybody, committed, signed
+from consilium.appkit import (
+    Answer,
+    FindNode,
+    Made,
+    Node,
+    anybody,
+    argument,
+    beginning,
+    committed,
+    example,
+    group,
+    identity_id,
+    open_wallet,
+    option,
+    options,
+    signed,
+    variant,
+)
 from consilium.applications.trials import client
 from consilium.applications.trials.cli import output, parsers
 from consilium.applications.trials.cli.parsers import BookOption, PersonArgument, Reason, TrialArgument
@@ -23,12 +34,10 @@ from consilium.applications.trials.formats import odm, spreadsheet
 from consilium.applications.trials.model import participant_key
 from consilium.applications.trials.operations import data_entry, data_import, queries
 from consilium.applications.trials.store import Person
-from consilium.client.session import Session
-from consilium.client.user_files import SECRET_MODE, read_given, write_new
-from consilium.client.wallet import Wallet
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.formats.national_identifiers import OfficialNumber
-from consilium.ledger.errors import Refused
+from consilium.client import SECRET_MODE, Session, Wallet, read_given, write_new
+from consilium.contracts.api import DAY_MS
+from consilium.formats import OfficialNumber
+from consilium.ledger.api import Refused
 
 app = group()
 

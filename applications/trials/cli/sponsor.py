@@ -4,20 +4,30 @@ from __future__ import annotations
 
 from typing import Annotated, Literal
 
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import beginning, identifier, identity_id, time_from_now, when
-from consilium.appkit.cli.output import Answer, example
-from consilium.appkit.cli.parameters import argument, option
-from consilium.appkit.cli.signing import Made, anybody, committed, signed
+from consilium.appkit import (
+    Answer,
+    Made,
+    anybody,
+    argument,
+    beginning,
+    committed,
+    example,
+    group,
+    identifier,
+    identity_id,
+    option,
+    signed,
+    time_from_now,
+    when,
+)
 from consilium.applications.trials import client
 from consilium.applications.trials.cli.parsers import Text, TrialArgument
 from consilium.applications.trials.contract.trial import Apart, Design, Drawing
 from consilium.applications.trials.errors import BAD_FILE
 from consilium.applications.trials.formats import spreadsheet
-from consilium.client.session import Session
-from consilium.client.user_files import read_given
-from consilium.contracts.network.documents import DOCUMENT_BYTES_MAX, MediaType
-from consilium.ledger.errors import Refused
+from consilium.client import Session, read_given
+from consilium.contracts.api import DOCUMENT_BYTES_MAX, MediaType
+from consilium.ledger.api import Refused
 
 app = group()
 

@@ -25,7 +25,7 @@ from consilium.applications.trials.contract import (
     recruitment,
     trial,
 )
-from consilium.contracts.kernel.operation import Contract, OperationSpec, Quota, Rank
+from consilium.contracts.api import Contract, OperationSpec, Quota, Rank
 
 CONTRACT: Final = Contract(
     name="trials",

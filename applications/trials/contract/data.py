@@ -36,13 +36,17 @@ from consilium.applications.trials.contract.trial import (
     site_of,
     trial_of,
 )
-from consilium.contracts.kernel import fields
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.kernel.letters import LetterKind
-from consilium.contracts.kernel.operation import ID_BYTES, EventKind, Refusal, application_slot
-from consilium.contracts.network import documents
-from consilium.ledger import codec
-from consilium.ledger.execution import OperationContext
+from consilium.contracts.api import (
+    DAY_MS,
+    ID_BYTES,
+    EventKind,
+    LetterKind,
+    Refusal,
+    application_slot,
+    documents,
+    fields,
+)
+from consilium.ledger.api import OperationContext, codec
 
 ENTRIES_MAX: Final = 4_096
 """Of one batch."""

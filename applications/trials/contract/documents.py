@@ -28,13 +28,8 @@ from consilium.applications.trials.contract.trial import (
     require_sender,
     trial_of,
 )
-from consilium.contracts.kernel import fields
-from consilium.contracts.kernel.operation import ID_BYTES, EventKind, Refusal, application_slot
-from consilium.contracts.network import documents
-from consilium.ledger import codec
-from consilium.ledger.crypto import Digest, Tag
-from consilium.ledger.execution import OperationContext
-from consilium.ledger.state import StateReader
+from consilium.contracts.api import ID_BYTES, EventKind, Refusal, application_slot, documents, fields
+from consilium.ledger.api import Digest, OperationContext, StateReader, Tag, codec
 
 _OUTCOMES: Final = Tag("consilium/trials/outcomes/1")
 _KINDS: Final = {"form": b"f", "protocol": b"p"}

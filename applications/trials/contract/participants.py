@@ -27,15 +27,18 @@ from consilium.applications.trials.contract.trial import (
     site_of,
     trial_of,
 )
-from consilium.contracts.kernel import fields
-from consilium.contracts.kernel.letters import LetterKind
-from consilium.contracts.kernel.operation import ID_BYTES, KEY_BYTES, EventKind, Refusal, application_slot
-from consilium.contracts.people import carried
-from consilium.contracts.people.carried import CarriedAct
-from consilium.ledger import codec
-from consilium.ledger.crypto import Tag
-from consilium.ledger.execution import OperationContext
-from consilium.ledger.state import StateReader
+from consilium.contracts.api import (
+    ID_BYTES,
+    KEY_BYTES,
+    CarriedAct,
+    EventKind,
+    LetterKind,
+    Refusal,
+    application_slot,
+    carried,
+    fields,
+)
+from consilium.ledger.api import OperationContext, StateReader, Tag, codec
 
 _PARTICIPANT: Final = Tag("consilium/trials/participant/1")
 

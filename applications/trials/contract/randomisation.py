@@ -44,11 +44,8 @@ from consilium.applications.trials.contract.trial import (
     site_of,
     trial_of,
 )
-from consilium.contracts.kernel import fields
-from consilium.contracts.kernel.letters import LetterKind
-from consilium.contracts.kernel.operation import ID_BYTES, EventKind, Refusal, application_slot
-from consilium.ledger import codec
-from consilium.ledger.execution import OperationContext
+from consilium.contracts.api import ID_BYTES, EventKind, LetterKind, Refusal, application_slot, fields
+from consilium.ledger.api import OperationContext, codec
 
 HOUR_MS: Final = 3_600_000
 

@@ -24,18 +24,22 @@ from consilium.applications.trials.contract.trial import (
     site_of,
     trial_of,
 )
-from consilium.contracts.kernel import fields
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.kernel.counts import SMALLEST
-from consilium.contracts.kernel.letters import LetterKind
-from consilium.contracts.kernel.operation import ID_BYTES, KEY_BYTES, EventKind, Refusal, application_slot
-from consilium.contracts.network import documents
-from consilium.contracts.people import carried, identity
-from consilium.contracts.people.carried import CarriedAct
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused
-from consilium.ledger.execution import OperationContext
-from consilium.ledger.state import StateReader
+from consilium.contracts.api import (
+    DAY_MS,
+    ID_BYTES,
+    KEY_BYTES,
+    SMALLEST,
+    CarriedAct,
+    EventKind,
+    LetterKind,
+    Refusal,
+    application_slot,
+    carried,
+    documents,
+    fields,
+    identity,
+)
+from consilium.ledger.api import OperationContext, Refused, StateReader, codec
 
 CALL: Final = "trials.call"
 """The name under which is published who may take part."""

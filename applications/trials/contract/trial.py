@@ -10,18 +10,8 @@ from typing import Annotated, Final
 
 import msgspec
 
-from consilium.contracts.kernel import fields
-from consilium.contracts.kernel.operation import (
-    ID_BYTES,
-    EventKind,
-    Refusal,
-    application_slot,
-)
-from consilium.contracts.people import identity
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused
-from consilium.ledger.execution import OperationContext
-from consilium.ledger.state import StateReader
+from consilium.contracts.api import ID_BYTES, EventKind, Refusal, application_slot, fields, identity
+from consilium.ledger.api import OperationContext, Refused, StateReader, codec
 
 ARMS_MAX: Final = 8
 SHARE_MAX: Final = 8

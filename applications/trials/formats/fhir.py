@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from consilium.applications.trials.errors import BAD_FILE
-from consilium.formats.fhir.values import codings, parts
+from consilium.formats import codings, parts
 
 ENROLLED: Final = frozenset(
     {"follow-up", "off-study", "on-study", "on-study-intervention", "on-study-observation"}

@@ -20,8 +20,7 @@ from xml.sax.saxutils import escape, quoteattr
 from consilium.applications.trials.errors import BAD_FILE
 from consilium.applications.trials.model.audit_trail import OWN_CONSENT
 from consilium.applications.trials.model.private_data import Entry
-from consilium.formats.fhir.xml import parse, parser_for
-from consilium.runtime.encodings import as_utf8
+from consilium.formats import as_utf8, parse_xml as parse, xml_parser_for as parser_for
 
 NAMESPACE: Final = "http://www.cdisc.org/ns/odm/v1.3"
 FILE_BYTES_MAX: Final = 64 * 1024 * 1024

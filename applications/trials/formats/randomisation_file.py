@@ -19,8 +19,7 @@ import msgspec
 from consilium.applications.trials.contract.trial import BLOCK_PLACES_MAX, PLACES_MAX, SEEDERS, Design
 from consilium.applications.trials.errors import BAD_FILE, OTHER_LIST
 from consilium.applications.trials.model import allocation_list as lists
-from consilium.formats import dates
-from consilium.runtime.encodings import as_utf8
+from consilium.formats import as_utf8, dates
 
 FILE_BYTES_MAX: Final = 4 * 1024 * 1024
 HOW: Final = (

@@ -13,8 +13,7 @@ from typing import Final
 
 from consilium.applications.trials.errors import BAD_FILE
 from consilium.applications.trials.formats.odm import FILE_BYTES_MAX, ITEMS_MAX, Item
-from consilium.formats import csv_reader, text_files
-from consilium.runtime.encodings import as_utf8
+from consilium.formats import as_utf8, csv_reader, text_files
 
 PARTICIPANT: Final = (
     *("participant", "participantid", "subject", "subjectid", "subjectkey", "subjid", "usubjid"),

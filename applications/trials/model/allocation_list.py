@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from hashlib import sha256
 
 from consilium.applications.trials.contract.trial import Design
-from consilium.ledger.merkle import (
+from consilium.ledger.api import (
     InclusionProof,
     inclusion_proof_of_hashes,
     leaf_hash,

@@ -15,9 +15,7 @@ import msgspec
 
 from consilium.applications.trials.errors import BROKEN_TRAIL, NO_REASON
 from consilium.applications.trials.model.private_data import Entry, require_text
-from consilium.ledger import codec
-from consilium.ledger.crypto import SigningKey, Tag, verify
-from consilium.ledger.merkle import merkle_root
+from consilium.ledger.api import SigningKey, Tag, codec, merkle_root, verify
 
 OWN_CONSENT = "own consent"
 """What an entry is called by which somebody who came of age consents in person."""

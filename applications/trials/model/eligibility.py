@@ -18,8 +18,7 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from consilium.applications.trials.errors import BAD_CRITERIA
-from consilium.formats.fhir.coded_facts import Resource, codes, is_denied, years
-from consilium.runtime.encodings import as_utf8
+from consilium.formats import Resource, age_in_years as years, as_utf8, codes_of as codes, is_denied
 
 FILE_BYTES_MAX: Final = 64 * 1024
 CODES_MAX: Final = 256

@@ -12,10 +12,9 @@ from nacl.utils import random
 
 from consilium.applications.trials.contract import participants
 from consilium.applications.trials.errors import BAD_CODE
-from consilium.client.operations.identity import carried
-from consilium.client.operations.identity.carried import Carried
+from consilium.client import Carried, carried
 from consilium.formats import secret_codes
-from consilium.ledger.crypto import SigningKey, Tag
+from consilium.ledger.api import SigningKey, Tag
 
 WORD: Final = "TRIAL"
 LINK: Final = "consilium:trial/"

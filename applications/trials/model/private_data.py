@@ -15,12 +15,8 @@ from nacl.utils import random
 
 from consilium.applications.trials.contract.trial import PLACES_MAX, STRATA_MAX
 from consilium.applications.trials.errors import BAD_TEXT, UNREADABLE
-from consilium.client.crypto import boxes, texts
-from consilium.client.wallet import Wallet
-from consilium.ledger import codec
-from consilium.ledger.crypto import Tag
-from consilium.ledger.errors import Refused
-from consilium.ledger.merkle import InclusionProof
+from consilium.client import Wallet, boxes, texts
+from consilium.ledger.api import InclusionProof, Refused, Tag, codec
 
 READERS_MAX: Final = 4
 KEY_BOX_BYTES: Final = boxes.CIPHER_KEY_BYTES + boxes.BOX_OVERHEAD_BYTES

@@ -11,6 +11,7 @@ from typing import Final
 
 from nacl.utils import random
 
+from consilium.appkit import monotonic_s
 from consilium.applications.trials.contract import participants
 from consilium.applications.trials.contract.data import DATA_LETTER
 from consilium.applications.trials.contract.trial import LOCKED, NOT_YOURS, Course, place_of
@@ -21,16 +22,16 @@ from consilium.applications.trials.model.participant_key import Slip
 from consilium.applications.trials.model.private_data import DataText, Entry, unseal
 from consilium.applications.trials.operations import queries
 from consilium.applications.trials.store import Book
-from consilium.client import private_data
-from consilium.client.operations.identity import carried
-from consilium.client.operations.identity.carried import Carried
-from consilium.client.rpc import RpcClient
-from consilium.client.session import Session
-from consilium.client.transactions.error_origin import reading
-from consilium.client.wallet import Wallet
-from consilium.contracts.kernel.calendar import DAY_MS, is_quarter_day
-from consilium.contracts.people import identity
-from consilium.runtime.clock import monotonic_s
+from consilium.client import (
+    Carried,
+    RpcClient,
+    Session,
+    Wallet,
+    carried,
+    private_data,
+    reading_private_data as reading,
+)
+from consilium.contracts.api import DAY_MS, identity, is_quarter_day
 
 OWN_CONSENT_MS: Final = 400 * DAY_MS
 """So long at least what somebody signed who came of age can be handed in."""

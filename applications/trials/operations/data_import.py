@@ -17,8 +17,8 @@ from consilium.applications.trials.model.audit_trail import OWN_CONSENT
 from consilium.applications.trials.model.private_data import Entry
 from consilium.applications.trials.operations import data_entry
 from consilium.applications.trials.store import Book
-from consilium.client.session import Session
-from consilium.ledger.errors import Refused
+from consilium.client import Session
+from consilium.ledger.api import Refused
 
 
 @dataclass(frozen=True, slots=True)

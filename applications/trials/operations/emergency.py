@@ -20,18 +20,15 @@ from typing import Final
 
 import msgspec
 
+from consilium.appkit import SECRET_MODE, read_bounded, write_atomically
 from consilium.applications.trials.contract.participants import ASSIGNMENT
 from consilium.applications.trials.contract.randomisation import HOUR_MS
 from consilium.applications.trials.contract.trial import UNKNOWN, Trial
 from consilium.applications.trials.errors import NO_REASON
 from consilium.applications.trials.model.private_data import REASON_CHARS_MAX, ArmText, ReasonText, seal
 from consilium.applications.trials.operations import queries, unblinded
-from consilium.client import private_data
-from consilium.client.rpc import RpcClient
-from consilium.client.session import Session
-from consilium.client.wallet import Wallet
-from consilium.ledger import codec
-from consilium.runtime.files import SECRET_MODE, read_bounded, write_atomically
+from consilium.client import RpcClient, Session, Wallet, private_data
+from consilium.ledger.api import codec
 
 LOG: Final = "openings.jsonl"
 LOG_BYTES_MAX: Final = 64 * 1024 * 1024

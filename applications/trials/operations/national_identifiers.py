@@ -13,11 +13,9 @@ from consilium.applications.trials.contract.participants import PARTICIPANTS, TA
 from consilium.applications.trials.contract.trial import BEGUN, TRIALS, Apart, Trial
 from consilium.applications.trials.errors import ELSEWHERE
 from consilium.applications.trials.operations import queries
-from consilium.client.operations.identity import patients
-from consilium.client.operations.identity.patients import Member
-from consilium.client.session import Session
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.formats.national_identifiers import OfficialNumber
+from consilium.client import Member, Session, patients
+from consilium.contracts.api import DAY_MS
+from consilium.formats import OfficialNumber
 
 Tagger = Callable[[bytes], Awaitable[bytes]]
 """Gives a person's tag for a trial (32 bytes)."""

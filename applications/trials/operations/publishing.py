@@ -6,13 +6,10 @@ from __future__ import annotations
 from functools import partial
 from typing import Final, Literal
 
-from consilium.client.certified_state import CertifiedState
-from consilium.client.operations.network import documents as acts
-from consilium.client.session import Session
-from consilium.contracts.network import documents
-from consilium.contracts.network.documents import MediaType
-from consilium.ledger.state import StateReader
-from consilium.runtime.retry import CONFLICT
+from consilium.appkit import CONFLICT
+from consilium.client import CertifiedState, Session, published_documents as acts
+from consilium.contracts.api import MediaType, documents
+from consilium.ledger.api import StateReader
 
 Kind = Literal["call", "form", "registration", "report"]
 PROTOCOL: Final = "trials.protocol"

@@ -10,11 +10,9 @@ from consilium.applications.trials.contract.data import Reaction, TrialBatch
 from consilium.applications.trials.contract.participants import Participant
 from consilium.applications.trials.contract.trial import Course, Site, Trial, place_of
 from consilium.applications.trials.model.participant_key import Slip
-from consilium.client.events import first_position
-from consilium.client.operations.network.history import events_of
-from consilium.client.session import Session
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.ledger.errors import Refused
+from consilium.client import Session, events_of, first_position
+from consilium.contracts.api import DAY_MS
+from consilium.ledger.api import Refused
 
 
 @dataclass(frozen=True, slots=True)

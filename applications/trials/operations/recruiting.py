@@ -32,17 +32,18 @@ from consilium.applications.trials.model.participant_key import Slip
 from consilium.applications.trials.model.private_data import ReachText, unseal
 from consilium.applications.trials.operations import publishing, queries
 from consilium.applications.trials.store import Book
-from consilium.client import private_data
-from consilium.client.crypto import boxes
-from consilium.client.operations.charts.research import chart_for
-from consilium.client.operations.network import documents
-from consilium.client.operations.network.history import in_parts
-from consilium.client.private_data import letter_digest
-from consilium.client.session import Session
-from consilium.client.wallet import Wallet
+from consilium.client import (
+    Session,
+    Wallet,
+    boxes,
+    chart_for,
+    in_parts,
+    letter_digest,
+    private_data,
+    published_documents as documents,
+)
 from consilium.formats import secret_codes
-from consilium.ledger.crypto import SigningKey, Tag
-from consilium.ledger.errors import Refused
+from consilium.ledger.api import Refused, SigningKey, Tag
 
 ASKING: Final = "CLINTRCH"
 PLACES_MAX: Final = 512

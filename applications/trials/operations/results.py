@@ -20,8 +20,7 @@ from consilium.applications.trials.model import audit_trail
 from consilium.applications.trials.model.audit_trail import OWN_CONSENT
 from consilium.applications.trials.model.private_data import ArmsText, unseal
 from consilium.applications.trials.operations import data_entry, queries, unblinded
-from consilium.client import private_data
-from consilium.client.session import Session
+from consilium.client import Session, private_data
 
 PLACES: Final = Decimal("0.01")
 _THOUSANDS: Final = re.compile(r"[+-]?[1-9]\d{0,2},\d{3}")

@@ -13,11 +13,9 @@ from consilium.applications.trials.contract.data import Reaction
 from consilium.applications.trials.contract.randomisation import TrialOpening
 from consilium.applications.trials.model.private_data import ReasonText, ReportText, unseal
 from consilium.applications.trials.operations import queries
-from consilium.client import private_data
-from consilium.client.session import Session
-from consilium.contracts.kernel.letters import LetterKind
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused
+from consilium.client import Session, private_data
+from consilium.contracts.api import LetterKind
+from consilium.ledger.api import Refused, codec
 
 _W = TypeVar("_W", bound=codec.Wire)
 

@@ -19,12 +19,8 @@ from consilium.applications.trials.model import allocation_list
 from consilium.applications.trials.model.allocation_list import ArmList
 from consilium.applications.trials.model.private_data import ArmsText, ArmText, SeedText, unseal
 from consilium.applications.trials.operations import queries
-from consilium.client import private_data
-from consilium.client.rpc import RpcClient
-from consilium.client.session import Session
-from consilium.client.transactions.error_origin import reading
-from consilium.client.wallet import Wallet
-from consilium.ledger.crypto import Tag
+from consilium.client import RpcClient, Session, Wallet, private_data, reading_private_data as reading
+from consilium.ledger.api import Tag
 
 _SEED = Tag("consilium/trials/own-seed/1")
 

@@ -8,24 +8,36 @@ from typing import Annotated, Any
 
 from rich.console import Group
 
-from consilium.appkit.cli import options, qr
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import exact, identity_id, when
-from consilium.appkit.cli.output import Answer, Report, example
-from consilium.appkit.cli.parameters import argument, option, variant
-from consilium.appkit.cli.runner import reported
-from consilium.appkit.cli.signing import Made, anybody, committed, institution, signed, unsigned
+from consilium.appkit import (
+    Answer,
+    Made,
+    Report,
+    anybody,
+    argument,
+    committed,
+    exact,
+    example,
+    group,
+    identity_id,
+    institution,
+    option,
+    options,
+    qr,
+    reported,
+    signed,
+    unsigned,
+    variant,
+    when,
+)
 from consilium.applications.vaccination import client
 from consilium.applications.vaccination.cli import handout, output, parsers
 from consilium.applications.vaccination.cli.handout import Handed
 from consilium.applications.vaccination.formats import fhir, qr_codes
 from consilium.applications.vaccination.formats.tables import Read
 from consilium.applications.vaccination.model import certificate, fields, verification
-from consilium.client.session import Session
-from consilium.client.user_files import SECRET_MODE, free_path, write_new
-from consilium.ledger.crypto import DIGEST_BYTES
-from consilium.ledger.errors import Refused
-from consilium.runtime.display_names import cleaned
+from consilium.client import SECRET_MODE, Session, free_path, write_new
+from consilium.formats import clean_name as cleaned
+from consilium.ledger.api import DIGEST_BYTES, Refused
 
 app = group()
 

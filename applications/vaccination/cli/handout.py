@@ -7,9 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from consilium.appkit.cli import qr
-from consilium.appkit.cli.output import Answer, ExitStatus, error_value, table
-from consilium.appkit.cli.signing import committed
+from consilium.appkit import Answer, ExitStatus, committed, error_value, qr, table
 from consilium.applications.vaccination.cli import parsers, printout
 from consilium.applications.vaccination.client import Issued
 from consilium.applications.vaccination.errors import BAD_FILE
@@ -17,9 +15,8 @@ from consilium.applications.vaccination.formats import qr_codes
 from consilium.applications.vaccination.model import certificate, verification
 from consilium.applications.vaccination.model.certificate import Certificate
 from consilium.applications.vaccination.model.entry import Vaccination
-from consilium.client.user_files import SECRET_MODE, private_folder, write_new, write_over
-from consilium.ledger.errors import Refused
-from consilium.ledger.genesis import Genesis
+from consilium.client import SECRET_MODE, private_folder, write_new, write_over
+from consilium.ledger.api import Genesis, Refused
 
 PAGES: Final = (".htm", ".html")
 

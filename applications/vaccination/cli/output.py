@@ -6,8 +6,7 @@ from typing import Any, Final
 
 from rich.console import Group
 
-from consilium.appkit.cli.inputs import when
-from consilium.appkit.cli.output import Answer, one_line, sheet
+from consilium.appkit import Answer, one_line, sheet, when
 from consilium.applications.vaccination.model import fields
 from consilium.applications.vaccination.model.verification import Checked
 

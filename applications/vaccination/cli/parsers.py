@@ -9,19 +9,16 @@ from datetime import date
 from pathlib import Path
 from typing import Annotated, Final
 
-from consilium.appkit.cli.inputs import in_utf8
-from consilium.appkit.cli.parameters import option
+from consilium.appkit import in_utf8, option
 from consilium.applications.vaccination.errors import BAD_ENTRY
 from consilium.applications.vaccination.formats import cells, fhir, qr_codes, tables
 from consilium.applications.vaccination.formats.tables import Read
 from consilium.applications.vaccination.model import certificate, fields
 from consilium.applications.vaccination.model.certificate import Certificate
 from consilium.applications.vaccination.model.entry import Vaccination
-from consilium.client.user_files import named_file, read_given
-from consilium.ledger.errors import Refused
-from consilium.ledger.genesis import GENESIS_BYTES_MAX, Genesis, genesis_from_json
-from consilium.runtime.edited_files import read_edited
-from consilium.runtime.encodings import as_utf8
+from consilium.client import named_file, read_given
+from consilium.formats import as_utf8, read_edited
+from consilium.ledger.api import GENESIS_BYTES_MAX, Genesis, Refused, genesis_from_json
 
 GENESIS_FILE: Final = "genesis.json"
 """In a node's folder."""

@@ -7,12 +7,12 @@ from html import escape
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from consilium.appkit.cli import qr
+from consilium.appkit import qr
 from consilium.applications.vaccination.cli.output import CALLED
 from consilium.applications.vaccination.formats import qr_codes
 from consilium.applications.vaccination.model import certificate, fields
 from consilium.applications.vaccination.model.certificate import Certificate
-from consilium.client.user_files import SECRET_MODE, write_new
+from consilium.client import SECRET_MODE, write_new
 
 _PAGE: Final = """<!doctype html>
 <html lang="en"><meta charset="utf-8"><title>Vaccination certificate</title>

@@ -16,9 +16,8 @@ from consilium.applications.vaccination.formats.tables import Read
 from consilium.applications.vaccination.model import vaccines
 from consilium.applications.vaccination.model.entry import Vaccination
 from consilium.applications.vaccination.model.vaccines import SYSTEMS, Code
-from consilium.formats.fhir.document import Document, Found, encoded
-from consilium.formats.fhir.elements import Member
-from consilium.ledger.errors import Refused
+from consilium.formats import Document, Found, Member, encode_document as encoded
+from consilium.ledger.api import Refused
 
 STATES: Final = frozenset({"", "completed", "entered-in-error", "not-done"})
 YEARS: Final = range(1880, 2201)

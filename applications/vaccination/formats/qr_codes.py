@@ -17,8 +17,7 @@ from typing import Final
 from consilium.applications.vaccination.errors import NO_CERTIFICATE
 from consilium.applications.vaccination.model import certificate
 from consilium.applications.vaccination.model.certificate import FILE_BYTES_MAX, Certificate
-from consilium.ledger import codec
-from consilium.ledger.crypto import Tag
+from consilium.ledger.api import Tag, codec
 
 BEGINNING: Final = "CONSILIUM:VACCINATION/"
 PART_CHARS_MAX: Final = 1_900

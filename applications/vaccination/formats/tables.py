@@ -14,9 +14,8 @@ from consilium.applications.vaccination.errors import BAD_ENTRY, BAD_FILE
 from consilium.applications.vaccination.formats import cells
 from consilium.applications.vaccination.model import vaccines
 from consilium.applications.vaccination.model.entry import Vaccination
-from consilium.formats import csv_reader, typed_dates
-from consilium.ledger.errors import Refused
-from consilium.runtime.encodings import as_utf8
+from consilium.formats import as_utf8, csv_reader, typed_dates
+from consilium.ledger.api import Refused
 
 ROWS_MAX: Final = 10_000
 FILE_BYTES_MAX: Final = 16 * 1024 * 1024

@@ -16,10 +16,8 @@ from consilium.applications.vaccination.errors import NO_CERTIFICATE, NOT_PROVED
 from consilium.applications.vaccination.model import fields
 from consilium.applications.vaccination.model.entry import Vaccination
 from consilium.applications.vaccination.model.fields import LEAVES, Field
-from consilium.ledger import codec
-from consilium.ledger.crypto import SigningKey
-from consilium.ledger.errors import Refused
-from consilium.runtime.encodings import as_utf8
+from consilium.formats import as_utf8
+from consilium.ledger.api import Refused, SigningKey, codec
 
 VERSION: Final = 1
 RECEIPT_BYTES_MAX: Final = 1024 * 1024

@@ -18,8 +18,7 @@ from typing import Final
 from consilium.applications.vaccination.errors import BAD_ENTRY
 from consilium.applications.vaccination.model import vaccines
 from consilium.applications.vaccination.model.vaccines import Code
-from consilium.ledger import codec
-from consilium.ledger.crypto import Digest, Tag
+from consilium.ledger.api import Digest, Tag, codec
 
 TEXT_CHARS_MAX: Final = 120
 """Of a name, a vaccine, a place: a picture has to have room for it."""

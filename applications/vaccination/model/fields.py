@@ -16,8 +16,7 @@ import msgspec
 from consilium.applications.vaccination.model.entry import Vaccination
 from consilium.applications.vaccination.model.vaccines import Code
 from consilium.formats import dates
-from consilium.ledger import codec
-from consilium.ledger.crypto import Digest, Tag
+from consilium.ledger.api import Digest, Tag, codec
 
 NAMES: Final = (
     *("name", "complete", "against", "born"),

@@ -17,12 +17,16 @@ from consilium.applications.vaccination import contract
 from consilium.applications.vaccination.errors import NOT_PROVED, OTHER_NETWORK
 from consilium.applications.vaccination.model import certificate, fields
 from consilium.applications.vaccination.model.certificate import Certificate
-from consilium.ledger import codec
-from consilium.ledger.errors import Refused
-from consilium.ledger.execution import OK, RESULT_BYTES_MAX
-from consilium.ledger.genesis import Genesis
-from consilium.ledger.receipt import Proved, verify_receipt
-from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX
+from consilium.ledger.api import (
+    OK,
+    OPERATION_BODY_BYTES_MAX,
+    RESULT_BYTES_MAX,
+    Genesis,
+    Proved,
+    Refused,
+    codec,
+    verify_receipt,
+)
 
 BODIES: Final[dict[str, type[contract.Certify] | type[contract.Correct]]] = {
     "vaccination.certify": contract.Certify,

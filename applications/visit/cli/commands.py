@@ -7,23 +7,34 @@ from typing import Annotated
 
 import typer
 
-from consilium.appkit import plugins
-from consilium.appkit.cli import options
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import digits, duration, identifier, identity_id, when
-from consilium.appkit.cli.local_times import written
-from consilium.appkit.cli.output import Answer, Report, example, plural
-from consilium.appkit.cli.parameters import argument, option, variant
-from consilium.appkit.cli.signing import Made, anybody, committed, signed
+from consilium.appkit import (
+    Answer,
+    Made,
+    Report,
+    anybody,
+    argument,
+    committed,
+    digits,
+    duration,
+    example,
+    format_local_time as written,
+    group,
+    identifier,
+    identity_id,
+    option,
+    options,
+    plugins,
+    plural,
+    signed,
+    variant,
+    when,
+)
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.cli import output, parsers, patient
 from consilium.applications.visit.model.booking_token import Slip
-from consilium.client.operations.network.history import events_of
-from consilium.client.session import Session
-from consilium.client.wallet import Wallet
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.ledger import codec
-from consilium.ledger.execution import EVENT_BYTES_MAX
+from consilium.client import Session, Wallet, events_of
+from consilium.contracts.api import DAY_MS
+from consilium.ledger.api import EVENT_BYTES_MAX, codec
 
 app = group()
 app.registered_commands += patient.app.registered_commands

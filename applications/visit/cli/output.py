@@ -6,15 +6,23 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import groupby
 from typing import Any, Final
 
-from consilium.appkit.cli.listing import plain
-from consilium.appkit.cli.local_times import clock, day, written, zone_of
-from consilium.appkit.cli.output import Answer, plural, sheet, table
-from consilium.appkit.hooks import Priced
+from consilium.appkit import (
+    Answer,
+    Priced,
+    format_local_time as written,
+    local_clock as clock,
+    local_day as day,
+    plain_value as plain,
+    plural,
+    sheet,
+    table,
+    zone_of,
+)
 from consilium.applications.visit import contract
 from consilium.applications.visit.model.booking_note import Letter
 from consilium.applications.visit.operations.queries import Follows, Found, Hours
 from consilium.formats import money
-from consilium.ledger.errors import Refused
+from consilium.ledger.api import Refused
 
 FOLLOWS: Final[Mapping[Follows, str]] = {
     "agree": "the patient says that it did not take place: nothing is owed, unless they agree after all (`confirm`)",

@@ -6,12 +6,18 @@ import re
 from pathlib import Path
 from typing import Annotated, Final
 
-from consilium.appkit import plugins
-from consilium.appkit.cli import local_times
-from consilium.appkit.cli.inputs import duration, identifier, is_duration, open_wallet, wall_ms
-from consilium.appkit.cli.output import Report
-from consilium.appkit.cli.parameters import option
-from consilium.appkit.hooks import FindPrice
+from consilium.appkit import (
+    FindPrice,
+    Report,
+    duration,
+    identifier,
+    is_duration,
+    local_times,
+    open_wallet,
+    option,
+    plugins,
+    wall_ms,
+)
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.client import Fee, Found, Hours, desk_of
 from consilium.applications.visit.contract import MINUTE_MS
@@ -19,15 +25,10 @@ from consilium.applications.visit.errors import NO_SUCH_TIME
 from consilium.applications.visit.model import booking_token
 from consilium.applications.visit.model.booking_token import Slip
 from consilium.applications.visit.operations import queries
-from consilium.client.certified_state import CertifiedState
-from consilium.client.operations.network import credentials
-from consilium.client.session import Session
-from consilium.client.wallet import Wallet
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.contracts.kernel.operation import ID_BYTES
+from consilium.client import CertifiedState, Session, Wallet, credentials
+from consilium.contracts.api import DAY_MS, ID_BYTES
 from consilium.formats import money
-from consilium.ledger.crypto import SigningKey
-from consilium.ledger.errors import Refused
+from consilium.ledger.api import Refused, SigningKey
 
 APART_MS_MAX: Final = 2 * MINUTE_MS
 """An idle network makes a block every half minute."""

@@ -6,26 +6,36 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Annotated, Any, Final
 
-from consilium.appkit import plugins
-from consilium.appkit.cli import naming, options
-from consilium.appkit.cli.commands import group
-from consilium.appkit.cli.inputs import identity_id, in_utf8, open_wallet
-from consilium.appkit.cli.local_times import written
-from consilium.appkit.cli.nodes import Node
-from consilium.appkit.cli.output import Answer, Report, example
-from consilium.appkit.cli.parameters import argument, option
-from consilium.appkit.cli.signing import Signer, anybody, committed, signed, unsigned
+from consilium.appkit import (
+    Answer,
+    Node,
+    Report,
+    Signer,
+    anybody,
+    argument,
+    committed,
+    example,
+    format_local_time as written,
+    group,
+    identity_id,
+    in_utf8,
+    naming,
+    open_wallet,
+    option,
+    options,
+    plugins,
+    signed,
+    unsigned,
+)
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.cli import output, parsers
 from consilium.applications.visit.client import Found, Letter
 from consilium.applications.visit.model import booking_token
 from consilium.applications.visit.model.booking_note import NAME_CHARS_MAX
 from consilium.applications.visit.model.booking_token import Slip
-from consilium.client.rpc import Committed
-from consilium.client.session import Session
-from consilium.client.wallet import Wallet
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.ledger.errors import Refused
+from consilium.client import Committed, Session, Wallet
+from consilium.contracts.api import DAY_MS
+from consilium.ledger.api import Refused
 
 UNCLEAR: Final = ("institutions.", "letters.", "rpc.", "vault.")
 """After these a booking may stand, or not."""

@@ -13,11 +13,8 @@ import msgspec
 
 from consilium.applications.visit.errors import BAD_LETTER
 from consilium.applications.visit.model.booking_token import Slip
-from consilium.client.crypto import boxes, texts
-from consilium.client.private_data import THING_LETTER_BYTES_MAX
-from consilium.ledger import codec
-from consilium.ledger.crypto import Tag
-from consilium.ledger.errors import Refused
+from consilium.client import THING_LETTER_BYTES_MAX, boxes, texts
+from consilium.ledger.api import Refused, Tag, codec
 
 NAME_CHARS_MAX: Final = 200
 REASON_CHARS_MAX: Final = 1_500

@@ -13,7 +13,7 @@ from nacl.utils import random
 from consilium.applications.visit import contract
 from consilium.applications.visit.errors import BAD_CODE
 from consilium.formats import secret_codes
-from consilium.ledger.crypto import SigningKey, Tag
+from consilium.ledger.api import SigningKey, Tag
 
 WORD: Final = "VISIT"
 LINK: Final = "consilium:visit/"

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from consilium.client.wallet import Wallet
-from consilium.ledger.crypto import SigningKey, Tag
+from consilium.client import Wallet
+from consilium.ledger.api import SigningKey, Tag
 
 _ASKED: Final = Tag("consilium/visit/desk/1")
 _SEED: Final = Tag("consilium/visit/desk-seed/1")

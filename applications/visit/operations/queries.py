@@ -7,14 +7,12 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, Literal
 
-from consilium.appkit.active_items import standing
+from consilium.appkit import active_items_of as standing
 from consilium.applications.visit import contract
 from consilium.applications.visit.contract import MINUTE_MS, Offered, Visit
-from consilium.client.certified_state import CertifiedState
-from consilium.client.session import Session
-from consilium.contracts.kernel.calendar import DAY_MS
-from consilium.ledger.errors import Refused
-from consilium.ledger.state import StateReader
+from consilium.client import CertifiedState, Session
+from consilium.contracts.api import DAY_MS
+from consilium.ledger.api import Refused, StateReader
 
 DAYS_MAX: Final = 60
 """That are looked through at a time."""
