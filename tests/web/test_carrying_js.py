@@ -15,8 +15,8 @@ from consilium.client.operations.identity import carried
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.genesis import genesis_to_json
+from consilium.testkit.memory.chain import some
 from tests.unit.contracts.samples import talks
-from tests.unit.node.harness import some
 from tests.unit.node.services.relay.talking import HOUR_MS, Network, served, talking
 
 SEED = some("at home", 32)

@@ -10,8 +10,7 @@ from consilium.applications.accounts import client, contract
 from consilium.applications.accounts.contract import Part
 from consilium.applications.accounts.operations.queries import Currency
 from consilium.client.session import Session
-from tests.unit.client.acting import network
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.network import MemoryNetwork, network
 
 LIMIT = 1_000_000_00
 A_WHILE_MS = 10 * 60_000
@@ -22,7 +21,7 @@ A_WHILE_MS = 10 * 60_000
 class Bank:
     """The sessions of three institutions, and the dollars of one."""
 
-    care: Ward
+    care: MemoryNetwork
     usd: Currency
 
     @property
@@ -48,7 +47,7 @@ class Bank:
         return sum(one.units for one in found if one.currency.id == self.usd.id)
 
 
-async def fund(care: Ward) -> None:
+async def fund(care: MemoryNetwork) -> None:
     """West pays out 1,050.00 dollars."""
     await client.open(care.west, "USD", LIMIT)
     usd = contract.currency_of(care.west.identity, "USD")

@@ -13,9 +13,9 @@ from consilium.contracts.kernel import facts
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.earning import grant
 from consilium.ledger import codec
-from tests.unit.contracts import world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import NORTH, PETRA, SOUTH, START_MS, WEST, Actor, ContractHarness, some
 from tests.unit.contracts.golden_care_cases import Body, Case, Prepare, by
-from tests.unit.contracts.world import NORTH, PETRA, SOUTH, START_MS, WEST, Actor, World, some
 
 VOUCHER = w.actor("spare/6")
 """Its key is a voucher's own, and one of those that the fuzzer signs with."""
@@ -76,7 +76,7 @@ def taking(amount: int = 100_00, label: str = "hold", proof: str | None = None) 
 
 
 def handing_in(
-    world: World, amount: int = 40_00, label: str = "voucher", carrier: Actor | None = SOUTH
+    world: ContractHarness, amount: int = 40_00, label: str = "voucher", carrier: Actor | None = SOUTH
 ) -> contract.Take:
     """What a voucher's holder lets an institution take."""
     bare = contract.Take(some(label), amount, None, carried.UNSIGNED)
@@ -86,7 +86,7 @@ def handing_in(
     return signed.body
 
 
-def pledging(world: World, label: str = "voucher", **changes: Any) -> contract.Pledge:
+def pledging(world: ContractHarness, label: str = "voucher", **changes: Any) -> contract.Pledge:
     """Half of a voucher waits two weeks for South's fact about a filling."""
     plain: dict[str, Any] = {
         "to": SOUTH.id,
@@ -119,7 +119,7 @@ def binding(**changes: Any) -> contract.Bind:
     return contract.Bind(**{**plain, **changes})
 
 
-def granting(world: World, **changes: Any) -> contract.Grant:
+def granting(world: ContractHarness, **changes: Any) -> contract.Grant:
     """Somebody gets 5.00 of the fund as a voucher."""
     plain: dict[str, Any] = {"programme": FUND, "currency": USD, "voucher": some("earned"), "amount": 5_00}
     bare = contract.Grant(key=VOUCHER.key.public, act=carried.UNSIGNED, **{**plain, **changes})
@@ -142,7 +142,7 @@ BOUND: tuple[Actor, Body] = (NORTH, binding())
 FUNDED: tuple[Actor, Body] = (NORTH, paying(NORTH, part(FUND, 12_00)))
 
 
-def live(world: World) -> None:
+def live(world: ContractHarness) -> None:
     """Everybody has something, and something is held by each rule."""
     for_a_fact = holding("third", rule="fact", fact=awaiting(), amount=5_00)
     on_their_word = holding("fourth", rule="receiver", amount=5_00)
@@ -154,7 +154,7 @@ def live(world: World) -> None:
 def _later(days: int, prepare: Prepare) -> Prepare:
     """The same so many days after it was prepared."""
 
-    def prepared(world: World) -> tuple[bytes, codec.Wire]:
+    def prepared(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         made = prepare(world)
         world.time_ms += days * DAY_MS
         return made
@@ -162,13 +162,13 @@ def _later(days: int, prepare: Prepare) -> Prepare:
     return prepared
 
 
-def seen(world: World, maker: Actor, subject: bytes = some("filling")) -> None:
+def seen(world: ContractHarness, maker: Actor, subject: bytes = some("filling")) -> None:
     """Another application makes the fact."""
     fact = facts.Fact(world.time_ms + 30 * DAY_MS)
     world.state.values[facts.FACTS.key(KEPT.code, maker.id, subject)] = codec.encode(fact)
 
 
-def earned(world: World, body: contract.Grant, maker: bytes | None = None) -> None:
+def earned(world: ContractHarness, body: contract.Grant, maker: bytes | None = None) -> None:
     """The programme's application says so, in its name, or somebody else in their own."""
     about = grant(body.programme, body.currency, body.voucher, body.key, body.amount)
     fact = codec.encode(facts.Fact(world.time_ms + DAY_MS))
@@ -178,7 +178,7 @@ def earned(world: World, body: contract.Grant, maker: bytes | None = None) -> No
 def _with_a_fact(prepare: Prepare, maker: Actor = SOUTH) -> Prepare:
     """Once the receiver has seen the filling."""
 
-    def prepared(world: World) -> tuple[bytes, codec.Wire]:
+    def prepared(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         made = prepare(world)
         seen(world, maker)
         return made
@@ -189,7 +189,7 @@ def _with_a_fact(prepare: Prepare, maker: Actor = SOUTH) -> Prepare:
 def _earned(maker: bytes | None = None, days: int = 0, **changes: Any) -> Prepare:
     """West hands in that somebody gets a voucher."""
 
-    def prepared(world: World) -> tuple[bytes, codec.Wire]:
+    def prepared(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         for who, before in (*READY, BOUND, FUNDED):
             world.ok(who, before)
         world.time_ms += days * DAY_MS
@@ -200,7 +200,7 @@ def _earned(maker: bytes | None = None, days: int = 0, **changes: Any) -> Prepar
     return prepared
 
 
-def _spent(world: World, who: Actor) -> tuple[bytes, codec.Wire]:
+def _spent(world: ContractHarness, who: Actor) -> tuple[bytes, codec.Wire]:
     """Somebody who earned a voucher shows it there."""
     world.ok(WEST, _earned()(world)[1])
     return who.id, handing_in(world, 5_00, "earned", who)
@@ -209,7 +209,7 @@ def _spent(world: World, who: Actor) -> tuple[bytes, codec.Wire]:
 def _for_a_fact(maker: Actor, about: bytes | None) -> Prepare:
     """South takes what waits for a fact of this maker. `about` is what was made, if anything was."""
 
-    def prepared(world: World) -> tuple[bytes, codec.Wire]:
+    def prepared(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         held = (NORTH, holding(rule="fact", fact=awaiting(maker)))
         made = by(SOUTH, taking(), *READY, held)(world)
         if about is not None:

@@ -29,8 +29,8 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import Overlay
-from tests.unit.contracts import world as w
-from tests.unit.contracts.world import NORTH, PETRA, SOUTH, WEST, Actor, World, some
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import NORTH, PETRA, SOUTH, WEST, Actor, ContractHarness, some
 
 OPERATIONS = int(os.environ.get("CONSILIUM_OPERATIONS", "6000"))
 SEEDS = range(4)
@@ -52,7 +52,7 @@ class Run:
 
     def __init__(self, seed: int) -> None:
         self.rng = random.Random(f"accounts/{seed}")
-        self.world = World().populate()
+        self.world = ContractHarness().populate()
         for who in (BANK, CLINIC, PAYER):
             w.settle(self.world, who)
         known = identity.IDENTITIES.get(self.world.state, BANK.id)

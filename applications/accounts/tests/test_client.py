@@ -34,9 +34,9 @@ from consilium.contracts.kernel.payments import PAID, payment
 from consilium.ledger import codec
 from consilium.ledger.codec import UINT_MAX
 from consilium.ledger.errors import Refused
-from tests.unit.appkit.cli.memory import MemoryNode
-from tests.unit.client.acting import code_of, later
-from tests.unit.contracts.world import some
+from consilium.testkit.contracts import some
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import code_of, later
 
 
 async def test_what_is_paid_is_in_both_statements() -> None:

@@ -25,10 +25,9 @@ from consilium.client import wallet as wallets
 from consilium.client.wallet import Cost
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
-from tests.unit.appkit.cli.memory import MemoryNode
-from tests.unit.client.acting import later
-from tests.unit.node.care import Ward
-from tests.unit.node.harness import START_MS, wallet_of
+from consilium.testkit.memory.chain import START_MS, wallet_of
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import MemoryNetwork, later
 
 pytestmark = pytest.mark.integration
 
@@ -53,7 +52,7 @@ def files(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 def node(*acts: Any) -> MemoryNode:
     """A network with dollars, in which this happened before the command."""
 
-    async def prepare(care: Ward) -> None:
+    async def prepare(care: MemoryNetwork) -> None:
         await fund(care)
         for act in acts:
             await act(care)
@@ -61,19 +60,19 @@ def node(*acts: Any) -> MemoryNode:
     return MemoryNode(prepare)
 
 
-def usd(care: Ward) -> bytes:
+def usd(care: MemoryNetwork) -> bytes:
     return contract.currency_of(care.west.identity, "USD")
 
 
-async def given(care: Ward) -> None:
+async def given(care: MemoryNetwork) -> None:
     await client.give(care.north, usd(care), [40_00], later(care, A_WHILE_MS), vouchers=[PAPER])
 
 
-async def researching(care: Ward) -> None:
+async def researching(care: MemoryNetwork) -> None:
     await client.start(care.north, "Heart research", later(care, A_WHILE_MS))
 
 
-async def silent(care: Ward) -> None:
+async def silent(care: MemoryNetwork) -> None:
     """The next answer is lost."""
     care.rpc.fail["wait"] = [Refused("rpc.timeout", "nobody answered")]
 
@@ -89,7 +88,7 @@ def test_an_issuer_opens_a_currency() -> None:
 
 @pytest.mark.parametrize("typed", [("1,234.50", "USD"), ("1.234,50 USD",), ("USD 1234.5",), ("1234.50",)])
 def test_a_sum_is_typed_as_people_do(typed: tuple[str, ...]) -> None:
-    async def more(care: Ward) -> None:
+    async def more(care: MemoryNetwork) -> None:
         await client.transfer(care.west, usd(care), [Part(care.north.identity, 1_000_00, None)])
 
     done = node(more).run(app, "transfer", *typed, "--to", SOUTH)
@@ -120,7 +119,7 @@ def test_a_sum_is_typed_as_people_do(typed: tuple[str, ...]) -> None:
 def test_a_wrong_sum_is_refused_by_name_and_nothing_is_booked(typed: str, code: str) -> None:
     calls: list[str] = []
 
-    async def watch(care: Ward) -> None:
+    async def watch(care: MemoryNetwork) -> None:
         care.rpc.calls = calls
 
     status = 1 if code.startswith("accounts.") else 2
@@ -151,7 +150,7 @@ def test_a_wrong_receiver_or_payer_is_refused_by_name(options: tuple[str, ...], 
 
 
 def test_a_programme_that_has_ended_gets_nothing_and_gives_what_it_has_back() -> None:
-    async def over(care: Ward) -> None:
+    async def over(care: MemoryNetwork) -> None:
         await researching(care)
         programme = contract.programme_of(care.north.identity, "Heart research")
         await client.transfer(care.north, usd(care), [Part(programme, 70_00, None)])
@@ -235,7 +234,7 @@ def test_a_printed_page_is_taken_where_it_has_one_voucher() -> None:
     giving = ("give", "40", "--until", "2030-01-01", "--print")
     (made,) = node().run(app, *giving, "one.html")["vouchers"]
 
-    async def paid(care: Ward) -> None:
+    async def paid(care: MemoryNetwork) -> None:
         paper = voucher.read(made["code"])
         await client.give(care.north, usd(care), [40_00], later(care, A_WHILE_MS), vouchers=[paper])
 
@@ -247,7 +246,7 @@ def test_a_printed_page_is_taken_where_it_has_one_voucher() -> None:
 
 
 def test_a_voucher_that_was_taken_says_where_it_went() -> None:
-    async def taken(care: Ward) -> None:
+    async def taken(care: MemoryNetwork) -> None:
         await given(care)
         await client.take(care.south, PAPER)
 
@@ -262,7 +261,7 @@ def test_a_voucher_that_was_taken_says_where_it_went() -> None:
 def test_held_money_is_listed_and_goes_on_or_back() -> None:
     held = node().run(app, "hold", "100", "--to", SOUTH, "--until", "2030-01-01")
 
-    async def holding(care: Ward) -> None:
+    async def holding(care: MemoryNetwork) -> None:
         await client.hold(
             care.north,
             usd(care),
@@ -296,7 +295,7 @@ def test_held_money_is_listed_and_goes_on_or_back() -> None:
 
 
 def test_what_is_over_goes_back_at_once() -> None:
-    async def over(care: Ward) -> None:
+    async def over(care: MemoryNetwork) -> None:
         await given(care)
         await care.pass_time(A_WHILE_MS + 60_000)
 
@@ -315,7 +314,7 @@ def test_a_statement_is_safe_in_a_spreadsheet() -> None:
     """What others chose, and what somebody noted, is text there."""
     evil = '=HYPERLINK("http://x")'
 
-    async def named(care: Ward) -> None:
+    async def named(care: MemoryNetwork) -> None:
         await client.start(care.north, evil, later(care, A_WHILE_MS))
         programme = contract.programme_of(care.north.identity, evil)
         await client.transfer(care.north, usd(care), [Part(programme, 5_00, None)])
@@ -332,7 +331,7 @@ def test_a_statement_is_safe_in_a_spreadsheet() -> None:
 
 
 def test_balances_are_anybodys_to_see() -> None:
-    async def more(care: Ward) -> None:
+    async def more(care: MemoryNetwork) -> None:
         await researching(care)
         programme = contract.programme_of(care.north.identity, "Heart research")
         await client.transfer(care.north, usd(care), [Part(programme, 5_00, None)])
@@ -347,7 +346,7 @@ def test_balances_are_anybodys_to_see() -> None:
 VISIT = "11" * 16
 
 
-async def pledged(care: Ward) -> None:
+async def pledged(care: MemoryNetwork) -> None:
     """25 of a voucher's 40 dollars wait for South."""
     await given(care)
     fact = Awaited("visit.owed", care.south.identity, bytes.fromhex(VISIT))
@@ -400,7 +399,7 @@ def test_a_programme_is_bound_and_its_money_stays_for_people() -> None:
     done = node().run(waiting, *binding)
     assert (done["name"], done["places"]) == ("Kept appointments", [SOUTH])
 
-    async def bound(care: Ward) -> None:
+    async def bound(care: MemoryNetwork) -> None:
         end_ms, places = later(care, DAY_MS), [care.south.identity]
         done = partial(client.bind, fact="rewards.earned", places=places, lifetime_ms=DAY_MS)
         await done(care.north, "Kept appointments", end_ms)

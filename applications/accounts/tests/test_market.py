@@ -23,9 +23,9 @@ from consilium.applications.accounts.tests.cases import USD, part, paying
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.facts import FACTS, meant_for
 from consilium.ledger import codec
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import NORTH, SOUTH, WEST, Actor, ContractHarness, settle, some
 from tests.conftest import test_data as test_data
-from tests.unit.contracts import world as w
-from tests.unit.contracts.world import NORTH, SOUTH, WEST, Actor, World, settle, some
 
 HOSPITAL, RESEARCHER = NORTH, SOUTH
 OTHER, COUNTER = w.actor("other researcher"), w.actor("a counter that pays people")
@@ -40,7 +40,7 @@ class Market:
     """Plays steps. Prices are in minor units."""
 
     def __init__(self) -> None:
-        self.world = world = World()
+        self.world = world = ContractHarness()
         for who in (OTHER, COUNTER):
             settle(world, who)
         self.offers: dict[str, Mapping[str, Any]] = {}

@@ -12,8 +12,8 @@ from consilium.applications.prescription.model import slip
 from consilium.applications.prescription.tests.test_client import given, town
 from consilium.client.operations.identity.carrying import carry
 from consilium.client.transactions.atomic import as_one
-from tests.unit.client.acting import later
-from tests.unit.contracts.world import some
+from consilium.testkit.contracts import some
+from consilium.testkit.memory.network import later
 
 
 async def test_what_a_patient_set_aside_at_home_goes_with_the_filling() -> None:

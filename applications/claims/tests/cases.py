@@ -12,8 +12,18 @@ from consilium.client.operations.identity import carried
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
+from consilium.testkit.contracts import (
+    NORTH,
+    PAUL,
+    SOUTH,
+    START_MS,
+    WEST,
+    Actor,
+    ContractHarness,
+    some,
+    some_point,
+)
 from tests.unit.contracts.golden_care_cases import Body, Case, Prepare, by
-from tests.unit.contracts.world import NORTH, PAUL, SOUTH, START_MS, WEST, Actor, World, some, some_point
 
 POINT = some_point("point/north")
 
@@ -31,7 +41,7 @@ def covering(place: str = "first version") -> contract.Cover:
 
 
 def confirming(carrier: Actor = NORTH) -> Body:
-    def made(world: World) -> codec.Wire:
+    def made(world: ContractHarness) -> codec.Wire:
         bare = contract.Confirm(SLIP.public, carried.UNSIGNED)
         until_ms = START_MS + 10 * DAY_MS
         chain = world.chain_id
@@ -86,7 +96,7 @@ def using(units: int, claim: str = "claim", line: str = "visit") -> contract.Sub
     return submitting(claim, lines=[some(line)], uses=[Used(claim_id("authorisation"), 0, units)])
 
 
-def live(world: World) -> None:
+def live(world: ContractHarness) -> None:
     """A patient is covered; one claim is paid, one open, one denied, and some of an authorisation is used."""
     second, third = (submitting(one, lines=[some(one)]) for one in ("second", "third"))
     for who, body in (
@@ -104,7 +114,7 @@ def live(world: World) -> None:
 def later(days: int, prepare: Prepare) -> Prepare:
     """The same so many days after it was prepared."""
 
-    def prepared(world: World) -> tuple[bytes, codec.Wire]:
+    def prepared(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         made = prepare(world)
         world.time_ms += days * DAY_MS
         return made

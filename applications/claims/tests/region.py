@@ -26,8 +26,8 @@ from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.people import identity
 from consilium.ledger import codec
 from consilium.ledger.transaction import Operation, sign_transaction
-from tests.unit.contracts.world import World
-from tests.unit.node.harness import wallet_of
+from consilium.testkit.contracts import ContractHarness
+from consilium.testkit.memory.chain import wallet_of
 
 PAYERS: Final = tuple(wallet_of(f"payer {number}") for number in range(3))
 CLINICS: Final = tuple(wallet_of(f"clinic {number}") for number in range(4))
@@ -122,7 +122,7 @@ class Region:
 
     def __init__(self, seed: int = 5) -> None:
         self.chance = random.Random(seed)
-        self.world = World()
+        self.world = ContractHarness()
         self.world.time_ms = _ms(JANUARY)
         self.acts: list[Act] = []
         self.patients: list[Patient] = []

@@ -13,7 +13,7 @@ from consilium.applications.claims.formats import fhir
 from consilium.applications.claims.tests.resources import Json, answer, coded, item, money, raw
 from consilium.applications.claims.tests.town import CLINIC, PLAN, Town, asked, billed, day, insured, town
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import network
+from consilium.testkit.memory.network import network
 
 
 @pytest.fixture

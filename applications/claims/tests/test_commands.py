@@ -50,9 +50,9 @@ from consilium.applications.claims.tests.town import (
     visit,
 )
 from consilium.ledger.errors import Refused
-from tests.unit.appkit.cli.memory import MemoryNode
-from tests.unit.node.care import Ward
-from tests.unit.node.harness import START_MS, wallet_of
+from consilium.testkit.memory.chain import START_MS, wallet_of
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import MemoryNetwork
 
 pytestmark = pytest.mark.integration
 
@@ -96,7 +96,7 @@ class Institution(MemoryNode):
     def __init__(self, place: int, *acts: Act) -> None:
         self.place = place
 
-        async def prepare(care: Ward) -> None:
+        async def prepare(care: MemoryNetwork) -> None:
             begin_anew()
             async with town(Path(), care) as there:
                 for act in acts:

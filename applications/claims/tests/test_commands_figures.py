@@ -13,15 +13,15 @@ from consilium.applications.claims.cli.figures import app
 from consilium.applications.claims.contract import claim_of
 from consilium.applications.claims.model.figures import figures, to_csv
 from consilium.applications.claims.tests.cases import answering, submitting
-from tests.unit.appkit.cli.memory import MemoryNode
-from tests.unit.contracts.world import some
-from tests.unit.node.care import Ward
-from tests.unit.node.harness import wallet_of
+from consilium.testkit.contracts import some
+from consilium.testkit.memory.chain import wallet_of
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import MemoryNetwork
 
 NORTH = wallet_of("institution 0").identity.hex()
 
 
-async def asked(care: Ward) -> None:
+async def asked(care: MemoryNetwork) -> None:
     """The clinic `south` asks `north` twice, and is answered once."""
     payer: Any = SimpleNamespace(id=care.north.identity)
     for name in ("one", "two"):
@@ -30,7 +30,7 @@ async def asked(care: Ward) -> None:
     await care.north.act("claims.answer", replace(answering("granted", "one"), claim=sent(care, "one")))
 
 
-def sent(care: Ward, name: str) -> bytes:
+def sent(care: MemoryNetwork, name: str) -> bytes:
     """The id of what the clinic sent under a name."""
     return claim_of(care.south.wallet.point, some(name))
 
@@ -52,7 +52,7 @@ def test_anybody_checks_what_a_payer_published(tmp_path: Path) -> None:
     def published(wrongly: bytes) -> MemoryNode:
         """Each command finds a network of its own, so the file comes with it."""
 
-        async def prepare(care: Ward) -> None:
+        async def prepare(care: MemoryNetwork) -> None:
             await asked(care)
             found = await figures(care.north, care.north.identity, 2023)
             file.write_bytes(to_csv(found).replace(b"50.0", wrongly))

@@ -20,9 +20,9 @@ from consilium.applications.claims.store import Book, KnownClaim, KnownCover
 from consilium.applications.claims.tests.test_plan import bill, cover, line
 from consilium.client import wallet as wallets
 from consilium.client.wallet import Cost
-from tests.unit.appkit.cli.memory import MemoryNode
-from tests.unit.node.care import Ward
-from tests.unit.node.harness import START_MS, wallet_of
+from consilium.testkit.memory.chain import START_MS, wallet_of
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import MemoryNetwork
 
 PASSPHRASE = "a sentence of words"
 OLD, NEW, CLINIC = (wallet_of(f"institution {number}") for number in range(3))
@@ -72,7 +72,7 @@ def files(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     asyncio.run(write())
 
 
-async def lived(care: Ward) -> None:
+async def lived(care: MemoryNetwork) -> None:
     """The clinic `west` asked the old payer, `north`, for physiotherapy; `south` covers the patient now."""
     for session, card in ((care.north, CARD), (care.south, LATER)):
         await client.cover(session, card, covered(card))

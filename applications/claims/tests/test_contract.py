@@ -24,24 +24,24 @@ from consilium.applications.claims.workflows.payer import TOGETHER_MAX
 from consilium.contracts.kernel import facts
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger import codec
-from tests.unit.contracts.world import NORTH, SOUTH, WEST, World, some, some_point
+from consilium.testkit.contracts import NORTH, SOUTH, WEST, ContractHarness, some, some_point
 
 OPERATIONS = 600
 
 
-def claim(world: World, name: str = "claim") -> contract.Claim:
+def claim(world: ContractHarness, name: str = "claim") -> contract.Claim:
     found = CLAIMS.get(world.state, claim_id(name))
     assert found is not None
     return found
 
 
-def stands(world: World, kind: facts.FactKind, maker: bytes, subject: bytes) -> None:
+def stands(world: ContractHarness, kind: facts.FactKind, maker: bytes, subject: bytes) -> None:
     """As if another application had made the fact."""
     world.state.apply([(facts.FACTS.key(kind.code, maker, subject), codec.encode(facts.Fact(2**62)))])
 
 
 def test_a_denied_claim_gives_its_line_and_units_back() -> None:
-    world = World()
+    world = ContractHarness()
     for who, body in (ASKED, AUTHORISED):
         world.ok(who, body)
     world.ok(NORTH, using(10))
@@ -53,7 +53,7 @@ def test_a_denied_claim_gives_its_line_and_units_back() -> None:
 
 
 def test_an_appeal_takes_them_again_or_is_refused() -> None:
-    world = World()
+    world = ContractHarness()
     for who, body in (ASKED, AUTHORISED):
         world.ok(who, body)
     world.ok(NORTH, using(10))
@@ -69,7 +69,7 @@ def test_an_appeal_takes_them_again_or_is_refused() -> None:
 
 
 def test_what_was_paid_for_a_replaced_claim_is_taken_back_once_in_the_same_payment() -> None:
-    world = World()
+    world = ContractHarness()
     world.ok(NORTH, submitting())
     world.ok(SOUTH, answering())
     world.ok(SOUTH, paying("claim"))
@@ -82,7 +82,7 @@ def test_what_was_paid_for_a_replaced_claim_is_taken_back_once_in_the_same_payme
 
 
 def test_an_appeal_that_is_won_after_payment_is_paid_anew() -> None:
-    world = World()
+    world = ContractHarness()
     world.ok(NORTH, submitting())
     world.ok(SOUTH, answering())
     world.ok(SOUTH, paying("claim"))
@@ -94,7 +94,7 @@ def test_an_appeal_that_is_won_after_payment_is_paid_anew() -> None:
 
 
 def test_a_payment_is_refused_as_a_whole() -> None:
-    world = World()
+    world = ContractHarness()
     for name in ("claim", "second"):
         world.ok(NORTH, submitting(name, lines=[some(name)]))
     world.ok(SOUTH, answering())
@@ -103,7 +103,7 @@ def test_a_payment_is_refused_as_a_whole() -> None:
 
 
 def test_money_moves_for_one_payment_alone() -> None:
-    world = World()
+    world = ContractHarness()
     for name in ("claim", "second"):
         world.ok(NORTH, submitting(name, lines=[some(name)]))
         world.ok(SOUTH, answering(claim=name))
@@ -116,7 +116,7 @@ def test_money_moves_for_one_payment_alone() -> None:
 
 
 def test_silence_shows() -> None:
-    world = World()
+    world = ContractHarness()
     world.ok(NORTH, submitting())
     world.ok(NORTH, submitting("urgent", use="urgent", lines=[]))
     world.ok(NORTH, submitting("standard", use="standard", lines=[]))
@@ -128,7 +128,7 @@ def test_silence_shows() -> None:
 
 
 def test_nobody_uses_up_evidence_of_others() -> None:
-    world = World()
+    world = ContractHarness()
     kind = facts.FactKind("prescription.filled")
     for maker, subject in (
         (WEST.id, some("filling")),
@@ -141,7 +141,7 @@ def test_nobody_uses_up_evidence_of_others() -> None:
 
 
 def test_nobody_takes_another_providers_claim_or_line() -> None:
-    world = World()
+    world = ContractHarness()
     stolen = submitting()
     assert world.refused(WEST, stolen) == "claims.not_the_provider"
     world.ok(WEST, replace(stolen, claim=contract.claim_of(some_point("point/west"), some("claim"))))
@@ -149,7 +149,7 @@ def test_nobody_takes_another_providers_claim_or_line() -> None:
 
 
 def test_units_that_were_used_do_not_come_back_by_an_appeal() -> None:
-    world = World()
+    world = ContractHarness()
     for who, body in (ASKED, AUTHORISED):
         world.ok(who, body)
     world.ok(NORTH, using(10))
@@ -162,7 +162,7 @@ def test_units_that_were_used_do_not_come_back_by_an_appeal() -> None:
 
 @pytest.mark.parametrize("state", ["open", "granted"])
 def test_a_payer_that_waits_is_still_asked(state: str) -> None:
-    world = World()
+    world = ContractHarness()
     world.ok(NORTH, submitting())
     if state == "granted":
         world.ok(SOUTH, answering())
@@ -171,7 +171,7 @@ def test_a_payer_that_waits_is_still_asked(state: str) -> None:
 
 
 def test_an_authorisation_lasts_while_it_is_used() -> None:
-    world = World()
+    world = ContractHarness()
     for who, body in (ASKED, AUTHORISED):
         world.ok(who, body)
     world.time_ms += 300 * DAY_MS
@@ -181,7 +181,7 @@ def test_an_authorisation_lasts_while_it_is_used() -> None:
 
 
 def test_evidence_of_a_voided_claim_serves_the_next_one_alone() -> None:
-    world = World()
+    world = ContractHarness()
     kind, evidence = facts.FactKind("visit.kept"), contract.Evidence("visit.kept", NORTH.id, some("visit"))
     stands(world, kind, NORTH.id, some("visit"))
     world.ok(NORTH, submitting(evidence=evidence))
@@ -193,7 +193,7 @@ def test_evidence_of_a_voided_claim_serves_the_next_one_alone() -> None:
 
 
 def test_a_later_payer_is_never_billed_as_if_it_were_alone() -> None:
-    world = World()
+    world = ContractHarness()
     world.ok(NORTH, submitting())
     world.ok(SOUTH, answering())
     world.ok(NORTH, submitting("second", WEST, after=claim_id("claim")))
@@ -205,7 +205,7 @@ def test_a_later_payer_is_never_billed_as_if_it_were_alone() -> None:
 
 
 def test_who_appeals_to_the_first_payer_waits_with_the_second() -> None:
-    world = World()
+    world = ContractHarness()
     world.ok(NORTH, submitting())
     world.ok(SOUTH, answering())
     world.ok(NORTH, appealing())
@@ -216,7 +216,7 @@ def test_who_appeals_to_the_first_payer_waits_with_the_second() -> None:
 @pytest.mark.parametrize("seed", range(6))
 def test_however_it_is_tried_no_service_is_paid_twice(seed: int) -> None:
     """Two providers and three payers do whatever comes to mind; most is refused."""
-    world, drawn = World(), random.Random(f"claims {seed}")
+    world, drawn = ContractHarness(), random.Random(f"claims {seed}")
     names, paid, of_line = list[str](), Counter[tuple[str, bytes]](), dict[str, str]()
     payers = (SOUTH, WEST, NORTH)
 
@@ -279,19 +279,19 @@ def test_however_it_is_tried_no_service_is_paid_twice(seed: int) -> None:
     assert sum(paid.values()) > 3
 
 
-def _is_taken(world: World, who: object, body: object) -> bool:
+def _is_taken(world: ContractHarness, who: object, body: object) -> bool:
     return world.leaf(who, body).code == "ok"  # type: ignore[arg-type]
 
 
 def test_a_claim_of_the_most_marks_is_sent_and_appealed_against() -> None:
-    world = World()
+    world = ContractHarness()
     world.ok(NORTH, submitting(lines=[some(f"mark {number}") for number in range(contract.MARKS_MAX)]))
     world.ok(SOUTH, answering("denied"))
     world.ok(NORTH, appealing())
 
 
 def test_a_payer_pays_as_many_claims_together_as_its_client_does() -> None:
-    world, names = World(), [f"claim {number}" for number in range(TOGETHER_MAX)]
+    world, names = ContractHarness(), [f"claim {number}" for number in range(TOGETHER_MAX)]
     for start in range(0, len(names), 32):
         some_names = names[start : start + 32]
         world.ok(NORTH, *(submitting(one, lines=[some(one)]) for one in some_names))

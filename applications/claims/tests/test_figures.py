@@ -17,9 +17,9 @@ from consilium.applications.claims.model.figures import Figures, differing, figu
 from consilium.applications.claims.tests.cases import answering, appealing, submitting
 from consilium.client.session import Session
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import code_of
-from tests.unit.client.one_node import OneNode
-from tests.unit.contracts.world import some
+from consilium.testkit.contracts import some
+from consilium.testkit.memory.cluster import MemoryCluster
+from consilium.testkit.memory.network import code_of
 
 HOUR_S, DAY_S = 3_600, 86_400
 DECEMBER_MS = 1_701_428_400_000
@@ -29,7 +29,7 @@ DECEMBER_MS = 1_701_428_400_000
 class Year:
     """A clinic asks a payer for authorisations in December, and the year ends."""
 
-    def __init__(self, network: OneNode) -> None:
+    def __init__(self, network: MemoryCluster) -> None:
         self.network = network
         self.clinic, self.payer, self.other = (network.session(number) for number in range(3))
 
@@ -57,7 +57,7 @@ class Year:
 
 @pytest.fixture
 async def year() -> AsyncIterator[Year]:
-    async with OneNode(3, begins_ms=DECEMBER_MS) as network:
+    async with MemoryCluster(3, begins_ms=DECEMBER_MS) as network:
         year = Year(network)
         await year.ask("quick", "denied", "won", "slow", "late", "silent", "broken", "not meant")
         await year.ask("urgent", "urgent and silent", use="urgent")

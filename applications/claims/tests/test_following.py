@@ -32,7 +32,7 @@ from consilium.applications.claims.workflows.billing import finish
 from consilium.applications.claims.workflows.sync import catch_up
 from consilium.client.operations.network.history import certified_height
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import network
+from consilium.testkit.memory.network import network
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ from consilium.applications.claims.tests.resources import adjudication, item
 from consilium.applications.claims.tests.test_moving import Move, bill, move as move, response
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import code_of
+from consilium.testkit.memory.network import code_of
 
 
 async def test_a_copy_is_what_the_ledger_had(move: Move, tmp_path: Path) -> None:

@@ -32,8 +32,8 @@ from consilium.client.wallet import Wallet
 from consilium.formats.fhir.strict_json import read_json
 from consilium.ingest.validation.structure import check_resource
 from consilium.ledger.crypto import verify
-from tests.unit.client.acting import DAY_MS, code_of
-from tests.unit.client.one_node import OneNode
+from consilium.testkit.memory.cluster import MemoryCluster
+from consilium.testkit.memory.network import DAY_MS, code_of
 
 TODAY = date(2026, 3, 10)
 PERSON, OTHER = b"pat, to everyone", b"another person.."
@@ -57,7 +57,7 @@ def bill(name: str, *items: dict[str, Any], use: str = "claim", **other: Any) ->
 class Move:
     """Pat is with the old payer, and was treated; the new one covers her from April on."""
 
-    def __init__(self, network: OneNode, books: list[Book]) -> None:
+    def __init__(self, network: MemoryCluster, books: list[Book]) -> None:
         self.network = network
         self.clinic = Billing(network.session(0), books[0])
         self.old, self.new = (Paying(network.session(at), books[at]) for at in (1, 2))
@@ -121,7 +121,7 @@ def answer(number: int = 1, **sums: Any) -> dict[str, Any]:
 async def move(tmp_path: Path) -> AsyncIterator[Move]:
     begins_ms = round(datetime(TODAY.year, TODAY.month, TODAY.day, 12, tzinfo=UTC).timestamp() * 1000)
     async with AsyncExitStack() as stack:
-        network = await stack.enter_async_context(OneNode(3, begins_ms=begins_ms))
+        network = await stack.enter_async_context(MemoryCluster(3, begins_ms=begins_ms))
         network.clients[1].share_writes(network.clients[0])
         books = [await stack.enter_async_context(Book(tmp_path / f"{number}.sqlite")) for number in range(3)]
         found = Move(network, books)

@@ -7,7 +7,7 @@ import pytest
 from consilium.applications.claims.tests.town import CLINIC, PLAN, billed, insured, sent, town
 from consilium.applications.claims.workflows.billing import finish
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import code_of, network
+from consilium.testkit.memory.network import code_of, network
 from tests.unit.client.faults import fail_over, lose_response
 
 

@@ -29,7 +29,7 @@ from consilium.applications.claims.tests.town import (
     visit,
 )
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import network
+from consilium.testkit.memory.network import network
 
 TWO_CODES = {"coding": [*coded("VISIT")["coding"], {"system": "urn:clinic", "code": "v1"}]}
 

@@ -11,12 +11,12 @@ from consilium.applications.claims import contract
 from consilium.applications.claims.contract import CLAIMS, SETTLED, Corrects
 from consilium.applications.claims.tests.cases import answering, claim_id, paying, submitting
 from consilium.contracts.kernel.calendar import DAY_MS
-from tests.unit.contracts.world import NORTH, SOUTH, WEST, Actor, World, some
+from consilium.testkit.contracts import NORTH, SOUTH, WEST, Actor, ContractHarness, some
 
 PAYERS = (SOUTH, WEST)
 
 
-def billed_again(world: World, line: str, payer: Actor, claims: dict[str, Actor]) -> list[str]:
+def billed_again(world: ContractHarness, line: str, payer: Actor, claims: dict[str, Actor]) -> list[str]:
     """How a provider could be paid by a payer once more: alone, after another payer, in another claim's place. Only a
     claim to the same payer may be replaced: what that one paid for it is owed then."""
     hows = [Corrects(claim_id(one), how) for one in claims for how in ("replaces", "resends")]
@@ -38,7 +38,7 @@ def billed_again(world: World, line: str, payer: Actor, claims: dict[str, Actor]
 @pytest.mark.parametrize("seed", range(8))
 def test_a_service_that_a_payer_paid_is_never_billed_to_it_again(seed: int) -> None:
     """Two payers, one after the other, each at their own pace. Whoever likes clears what is over."""
-    world, drawn = World(), random.Random(f"years {seed}")
+    world, drawn = ContractHarness(), random.Random(f"years {seed}")
     name, first, second = f"service {seed}", "first", "second"
     world.ok(NORTH, submitting(first, SOUTH, lines=[some(name)]))
     world.ok(SOUTH, answering(claim=first))

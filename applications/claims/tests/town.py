@@ -32,8 +32,8 @@ from consilium.client.operations.network import documents
 from consilium.client.session import Session
 from consilium.config.simulated_clock import reach
 from consilium.contracts.kernel.calendar import DAY_MS
-from tests.unit.node.care import Ward
-from tests.unit.node.harness import START_MS
+from consilium.testkit.memory.chain import START_MS
+from consilium.testkit.memory.network import MemoryNetwork
 
 PAT = b"pat, to everyone"
 TODAY = datetime.fromtimestamp(START_MS / 1000, UTC).date()
@@ -80,7 +80,7 @@ def published() -> bytes:
 class Town:
     """Everybody's desks."""
 
-    care: Ward
+    care: MemoryNetwork
     books: tuple[Book, ...]
     cards: dict[int, Card]
 
@@ -129,7 +129,7 @@ class Town:
 
 
 @asynccontextmanager
-async def town(folder: Path, care: Ward) -> AsyncIterator[Town]:
+async def town(folder: Path, care: MemoryNetwork) -> AsyncIterator[Town]:
     care.share_writes()
     async with AsyncExitStack() as stack:
         books = [await stack.enter_async_context(Book(folder / name)) for name in BOOKS]

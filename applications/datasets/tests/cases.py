@@ -18,9 +18,9 @@ from consilium.contracts.kernel.earning import programme_of
 from consilium.contracts.kernel.payments import PLEDGED, pledge
 from consilium.contracts.network import documents
 from consilium.ledger import codec
-from tests.unit.contracts import world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DORA, NORTH, SOUTH, START_MS, WEST, Actor, ContractHarness, some
 from tests.unit.contracts.golden_care_cases import Body, Case, Prepare, by
-from tests.unit.contracts.world import DORA, NORTH, SOUTH, START_MS, WEST, Actor, World, some
 
 OFFER, ORDER = some("offer"), some("order")
 USD = some("dollars")
@@ -81,7 +81,7 @@ def asking(**changes: Any) -> Asked:
 
 
 def word(
-    world: World,
+    world: ContractHarness,
     label: str = "order",
     *,
     met: Sequence[str] = (),
@@ -106,10 +106,10 @@ def ordering(
     days: int = 14,
     deliveries: int = 1,
     **said: Any,
-) -> Callable[[World], contract.Order]:
+) -> Callable[[ContractHarness], contract.Order]:
     """An order, whose money waits unless it says otherwise."""
 
-    def make(world: World) -> contract.Order:
+    def make(world: ContractHarness) -> contract.Order:
         until_ms = world.time_ms + w.STEP_MS + days * DAY_MS
         its = word(world, label, buyer=who, **said)
         parts = contract.parts_of(its.order, NORTH.id, offering()) if waits else []
@@ -139,7 +139,7 @@ DISPUTED = (*DELIVERED, (SOUTH, contract.Dispute(ORDER)))
 STRICT = (*published(), (NORTH, placing()), (NORTH, offering(ABOUT_CANCER)))
 
 
-def live(world: World) -> None:
+def live(world: ContractHarness) -> None:
     """An order that was delivered, one that a person decides about, and one that is open."""
     steps = (
         *DELIVERED,
@@ -154,7 +154,7 @@ def live(world: World) -> None:
 def later(days: int, prepare: Prepare) -> Prepare:
     """The same so many days after it was prepared."""
 
-    def prepared(world: World) -> tuple[bytes, codec.Wire]:
+    def prepared(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         made = prepare(world)
         world.time_ms += days * DAY_MS
         return made
@@ -162,7 +162,7 @@ def later(days: int, prepare: Prepare) -> Prepare:
     return prepared
 
 
-def _renewing(**said: Any) -> Callable[[World], contract.Renew]:
+def _renewing(**said: Any) -> Callable[[ContractHarness], contract.Renew]:
     return lambda world: contract.Renew(word(world, until_ms=START_MS + 60 * DAY_MS, **said))
 
 

@@ -18,8 +18,7 @@ from consilium.client.operations.records import records
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
-from tests.unit.client.acting import network
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.network import MemoryNetwork, network
 
 PURSE = 10_000_00
 OFFERED: dict[str, Any] = {
@@ -36,7 +35,7 @@ ASKED = {"purpose": "disease", "disease": "MONDO:0005105", "country": "DE"}
 
 @dataclass
 class Market:
-    care: Ward
+    care: MemoryNetwork
     people: list[Session] = field(default_factory=list)
     consents: dict[bytes, bytes] = field(default_factory=dict)
 
@@ -95,7 +94,7 @@ class Market:
         return sum(one.units for one in found)
 
 
-async def fund(care: Ward) -> None:
+async def fund(care: MemoryNetwork) -> None:
     """West issues dollars, of which South has some."""
     await accounts.open(care.west, "USD", 100 * PURSE)
     usd = currency_of(care.west.identity, "USD")

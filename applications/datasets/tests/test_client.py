@@ -22,7 +22,7 @@ from consilium.contracts.kernel.conditions import Condition
 from consilium.contracts.kernel.earning import programme_of
 from consilium.ledger.errors import Refused
 from consilium.testkit.cases import admit
-from tests.unit.client.acting import code_of
+from consilium.testkit.memory.network import code_of
 
 PRICE, SHARE = 1_000_00, 200_00
 MINE = documents.offer_of({"title": "Mine", "codes": ["NRES"]})

@@ -17,9 +17,9 @@ from consilium.applications.datasets.tests.market import ASKED, OFFERED, Market,
 from consilium.applications.datasets.tests.test_visas import ISSUER, PUBLIC, token
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
-from tests.unit.appkit.cli.memory import MemoryNode
-from tests.unit.node.care import Ward
-from tests.unit.node.harness import START_MS, wallet_of
+from consilium.testkit.memory.chain import START_MS, wallet_of
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import MemoryNetwork
 
 OFFER, ORDER = bytes(range(16)), bytes(range(16, 32))
 SOUTH = wallet_of("institution 1").identity.hex()
@@ -55,7 +55,7 @@ def files(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 def after(*acts: Act, kind: type[Seller] = Seller) -> Seller:
     """A network with dollars, in which this happened before the command."""
 
-    async def prepare(care: Ward) -> None:
+    async def prepare(care: MemoryNetwork) -> None:
         await fund(care)
         there = Market(care)
         for act in acts:

@@ -6,14 +6,14 @@ from consilium.applications.datasets import contract
 from consilium.applications.datasets.tests import cases
 from consilium.applications.datasets.tests.cases import FILE, FREE, NORTH, ORDER, OTHER_FILE, SOUTH, WEST
 from consilium.contracts.kernel.calendar import DAY_MS
-from tests.unit.contracts.world import World, some
+from consilium.testkit.contracts import ContractHarness, some
 
 
-def lived(*steps) -> World:
-    return go(World().populate(), *steps)
+def lived(*steps) -> ContractHarness:
+    return go(ContractHarness().populate(), *steps)
 
 
-def go(world: World, *steps) -> World:
+def go(world: ContractHarness, *steps) -> ContractHarness:
     for who, body in steps:
         world.ok(who, body(world) if callable(body) else body)
     return world

@@ -8,17 +8,19 @@ from typing import Any
 
 import pytest
 
+from consilium.testkit.memory.cluster import MemoryCluster
 from scripts import _cases
 from scripts.known_answers import comparing, report
 from scripts.known_answers.reading import read_folder
 from scripts.known_answers.replaying import replay
 from tests.conftest import test_data as test_data
-from tests.unit.client.one_node import OneNode
 
 
 async def replayed(folder: Path, *options: str) -> dict[str, Any]:
     cases, adapter = _cases.read(_cases.parse([str(folder), *options]), _cases.adapters())
-    return report.as_json((await replay(cases, adapter, lambda text: None, open_network=OneNode)).outcomes)
+    return report.as_json(
+        (await replay(cases, adapter, lambda text: None, open_network=MemoryCluster)).outcomes
+    )
 
 
 def step(number: int, day: str, who: str, does: str, **more: Any) -> dict[str, Any]:

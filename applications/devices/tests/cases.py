@@ -9,8 +9,19 @@ from collections.abc import Sequence
 
 from consilium.applications.devices import contract
 from consilium.ledger import codec, merkle
+from consilium.testkit.contracts import (
+    APP,
+    DAN,
+    DORA,
+    NORTH,
+    PETRA,
+    SOUTH,
+    START_MS,
+    Actor,
+    ContractHarness,
+    some,
+)
 from tests.unit.contracts.golden_care_cases import Case, Prepare, by
-from tests.unit.contracts.world import APP, DAN, DORA, NORTH, PETRA, SOUTH, START_MS, Actor, World, some
 
 NOW = START_MS // contract.MINUTE_MS
 """The minute in which the world begins."""
@@ -42,7 +53,7 @@ FLAGGED = (APP, flagging())
 ANSWERED = (DORA, ANSWERING)
 
 
-def live(world: World) -> None:
+def live(world: ContractHarness) -> None:
     """A gateway has anchored, and one of two looks is answered."""
     for who, body in (ANCHORED, PLANNED, FLAGGED, (APP, flagging("another")), ANSWERED):
         world.ok(who, body)
@@ -51,7 +62,7 @@ def live(world: World) -> None:
 def _later(minutes: int, prepare: Prepare) -> Prepare:
     """The same so many minutes after it was prepared."""
 
-    def prepared(world: World) -> tuple[bytes, codec.Wire]:
+    def prepared(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         made = prepare(world)
         world.time_ms += minutes * contract.MINUTE_MS
         return made

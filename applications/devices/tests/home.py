@@ -16,8 +16,7 @@ from consilium.applications.devices.store import assignments
 from consilium.applications.devices.store.database import Book, Owner
 from consilium.applications.devices.workflows.hub import Gateway
 from consilium.config.simulated_clock import reach
-from tests.unit.client.acting import network
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.network import MemoryNetwork, network
 
 MINUTE_MS = 60_000
 HOUR_MS = 60 * MINUTE_MS
@@ -70,7 +69,7 @@ async def bind(
 class Home:
     """The ward `north`, with its gateway. Petra has the device D1."""
 
-    care: Ward
+    care: MemoryNetwork
     book: Book
     owner: Owner
     gateway: Gateway

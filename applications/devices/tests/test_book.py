@@ -15,7 +15,7 @@ from consilium.applications.devices.store.days import Days, Kept, Mark, gaps, re
 from consilium.applications.devices.store.pruning import prune
 from consilium.applications.devices.tests.home import DAY_MS, HOUR_MS, MINUTE_MS, bind, clock, reading
 from consilium.ledger.errors import Refused
-from tests.unit.contracts.world import some
+from consilium.testkit.contracts import some
 
 PETRA, PAUL, NORTH = some("petra"), some("paul"), some("north")
 NOON_MS = 20_000 * DAY_MS + 12 * HOUR_MS

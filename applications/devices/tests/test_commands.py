@@ -20,9 +20,9 @@ from consilium.applications.devices.store.database import BOOK_FILE, Book
 from consilium.applications.devices.tests.home import MINUTE_MS, bind, reading
 from consilium.applications.devices.workflows.hub import Gateway
 from consilium.ledger.errors import Refused
-from tests.unit.appkit.cli.memory import MemoryNode
-from tests.unit.node.care import Ward
-from tests.unit.node.harness import START_MS, wallet_of
+from consilium.testkit.memory.chain import START_MS, wallet_of
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import MemoryNetwork
 
 PETRA = wallet_of("petra").identity.hex()
 NORTH = wallet_of("institution 0").identity.hex()
@@ -44,7 +44,7 @@ def begin_anew() -> None:
         old.unlink()
 
 
-async def sent(care: Ward) -> None:
+async def sent(care: MemoryNetwork) -> None:
     """Petra's sensor has sent four readings. Networks in memory are new for each command, and so is the book."""
     begin_anew()
     async with Book(Path(BOOK_FILE)) as book:

@@ -18,22 +18,22 @@ from consilium.applications.devices.tests.cases import (
 )
 from consilium.contracts.people import identity, teams
 from consilium.ledger import codec, merkle
-from tests.unit.contracts.world import APP, DAN, DORA, NORTH, SOUTH, World, some
+from consilium.testkit.contracts import APP, DAN, DORA, NORTH, SOUTH, ContractHarness, some
 
 TURN_MS = planning().minutes * contract.MINUTE_MS
 
 
 @pytest.fixture
-def world() -> World:
-    return World().populate()
+def world() -> ContractHarness:
+    return ContractHarness().populate()
 
 
-def flagged(world: World, *responders) -> None:
+def flagged(world: ContractHarness, *responders) -> None:
     world.ok(SOUTH, planning(responders or (DORA, SOUTH)))
     world.ok(APP, flagging())
 
 
-def test_minutes_that_are_missing_are_counted(world: World) -> None:
+def test_minutes_that_are_missing_are_counted(world: ContractHarness) -> None:
     world.time_ms += 60 * contract.MINUTE_MS
     spans = [(0, 0), (1, 1), (5, 9), (12, 12)]
     for count in range(1, len(spans) + 1):
@@ -43,7 +43,7 @@ def test_minutes_that_are_missing_are_counted(world: World) -> None:
     assert (known.since, known.last, known.missing, known.count) == (NOW, NOW + 12, 5, 4)
 
 
-def test_what_was_said_again_changes_nothing(world: World) -> None:
+def test_what_was_said_again_changes_nothing(world: ContractHarness) -> None:
     world.ok(APP, anchoring((0, 0)))
     before = dict(world.state.values)
     world.ok(APP, anchoring((0, 0)))
@@ -66,19 +66,19 @@ def test_every_minute_is_proved_against_the_newest_root(gaps: list[int]) -> None
         assert merkle.verify_inclusion(leaf, place, len(leaves), proof.path, root)
 
 
-def test_a_gateway_that_was_revoked_anchors_nothing_more(world: World) -> None:
+def test_a_gateway_that_was_revoked_anchors_nothing_more(world: ContractHarness) -> None:
     world.ok(APP, anchoring((0, 0)))
     world.ok(SOUTH, identity.Suspend(APP.id))
     assert world.refused(APP, anchoring((0, 0), (1, 1))) == "identity.suspended"
 
 
-def test_whoever_was_asked_before_may_still_answer(world: World) -> None:
+def test_whoever_was_asked_before_may_still_answer(world: ContractHarness) -> None:
     flagged(world, DORA, SOUTH)
     world.time_ms += 10 * TURN_MS
     world.ok(DORA, ANSWERING)
 
 
-def test_the_turn_changes_with_the_minute(world: World) -> None:
+def test_the_turn_changes_with_the_minute(world: ContractHarness) -> None:
     flagged(world, DORA, DAN)
     look = contract.LOOKS.get(world.state, some("look"))
     assert look is not None
@@ -89,7 +89,7 @@ def test_the_turn_changes_with_the_minute(world: World) -> None:
     world.ok(DAN, ANSWERING)
 
 
-def test_a_team_is_asked_as_it_is_now(world: World) -> None:
+def test_a_team_is_asked_as_it_is_now(world: ContractHarness) -> None:
     night = some("night")
     world.ok(SOUTH, teams.FormTeam(night, "role"))
     plan = contract.Plan(some("plan"), some("rules", 32), [night], 15)
@@ -100,7 +100,7 @@ def test_a_team_is_asked_as_it_is_now(world: World) -> None:
     world.ok(DORA, ANSWERING)
 
 
-def test_a_plan_that_changes_leaves_what_was_flagged(world: World) -> None:
+def test_a_plan_that_changes_leaves_what_was_flagged(world: ContractHarness) -> None:
     flagged(world, DORA)
     world.ok(SOUTH, planning([DAN]))
     assert world.refused(DAN, ANSWERING) == "devices.not_a_responder"
@@ -109,7 +109,7 @@ def test_a_plan_that_changes_leaves_what_was_flagged(world: World) -> None:
     world.ok(DORA, CLOSING)
 
 
-def test_what_nobody_is_left_to_answer_the_institution_closes(world: World) -> None:
+def test_what_nobody_is_left_to_answer_the_institution_closes(world: ContractHarness) -> None:
     flagged(world, DORA)
     world.ok(SOUTH, identity.Suspend(DORA.id))
     assert world.refused(NORTH, CLOSING) == "devices.not_a_responder"
@@ -117,7 +117,7 @@ def test_what_nobody_is_left_to_answer_the_institution_closes(world: World) -> N
     world.ok(SOUTH, CLOSING)
 
 
-def test_everybody_who_is_asked_is_told_and_closing_says_who_looked(world: World) -> None:
+def test_everybody_who_is_asked_is_told_and_closing_says_who_looked(world: ContractHarness) -> None:
     for who, body in (PLANNED, FLAGGED):
         world.ok(who, body)
     (told,) = world.events
@@ -133,6 +133,6 @@ def test_everybody_who_is_asked_is_told_and_closing_says_who_looked(world: World
     assert codec.decode(told.data, data, 256) == expected
 
 
-def test_another_institution_flags_nothing(world: World) -> None:
+def test_another_institution_flags_nothing(world: ContractHarness) -> None:
     world.ok(SOUTH, planning())
     assert world.refused(NORTH, flagging()) == "devices.not_yours"

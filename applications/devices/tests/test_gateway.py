@@ -27,8 +27,8 @@ from consilium.client.operations.records import corrections
 from consilium.client.session import Session
 from consilium.contracts.kernel.classes import REPRODUCTIVE
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import code_of, staff
-from tests.unit.contracts.world import some
+from consilium.testkit.contracts import some
+from consilium.testkit.memory.network import code_of, staff
 
 
 async def test_each_minute_is_anchored_once(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from consilium.applications.devices.store import assignments
 from consilium.applications.devices.store.database import Book
 from consilium.applications.devices.store.days import readings
 from consilium.applications.devices.tests.home import DAY_MS, HOUR_MS, MINUTE_MS, bind, clock, reading
-from tests.unit.contracts.world import some
+from consilium.testkit.contracts import some
 
 PETRA, PAUL, NORTH = some("petra"), some("paul"), some("north")
 BEGAN_MS = 20_000 * DAY_MS

@@ -16,15 +16,15 @@ from consilium.applications.devices.store import minutes
 from consilium.applications.devices.store.database import Book
 from consilium.applications.devices.tests.home import DAY_MS, MINUTE_MS, bind, reading
 from consilium.ledger import codec
-from tests.unit.contracts.world import APP, SOUTH, START_MS, World, some
+from consilium.testkit.contracts import APP, SOUTH, START_MS, ContractHarness, some
 
 NOW_MS = START_MS // DAY_MS * DAY_MS + DAY_MS
 PATIENTS, MINUTES = 60, 20
 
 
-async def lived(path: Path, *, measure: bool) -> tuple[list[bytes], World]:
+async def lived(path: Path, *, measure: bool) -> tuple[list[bytes], ContractHarness]:
     """What a gateway tells the ledger within some minutes, and the ledger afterwards."""
-    world, told = World().populate(), []
+    world, told = ContractHarness().populate(), []
     world.time_ms = NOW_MS
     async with Book(path) as book:
         owner = await book.owner(SOUTH.id)

@@ -11,7 +11,7 @@ from consilium.applications.devices.workflows.recording import record_due
 from consilium.client.operations.charts import charts
 from consilium.client.operations.records import corrections
 from consilium.client.session import RefusedByLedger
-from tests.unit.client.acting import code_of
+from consilium.testkit.memory.network import code_of
 from tests.unit.client.faults import fail_over
 
 

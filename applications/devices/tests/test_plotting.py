@@ -13,9 +13,9 @@ from consilium.applications.devices.cli.patients import app
 from consilium.applications.devices.model.measurements import SYSTOLIC
 from consilium.applications.devices.store.database import Book
 from consilium.applications.devices.tests.home import HOUR_MS, MINUTE_MS, bind, clock, reading
-from tests.unit.appkit.cli.memory import MemoryNode
-from tests.unit.node.care import Ward
-from tests.unit.node.harness import wallet_of
+from consilium.testkit.memory.chain import wallet_of
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import MemoryNetwork
 
 START_MS = 1_772_409_600_000  # 2026-03-02T00:00Z
 
@@ -62,7 +62,7 @@ def test_what_cannot_be_drawn_says_why(
     assert reason in run(table, *given, status=2)["error"]["detail"]
 
 
-async def ward(care: Ward, file: Path) -> None:
+async def ward(care: MemoryNetwork, file: Path) -> None:
     """Petra's pressure each hour of a morning, one missing, one late, by a clock that is an hour ahead."""
     async with Book(file) as book:
         await book.owner(care.north.identity)

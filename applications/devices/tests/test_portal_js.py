@@ -17,7 +17,7 @@ from consilium.applications.devices.store.days import Gap, Kept, Mark
 from consilium.applications.devices.tests.home import DAY_MS, MINUTE_MS, reading
 from consilium.applications.devices.workflows import daily_record
 from consilium.applications.devices.workflows.daily_record import Content
-from tests.unit.contracts.world import some
+from consilium.testkit.contracts import some
 from tests.web.conftest import (
     node_program as node_program,
     run_node as run_node,

@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
+from consilium.testkit.memory.cluster import MemoryCluster
 from scripts import _cases
 from scripts.known_answers import report
 from scripts.known_answers.replaying import replay
 from tests.conftest import test_data as test_data
-from tests.unit.client.one_node import OneNode
 
 EIGHT = 1_772_438_400  # 2026-03-02T08:00Z, in seconds
 OUT_OF_ONE_S_TURN = "it is still somebody else's turn"
@@ -27,7 +27,7 @@ def at(minutes: float) -> str:
 async def replayed(folder: Path, *only: str) -> dict[str, Any]:
     typed = [str(folder), *(("--only", *only) if only else ())]
     cases, adapter = _cases.read(_cases.parse(typed), _cases.adapters())
-    done = await replay(cases, adapter, lambda text: None, open_network=OneNode)
+    done = await replay(cases, adapter, lambda text: None, open_network=MemoryCluster)
     return report.as_json(done.outcomes)
 
 

@@ -9,7 +9,7 @@ import pytest
 from consilium.applications.devices.model import acceptance
 from consilium.applications.devices.tests.simulate import Fault, Found, Size, fault_of, simulate
 from consilium.config.simulated_clock import reach
-from tests.unit.client.acting import network
+from consilium.testkit.memory.network import network
 
 
 async def run(folder: Path, seed: str, size: Size) -> Found:

@@ -14,9 +14,9 @@ from consilium.contracts.kernel import facts
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.people import identity
 from consilium.ledger import codec
-from tests.unit.contracts import world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import NORTH, PAUL, SOUTH, START_MS, WEST, Actor, ContractHarness, some
 from tests.unit.contracts.golden_care_cases import Body, Case, Prepare, by
-from tests.unit.contracts.world import NORTH, PAUL, SOUTH, START_MS, WEST, Actor, World, some
 
 SLIP = w.actor("spare/5")
 """Its key is the slip's own, and one of those that the fuzzer signs with."""
@@ -35,7 +35,9 @@ def place(number: int, slip: str = "slip") -> bytes:
     return contract.place_of(name(number, slip))
 
 
-def signed(world: World, body: Any, carrier: Actor | None, key: Actor = SLIP, *, days: int = 7) -> Any:
+def signed(
+    world: ContractHarness, body: Any, carrier: Actor | None, key: Actor = SLIP, *, days: int = 7
+) -> Any:
     """The body with the word of the slip's key."""
     operation = world.operation(body).name
     end = world.time_ms + days * DAY_MS
@@ -61,7 +63,9 @@ def issuing(slip: str = "slip", key: Actor = SLIP, **changes: Any) -> contract.I
     return contract.Issue(place=place(0, slip), key=key.key.public, **{**plain, **changes})
 
 
-def claiming(world: World, number: int = 0, who: Actor = SOUTH, slip: str = "slip") -> contract.Claim:
+def claiming(
+    world: ContractHarness, number: int = 0, who: Actor = SOUTH, slip: str = "slip"
+) -> contract.Claim:
     body = contract.Claim(name(number, slip), place(number + 1, slip), carried.UNSIGNED)
     claim: contract.Claim = signed(world, body, who)
     return claim
@@ -82,7 +86,7 @@ def releasing(number: int = 1) -> contract.Release:
     return contract.Release(name(number), place(number + 1), None)
 
 
-def releasing_by_word(world: World, number: int = 1) -> contract.Release:
+def releasing_by_word(world: ContractHarness, number: int = 1) -> contract.Release:
     body = contract.Release(name(number), place(number + 1), carried.UNSIGNED)
     release: contract.Release = signed(world, body, None)
     return release
@@ -108,14 +112,18 @@ def cancelling(number: int = 0, *, replaced: bool = False) -> contract.Cancel:
     return contract.Cancel(name(number), place(number + 1), replaced, None)
 
 
-def cancelling_by_word(world: World, number: int = 0) -> contract.Cancel:
+def cancelling_by_word(world: ContractHarness, number: int = 0) -> contract.Cancel:
     body = contract.Cancel(name(number), place(number + 1), False, carried.UNSIGNED)
     cancel: contract.Cancel = signed(world, body, None)
     return cancel
 
 
 def supplying(
-    world: World, number: int = 0, parts: int = WHOLE // 4, who: Actor = SOUTH, label: str = "supplied"
+    world: ContractHarness,
+    number: int = 0,
+    parts: int = WHOLE // 4,
+    who: Actor = SOUTH,
+    label: str = "supplied",
 ) -> contract.Supply:
     """Signed offline, where nobody knew the slip's name; handed in with it."""
     unnamed = contract.Supply(
@@ -134,7 +142,7 @@ READY = (PRESCRIBES, DISPENSES, DISPENSES_TOO, ISSUED)
 BILLABLE = (*READY, CLAIMED, (SOUTH, filling(fact=some("fact"))))
 
 
-def live(world: World) -> None:
+def live(world: ContractHarness) -> None:
     """One slip waits, one is with a pharmacy."""
     for who, body in (*READY, CLAIMED, (NORTH, issuing("other"))):
         world.ok(who, body if isinstance(body, codec.Wire) else body(world))
@@ -143,7 +151,7 @@ def live(world: World) -> None:
 def _later(days: int, prepare: Prepare) -> Prepare:
     """The same so many days after it was prepared."""
 
-    def prepared(world: World) -> tuple[bytes, codec.Wire]:
+    def prepared(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         made = prepare(world)
         world.time_ms += days * DAY_MS
         return made
@@ -151,14 +159,14 @@ def _later(days: int, prepare: Prepare) -> Prepare:
     return prepared
 
 
-def _employed(world: World) -> tuple[bytes, codec.Wire]:
+def _employed(world: ContractHarness) -> tuple[bytes, codec.Wire]:
     """The issuer's own doctor."""
     known = w.actor("west's doctor")
     world.ok(WEST, world.enrolment(known, WEST, identity.PRACTITIONER))
     return WEST.id, accrediting(known, "prescribe")
 
 
-def _paid(world: World) -> tuple[bytes, codec.Wire]:
+def _paid(world: ContractHarness) -> tuple[bytes, codec.Wire]:
     """Another application used the fact up."""
     made = by(SOUTH, reversing(), *BILLABLE)(world)
     del world.state.values[facts.FACTS.key(contract.GIVEN.code, SOUTH.id, some("fact"))]

@@ -23,7 +23,7 @@ from consilium.applications.prescription.tests.town import CLINICS, PHARMACIES, 
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger import codec
 from consilium.ledger.state import MemoryState
-from tests.unit.contracts.world import Actor, World, some
+from consilium.testkit.contracts import Actor, ContractHarness, some
 
 WHOLE = contract.WHOLE
 EXAMPLES = 60
@@ -45,7 +45,7 @@ class Gift(NamedTuple):
 
 
 @functools.cache
-def _town() -> World:
+def _town() -> ContractHarness:
     return town()
 
 

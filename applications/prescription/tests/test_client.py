@@ -27,8 +27,7 @@ from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import DAY_MS, later, network, staff
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.network import DAY_MS, MemoryNetwork, later, network, staff
 
 PATIENT = ("https://rx.example.org/party|pat",)
 PRODUCT = ("https://rx.example.org/medicine|AMX500",)
@@ -60,7 +59,7 @@ async def said(call: Any) -> tuple[str, str]:
 
 @dataclass
 class Town:
-    care: Ward
+    care: MemoryNetwork
     doctor: Wallet
 
     @property

@@ -23,10 +23,9 @@ from consilium.client.operations.records import records
 from consilium.client.session import Session
 from consilium.client.wallet import Cost, Wallet
 from consilium.ledger.errors import Refused
-from tests.unit.appkit.cli.memory import MemoryNode
-from tests.unit.client.acting import DAY_MS, later
-from tests.unit.node.care import Ward
-from tests.unit.node.harness import START_MS, wallet_of
+from consilium.testkit.memory.chain import START_MS, wallet_of
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import DAY_MS, MemoryNetwork, later
 
 PASSPHRASE = "a sentence of words"
 SLIP = slips.Slip(bytes(range(16)))
@@ -52,7 +51,7 @@ def files(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 def node(*acts: Any) -> MemoryNode:
     """A town in which this happened before the command."""
 
-    async def prepare(care: Ward) -> None:
+    async def prepare(care: MemoryNetwork) -> None:
         lee, end_ms = wallet_of("lee"), later(care, 365 * DAY_MS)
         await records.enrol(care.north, "practitioner", lee)
         for who in (care.north.identity, lee.identity):

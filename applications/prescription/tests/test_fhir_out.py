@@ -17,7 +17,7 @@ from consilium.applications.prescription.tests.test_fhir import dispense, raw, r
 from consilium.applications.prescription.workflows import fhir_export
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import DAY_MS
+from consilium.testkit.memory.network import DAY_MS
 
 
 async def issued(here: Town) -> client.Found:

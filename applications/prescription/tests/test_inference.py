@@ -33,8 +33,8 @@ from consilium.applications.prescription.tests import cases
 from consilium.applications.prescription.tests.town import town
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger import codec
-from tests.unit.contracts import world as w
-from tests.unit.contracts.world import Actor, World
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import Actor, ContractHarness
 
 HOUR_MS = DAY_MS // 24
 SITTING_MS = 60_000
@@ -95,7 +95,7 @@ class Act(NamedTuple):
 class Region:
     """The chain, and what everybody there knows."""
 
-    world: World = field(default_factory=lambda: town(CLINICS, PHARMACIES))
+    world: ContractHarness = field(default_factory=lambda: town(CLINICS, PHARMACIES))
     acts: list[Act] = field(default_factory=list)
     known: list[Prescribed] = field(default_factory=list)
     sent: int = 0

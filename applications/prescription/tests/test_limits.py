@@ -18,7 +18,7 @@ from consilium.applications.prescription.rules import form
 from consilium.applications.prescription.rules.adopted import rules_in_force
 from consilium.client.operations.network import documents
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import code_of, network
+from consilium.testkit.memory.network import code_of, network
 
 GERMAN_PRODUCT = "http://fhir.de/CodeSystem/ifa/pzn|"
 

@@ -18,7 +18,7 @@ from consilium.applications.prescription.workflows.slip_store import SlipFolder
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import VALIDITY_MAX_MS
-from tests.unit.client.acting import code_of
+from consilium.testkit.memory.network import code_of
 from tests.unit.client.faults import fail_over, lose_response
 
 

@@ -10,19 +10,19 @@ from typing import Any
 
 import pytest
 
+from consilium.testkit.memory.chain import START_MS
+from consilium.testkit.memory.cluster import MemoryCluster
 from scripts import _cases
 from scripts.known_answers import report
 from scripts.known_answers.replaying import replay
 from tests.conftest import PROJECT, test_data as test_data
-from tests.unit.client.one_node import OneNode
-from tests.unit.node.harness import START_MS
 
 DAY = "2026-03-02T{}:00+00:00"
 
 
 async def replayed(folder: Path, *options: str) -> dict[str, Any]:
     cases, adapter = _cases.read(_cases.parse([str(folder), *options]), _cases.adapters())
-    done = await replay(cases, adapter, lambda text: None, open_network=OneNode)
+    done = await replay(cases, adapter, lambda text: None, open_network=MemoryCluster)
     return report.as_json(done.outcomes)
 
 
@@ -202,7 +202,9 @@ async def test_recorded_and_ruled_answers_agree(test_data: Path) -> None:
     times = {case.id: adapter.time_ms(case.asked[0].step) or START_MS for case in cases}
     chosen = [case for case in cases if not case.is_large and times[case.id] >= START_MS]
     assert len(chosen) >= 46
-    found = report.as_json((await replay(chosen, adapter, lambda text: None, open_network=OneNode)).outcomes)
+    found = report.as_json(
+        (await replay(chosen, adapter, lambda text: None, open_network=MemoryCluster)).outcomes
+    )
     assert (found["differ"], found["not_replayable"]) == ([], [])
 
 

@@ -16,14 +16,14 @@ from consilium.applications.prescription.tests.test_client import Town, town
 from consilium.applications.prescription.workflows import prescribing
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from tests.unit.client import acting
-from tests.unit.client.acting import DAY_MS, later
+from consilium.testkit.memory import network
+from consilium.testkit.memory.network import DAY_MS, later
 
 
 @asynccontextmanager
 async def counter(folder: Path) -> AsyncIterator[tuple[Town, Desk]]:
     async with town() as here:
-        pharmacist = await acting.staff(here.linden, "sam")
+        pharmacist = await network.staff(here.linden, "sam")
         await client.accredit(here.clinic, pharmacist.identity, "dispense", later(here.care, 365 * DAY_MS))
         yield here, Desk(here.linden, pharmacist.identity, folder)
 
@@ -62,7 +62,7 @@ async def test_what_a_patient_orders_waits_until_it_is_fetched(tmp_path: Path) -
 
 async def test_only_who_may_dispense_acts(tmp_path: Path) -> None:
     async with counter(tmp_path) as (here, at):
-        cleaner = await acting.staff(here.linden, "eve")
+        cleaner = await network.staff(here.linden, "eve")
         code = (await here.issue()).slip.code
         with pytest.raises(Refused, match="not_accredited"):
             await staff.look(Desk(at.session, cleaner.identity, tmp_path), staff.Look(code))

@@ -15,7 +15,7 @@ from consilium.applications.prescription.model.document import Limits, Prescript
 from consilium.applications.prescription.model.limits import limits_of
 from consilium.applications.prescription.rules import form
 from consilium.contracts.kernel.calendar import DAY_MS
-from tests.unit.contracts.world import START_MS, some
+from consilium.testkit.contracts import START_MS, some
 
 WHOLE = contract.WHOLE
 KEYS = st.binary(min_size=32, max_size=32)

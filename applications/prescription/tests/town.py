@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from consilium.applications.prescription import contract
 from consilium.applications.prescription.tests import cases
-from tests.unit.contracts import world as w
-from tests.unit.contracts.world import WEST, Actor, World, settle as settle
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import WEST, Actor, ContractHarness, settle as settle
 
 CLINICS = tuple(w.actor(f"clinic {number}") for number in range(2))
 PHARMACIES = tuple(w.actor(f"pharmacy {number}") for number in range(3))
@@ -13,9 +13,9 @@ PHARMACIES = tuple(w.actor(f"pharmacy {number}") for number in range(3))
 FOR_EVER_MS = cases.TODAY_MS + 10_000 * cases.DAY_MS
 
 
-def town(clinics: tuple[Actor, ...] = CLINICS, pharmacies: tuple[Actor, ...] = PHARMACIES) -> World:
+def town(clinics: tuple[Actor, ...] = CLINICS, pharmacies: tuple[Actor, ...] = PHARMACIES) -> ContractHarness:
     """A network with these clinics and pharmacies, whom West accredited."""
-    world = World()
+    world = ContractHarness()
     for who in (*clinics, *pharmacies):
         settle(world, who)
     world.ok(WEST, *(cases.accrediting(who, "prescribe", FOR_EVER_MS) for who in clinics))
@@ -23,7 +23,7 @@ def town(clinics: tuple[Actor, ...] = CLINICS, pharmacies: tuple[Actor, ...] = P
     return world
 
 
-def slip_of(world: World, number: int, slip: str = "slip") -> contract.Slip:
+def slip_of(world: ContractHarness, number: int, slip: str = "slip") -> contract.Slip:
     """The slip as it stands under its n-th name."""
     found = contract.find(world.state, cases.name(number, slip))
     assert found is not None, number

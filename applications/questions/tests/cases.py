@@ -11,9 +11,9 @@ from typing import Any
 from consilium.applications.questions import contract
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.network import documents
-from tests.unit.contracts import world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DORA, NORTH, SOUTH, START_MS, WEST, Actor, ContractHarness, some
 from tests.unit.contracts.golden_care_cases import Body, Case, Prepare, by
-from tests.unit.contracts.world import DORA, NORTH, SOUTH, START_MS, WEST, Actor, World, some
 
 INQUIRY = some("inquiry")
 SALT = some("salt", 32)
@@ -74,7 +74,7 @@ HALF = (*ASKED, (NORTH, committing()))
 COMMITTED = (*HALF, (SOUTH, committing(SOUTHERN)))
 
 
-def live(world: World) -> None:
+def live(world: ContractHarness) -> None:
     """An inquiry to which both have committed, one of them has answered, and a table with noise beside."""
     steps = (
         *COMMITTED,
@@ -88,7 +88,7 @@ def live(world: World) -> None:
 def later(days: int, prepare: Prepare) -> Prepare:
     """The same so many days after it was prepared."""
 
-    def prepared(world: World) -> tuple[bytes, Any]:
+    def prepared(world: ContractHarness) -> tuple[bytes, Any]:
         made = prepare(world)
         world.time_ms += days * DAY_MS
         return made

@@ -20,8 +20,7 @@ from consilium.client.operations.records import records
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
-from tests.unit.client.acting import network
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.network import MemoryNetwork, network
 
 COLUMNS = {
     "sex": {"values": ["female", "male"]},
@@ -48,7 +47,7 @@ def raw(said: object) -> bytes:
 class Study:
     """`people` has the rows of each institution's patients, of whom all permitted research."""
 
-    care: Ward
+    care: MemoryNetwork
     folder: Path
     people: dict[bytes, list[Row]] = field(default_factory=lambda: defaultdict(list))
     sessions: dict[bytes, Session] = field(default_factory=dict)

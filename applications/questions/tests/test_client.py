@@ -13,7 +13,7 @@ from consilium.applications.questions.operations import queries
 from consilium.applications.questions.tests.study import COLUMNS, LIST, asthma, raw, study
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import code_of
+from consilium.testkit.memory.network import code_of
 
 pytestmark = pytest.mark.integration
 

@@ -16,9 +16,9 @@ from consilium.applications.questions.cli.commands import app
 from consilium.applications.questions.model import design, rows
 from consilium.applications.questions.model.rows import Row
 from consilium.applications.questions.tests.study import COLUMNS, LIST, Study, asthma, raw
-from tests.unit.appkit.cli.memory import MemoryNode
-from tests.unit.node.care import Ward
-from tests.unit.node.harness import START_MS
+from consilium.testkit.memory.chain import START_MS
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import MemoryNetwork
 
 pytestmark = pytest.mark.integration
 
@@ -46,7 +46,7 @@ class Hospital:
         self.node = MemoryNode(self._prepare)
         self.node.run(app, "tables")  # makes the study, and the file
 
-    async def _prepare(self, care: Ward) -> None:
+    async def _prepare(self, care: MemoryNetwork) -> None:
         study = Study(care, Path("study"))
         await study.patients(care.north, asthma(*self.sexes))
         write(study.rows(care.north))

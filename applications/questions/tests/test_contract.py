@@ -8,13 +8,13 @@ from consilium.client.certified_state import CertifiedState
 from consilium.client.transactions.dry_run import rehearse
 from consilium.contracts.network import documents
 from consilium.contracts.registry import operation
+from consilium.testkit.contracts import NORTH, SOUTH, ContractHarness
 from tests.unit.contracts.samples.nodes import WorldNode
-from tests.unit.contracts.world import NORTH, SOUTH, World
 
 
 async def test_two_open_tables_for_the_same_study_at_the_same_time() -> None:
     """South's is in a block between two entries that North reads."""
-    world = World()
+    world = ContractHarness()
     for who, body in cases.published():
         world.ok(who, body)
     node = WorldNode(world)

@@ -7,18 +7,20 @@ from typing import Any
 
 import pytest
 
+from consilium.testkit.memory.cluster import MemoryCluster
 from scripts import _cases
 from scripts.known_answers import comparing, report
 from scripts.known_answers.replaying import replay
 from tests.conftest import test_data as test_data
-from tests.unit.client.one_node import OneNode
 
 OURS = ("budget-epsilon", "budget-spend", "k-adult-k20", "k-adult-k20-one-less", "k-adult-raw")
 
 
 async def replayed(folder: Path, *names: str) -> dict[str, Any]:
     cases, adapter = _cases.read(_cases.parse([str(folder), "--only", *names]), _cases.adapters())
-    return report.as_json((await replay(cases, adapter, lambda text: None, open_network=OneNode)).outcomes)
+    return report.as_json(
+        (await replay(cases, adapter, lambda text: None, open_network=MemoryCluster)).outcomes
+    )
 
 
 async def test_recorded_answers_agree(test_data: Path) -> None:

@@ -5,13 +5,15 @@ from __future__ import annotations
 from consilium.applications.recovery import contract
 from consilium.contracts.kernel import settings
 from consilium.ledger import codec
+from consilium.testkit.contracts import DAN, PAUL, PETRA, Actor, ContractHarness
 from tests.unit.contracts import care
 from tests.unit.contracts.care import FRESH
 from tests.unit.contracts.golden_care_cases import KEY, PREFERENCE, Body, Case, Prepare, by
-from tests.unit.contracts.world import DAN, PAUL, PETRA, Actor, World
 
 
-def proposing(world: World, *, patient: Actor = PETRA, fresh: Actor = FRESH) -> contract.ProposeRecovery:
+def proposing(
+    world: ContractHarness, *, patient: Actor = PETRA, fresh: Actor = FRESH
+) -> contract.ProposeRecovery:
     proof = care.new_key_proof(world, patient, fresh)
     return contract.ProposeRecovery(patient.id, fresh.key.public, fresh.encryption_key, proof)
 
@@ -28,7 +30,7 @@ def vetoing(fresh: Actor = FRESH) -> contract.VetoRecovery:
     return contract.VetoRecovery(fresh.key.public)
 
 
-def live(world: World) -> None:
+def live(world: ContractHarness) -> None:
     """A guardian, who exists, has proposed a key."""
     world.ok(PAUL, proposing(world))
 
@@ -38,7 +40,7 @@ def _two_guardians(body: Body, who: Actor, *before: tuple[Actor, Body]) -> Prepa
     return by(who, body, *appointed, *before)
 
 
-def _ready(world: World) -> tuple[bytes, codec.Wire]:
+def _ready(world: ContractHarness) -> tuple[bytes, codec.Wire]:
     _two_guardians(PREFERENCE, PETRA, (PAUL, proposing), (DAN, approving()))(world)
     world.time_ms += settings.veto_period_ms(world.state)
     return PAUL.id, completing()

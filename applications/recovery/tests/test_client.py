@@ -12,13 +12,12 @@ from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel import settings
 from consilium.contracts.kernel.calendar import is_quarter_day
-from tests.unit.client.acting import DAY_MS, code_of, later, network, staff
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.network import DAY_MS, MemoryNetwork, code_of, later, network, staff
 
 WAIT_MS = 600_000
 
 
-def quarter_day(care: Ward) -> int:
+def quarter_day(care: MemoryNetwork) -> int:
     """A quarter day that is some months away."""
     today = datetime.fromtimestamp(later(care, 0) / 1000, UTC)
     start = int(today.replace(hour=0, minute=0, second=0, microsecond=0).timestamp() * 1000)
@@ -27,7 +26,7 @@ def quarter_day(care: Ward) -> int:
     )
 
 
-async def guarded(care: Ward) -> list[Session]:
+async def guarded(care: MemoryNetwork) -> list[Session]:
     """Two guardians of petra's."""
     found = []
     for number, name in enumerate(("gina", "gert")):
@@ -42,7 +41,7 @@ async def guarded(care: Ward) -> list[Session]:
     return found
 
 
-async def proposed(care: Ward) -> tuple[list[Session], Wallet, contract.ProposeRecovery]:
+async def proposed(care: MemoryNetwork) -> tuple[list[Session], Wallet, contract.ProposeRecovery]:
     guardians, fresh = await guarded(care), Wallet.create("fresh")
     offer = await client.offer(guardians[0], care.petra.identity, fresh)
     await client.propose(guardians[0], offer)

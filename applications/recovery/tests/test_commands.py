@@ -14,15 +14,15 @@ from consilium.client import wallet as wallets
 from consilium.client.operations.consent import representation
 from consilium.client.operations.records import records
 from consilium.client.wallet import Cost, Wallet
-from tests.unit.appkit.cli.memory import MemoryNode
-from tests.unit.node.care import Ward
-from tests.unit.node.harness import wallet_of
+from consilium.testkit.memory.chain import wallet_of
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import MemoryNetwork
 
 PASSPHRASE = "a sentence of words"
 PETRA, GINA, GERT, FRESH = (wallet_of(name) for name in ("petra", "gina", "gert", "fresh"))
 
 
-async def guarded(care: Ward) -> None:
+async def guarded(care: MemoryNetwork) -> None:
     """Gina and Gert are Petra's guardians."""
     for guardian in (GINA, GERT):
         await records.enrol(care.north, "patient", guardian)
@@ -33,7 +33,7 @@ async def guarded(care: Ward) -> None:
         await care.tick()
 
 
-async def proposed(care: Ward) -> None:
+async def proposed(care: MemoryNetwork) -> None:
     """Gina has proposed the fresh key."""
     await guarded(care)
     gina = care.session(GINA)

@@ -14,19 +14,20 @@ from consilium.contracts.people import (
 )
 from consilium.ledger import codec
 from consilium.ledger.state import MemoryState
-from tests.unit.contracts import care, world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, ContractHarness
+from tests.unit.contracts import care
 from tests.unit.contracts.care import FRESH
-from tests.unit.contracts.world import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, World
 
 WAIT_MS = settings.veto_period_ms(MemoryState())
 
 
 @pytest.fixture
-def world() -> World:
-    return care.with_guardians(World().populate(), PAUL, DAN, DORA)
+def world() -> ContractHarness:
+    return care.with_guardians(ContractHarness().populate(), PAUL, DAN, DORA)
 
 
-def started(world: World) -> World:
+def started(world: ContractHarness) -> ContractHarness:
     world.ok(PAUL, cases.proposing(world))
     world.ok(DAN, cases.approving())
     return world
@@ -37,7 +38,7 @@ def test_more_than_half(guardians: int, needed: int) -> None:
     assert contract.approvals_needed(guardians) == needed
 
 
-def test_a_new_key_speaks_after_the_waiting_time(world: World) -> None:
+def test_a_new_key_speaks_after_the_waiting_time(world: ContractHarness) -> None:
     started(world)
     ready = world.time_ms + WAIT_MS
     world.time_ms = ready - 2 * w.STEP_MS
@@ -49,14 +50,14 @@ def test_a_new_key_speaks_after_the_waiting_time(world: World) -> None:
     assert world.refused(PAUL, cases.completing()) == "recovery.unknown"
 
 
-def test_one_of_three_is_too_few(world: World) -> None:
+def test_one_of_three_is_too_few(world: ContractHarness) -> None:
     world.ok(PAUL, cases.proposing(world))
     assert world.refused(PAUL, cases.approving()) == "recovery.approved_already"
     world.time_ms += WAIT_MS
     assert world.refused(PAUL, cases.completing()) == "recovery.too_few_approvals"
 
 
-def test_any_live_key_of_the_patient_vetoes(world: World) -> None:
+def test_any_live_key_of_the_patient_vetoes(world: ContractHarness) -> None:
     second = w.actor("petra's second")
     digest = identity.addition_digest(chain_id=world.chain_id, identity=PETRA.id, key=second.key.public)
     world.ok(PETRA, identity.AddKey(second.key.public, second.key.sign(digest)))
@@ -68,7 +69,7 @@ def test_any_live_key_of_the_patient_vetoes(world: World) -> None:
     assert world.refused(PAUL, cases.completing()) == "recovery.unknown"
 
 
-def test_a_veto_in_the_last_block_comes_first(world: World) -> None:
+def test_a_veto_in_the_last_block_comes_first(world: ContractHarness) -> None:
     started(world)
     world.time_ms += WAIT_MS
     completing = world.sign(PAUL, cases.completing())
@@ -78,7 +79,7 @@ def test_a_veto_in_the_last_block_comes_first(world: World) -> None:
     assert known.keys == [PETRA.key.public]
 
 
-def test_only_guardians_take_part(world: World) -> None:
+def test_only_guardians_take_part(world: ContractHarness) -> None:
     for who in (NORTH, SOUTH, PETRA):
         assert world.refused(who, cases.proposing(world)) == "recovery.not_a_guardian"
     world.ok(PETRA, representation.Dismiss(PETRA.id, DORA.id))
@@ -87,14 +88,14 @@ def test_only_guardians_take_part(world: World) -> None:
     assert world.refused(PAUL, cases.proposing(world)) == "recovery.not_a_guardian"
 
 
-def test_who_was_dismissed_does_not_count(world: World) -> None:
+def test_who_was_dismissed_does_not_count(world: ContractHarness) -> None:
     started(world)
     world.ok(PETRA, representation.Dismiss(PETRA.id, DAN.id))
     world.time_ms += WAIT_MS
     assert world.refused(PAUL, cases.completing()) == "recovery.too_few_approvals"
 
 
-def test_one_guardian_cannot_take_away_what_the_others_agreed_on(world: World) -> None:
+def test_one_guardian_cannot_take_away_what_the_others_agreed_on(world: ContractHarness) -> None:
     started(world)
     ready = world.time_ms + WAIT_MS
     thief = w.actor("thief")
@@ -109,7 +110,7 @@ def test_one_guardian_cannot_take_away_what_the_others_agreed_on(world: World) -
     world.ok(PAUL, cases.completing())
 
 
-def test_who_proposes_the_same_key_approves_it(world: World) -> None:
+def test_who_proposes_the_same_key_approves_it(world: ContractHarness) -> None:
     world.ok(PAUL, cases.proposing(world))
     world.ok(DAN, cases.proposing(world))
     (kept,) = contract.open_proposals(world.state, PETRA.id, world.time_ms)
@@ -118,13 +119,13 @@ def test_who_proposes_the_same_key_approves_it(world: World) -> None:
     assert world.refused(DAN, cases.proposing(world)) == "recovery.approved_already"
 
 
-def test_a_proposal_that_is_not_approved_lapses(world: World) -> None:
+def test_a_proposal_that_is_not_approved_lapses(world: ContractHarness) -> None:
     world.ok(PAUL, cases.proposing(world))
     world.time_ms += contract.LIFETIME_MS
     assert world.refused(DAN, cases.approving()) == "recovery.unknown"
 
 
-def test_a_network_may_wait_longer_than_a_proposal_lasts(world: World) -> None:
+def test_a_network_may_wait_longer_than_a_proposal_lasts(world: ContractHarness) -> None:
     settled = settings.with_veto_period(contract.LIFETIME_MS + 1)
     world.state.values[settings.SETTINGS.key()] = codec.encode(settled)
     started(world)
@@ -132,7 +133,7 @@ def test_a_network_may_wait_longer_than_a_proposal_lasts(world: World) -> None:
     world.ok(DORA, cases.completing())
 
 
-def test_a_proposal_lapses(world: World) -> None:
+def test_a_proposal_lapses(world: ContractHarness) -> None:
     started(world)
     world.time_ms += WAIT_MS + contract.LIFETIME_MS
     assert world.refused(PAUL, cases.completing()) == "recovery.unknown"
@@ -140,12 +141,12 @@ def test_a_proposal_lapses(world: World) -> None:
     world.ok(PAUL, cases.proposing(world))
 
 
-def test_a_key_that_did_not_sign_is_not_proposed(world: World) -> None:
+def test_a_key_that_did_not_sign_is_not_proposed(world: ContractHarness) -> None:
     body = msgspec.structs.replace(cases.proposing(world), encryption_key=bytes(32))
     assert world.refused(PAUL, body) == "identity.bad_proof"
 
 
-def test_a_take_over_ends_it(world: World) -> None:
+def test_a_take_over_ends_it(world: ContractHarness) -> None:
     started(world)
     own = w.actor("petra's own")
     world.ok(PETRA, care.taking_over(world, fresh=own))
@@ -154,7 +155,7 @@ def test_a_take_over_ends_it(world: World) -> None:
 
 
 def test_an_employer_does_not_become_the_patient_by_its_employees_guardianship() -> None:
-    world = World().populate()
+    world = ContractHarness().populate()
     shift = w.actor("a session key")
     world.ok(PETRA, care.appointing(DORA))
     world.ok(SOUTH, care.beginning_session(world, shift))

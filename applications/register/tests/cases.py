@@ -8,9 +8,9 @@ from consilium.applications.register import contract
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.network import documents
 from consilium.ledger import codec
-from tests.unit.contracts import world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DORA, NORTH, PETRA, SOUTH, WEST, Actor, ContractHarness
 from tests.unit.contracts.golden_care_cases import Body, Case, Prepare, by
-from tests.unit.contracts.world import DORA, NORTH, PETRA, SOUTH, WEST, Actor, World
 
 TRIAL = contract.trial_id(NORTH.id, w.some("trial"))
 SECOND_TRIAL = contract.trial_id(NORTH.id, w.some("another trial"))
@@ -65,7 +65,7 @@ def revoking(version: int = 1) -> contract.Revoke:
     return contract.Revoke(TRIAL, version)
 
 
-def live(world: World) -> None:
+def live(world: ContractHarness) -> None:
     """A trial with a registration, a closed protocol, and an approval."""
     for who, body in ENTERED + published(NORTH):
         world.ok(who, body)  # type: ignore[arg-type]

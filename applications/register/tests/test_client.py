@@ -17,8 +17,7 @@ from consilium.applications.register.operations.queries import Known
 from consilium.applications.register.tests.samples import PAIN, made, study
 from consilium.client.operations.network import documents
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import code_of, network
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.network import MemoryNetwork, code_of, network
 
 PROTOCOL = b"%PDF-1.7 everything about the trial"
 DAY = date(2024, 3, 2)
@@ -27,12 +26,12 @@ LATER = made(status="RECRUITING", updated="2022-06-01", primary=[SOONER])
 
 
 @pytest.fixture
-async def care() -> AsyncIterator[Ward]:
+async def care() -> AsyncIterator[MemoryNetwork]:
     async with network() as here:
         yield here
 
 
-async def only(care: Ward, text: str) -> Known:
+async def only(care: MemoryNetwork, text: str) -> Known:
     (known,) = await client.find(care.rpc, text)
     return known
 
@@ -55,7 +54,7 @@ def numbered(*numbers: str, **more: Any) -> Registration:
     return registration.made(found)
 
 
-async def test_what_changed_is_a_version_and_the_rest_is_known(care: Ward) -> None:
+async def test_what_changed_is_a_version_and_the_rest_is_known(care: MemoryNetwork) -> None:
     first, second = await client.enter(care.north, [made(), LATER])
     renamed = made(title="Walking", updated="2022-07-01", primary=[SOONER])
     again = await client.enter(care.north, [made(), LATER, renamed])
@@ -72,14 +71,14 @@ async def test_what_changed_is_a_version_and_the_rest_is_known(care: Ward) -> No
     assert [one.kind for one in known.facts.outcome_changes] == ["timing"]
 
 
-async def test_an_older_version_never_becomes_the_current_one(care: Ward) -> None:
+async def test_an_older_version_never_becomes_the_current_one(care: MemoryNetwork) -> None:
     await client.enter(care.north, [LATER])
     (older,) = await client.enter(care.north, [made()])
     known = await only(care, "NCT99000001")
     assert (older.version, known.current) == (2, known.said(1).registration)
 
 
-async def test_one_bad_registration_among_many(care: Ward) -> None:
+async def test_one_bad_registration_among_many(care: MemoryNetwork) -> None:
     """Each is taken or refused by itself, by the client or by the ledger."""
     for number in range(contract.NAMESAKES_OF_ONE_MAX):
         await client.enter(care.north, [numbered(f"NCT0000{number:04}", "DRKS00000001")])
@@ -99,7 +98,7 @@ async def test_one_bad_registration_among_many(care: Ward) -> None:
     assert len(await client.find(care.rpc, "NCT99000003")) == 0
 
 
-async def test_two_institutions_stand_beside_each_other(care: Ward) -> None:
+async def test_two_institutions_stand_beside_each_other(care: MemoryNetwork) -> None:
     await client.enter(care.north, [made()])
     await client.enter(care.south, [LATER])
     await care.catch_up()
@@ -110,7 +109,7 @@ async def test_two_institutions_stand_beside_each_other(care: Ward) -> None:
     )
 
 
-async def test_nobody_takes_a_trials_place_before_its_owner_enters_it(care: Ward) -> None:
+async def test_nobody_takes_a_trials_place_before_its_owner_enters_it(care: MemoryNetwork) -> None:
     """Its id follows from its owner and its number, which everybody knows."""
     (place, *_) = matching.trials_of(care.north.identity, made())
     taking = care.south.act("register.enter", contract.Enter(place, []))
@@ -119,7 +118,7 @@ async def test_nobody_takes_a_trials_place_before_its_owner_enters_it(care: Ward
     assert (taken.trial, taken.refusal) == (place, None)
 
 
-async def test_a_trial_without_a_number_gets_one_later(care: Ward) -> None:
+async def test_a_trial_without_a_number_gets_one_later(care: MemoryNetwork) -> None:
     """Its new title would make it another trial: so its owner says which one it is."""
     (taken,) = await client.enter(care.north, [nameless("Walking")])
     content = registration.written(made(title="Walking after surgery"))
@@ -143,19 +142,21 @@ async def test_a_trial_without_a_number_gets_one_later(care: Ward) -> None:
     ],
 )
 async def test_which_registrations_are_of_one_trial(
-    care: Ward, first: list[str], second: list[str], is_same: bool
+    care: MemoryNetwork, first: list[str], second: list[str], is_same: bool
 ) -> None:
     taken = await client.enter(care.north, [numbered(*first), numbered(*second, people=7)])
     assert (taken[0].trial == taken[1].trial) is is_same
     assert [one.refusal for one in taken] == [None, None]
 
 
-async def test_a_hospitals_own_number_names_the_trial_that_a_registry_knows_later(care: Ward) -> None:
+async def test_a_hospitals_own_number_names_the_trial_that_a_registry_knows_later(
+    care: MemoryNetwork,
+) -> None:
     first, second = await client.enter(care.north, [made(number=""), made()])
     assert (second.trial, second.version) == (first.trial, 2)
 
 
-async def test_papers_and_registrations_follow_each_other(care: Ward) -> None:
+async def test_papers_and_registrations_follow_each_other(care: MemoryNetwork) -> None:
     (taken,) = await client.enter(care.north, [made()])
     for is_new in (True, False):
         done = await client.amend(care.north, taken.trial, "protocol", PROTOCOL, "application/pdf")
@@ -171,7 +172,7 @@ async def test_papers_and_registrations_follow_each_other(care: Ward) -> None:
     assert await code_of(client.read(care.rpc, known.said(2))) == "documents.withdrawn"
 
 
-async def test_a_closed_file_is_opened_with_the_very_bytes(care: Ward) -> None:
+async def test_a_closed_file_is_opened_with_the_very_bytes(care: MemoryNetwork) -> None:
     (taken,) = await client.enter(care.north, [made()])
     closed = await client.commit(care.north, "protocol", PROTOCOL, taken.trial)
     again = await client.commit(care.north, "protocol", PROTOCOL, taken.trial)
@@ -190,7 +191,7 @@ async def test_a_closed_file_is_opened_with_the_very_bytes(care: Ward) -> None:
     assert await client.read(care.rpc, said) == PROTOCOL
 
 
-async def test_a_closed_registration_is_found_by_its_number_once_it_is_open(care: Ward) -> None:
+async def test_a_closed_registration_is_found_by_its_number_once_it_is_open(care: MemoryNetwork) -> None:
     content = registration.written(made())
     closed = await client.commit(care.north, "registration", content)
     assert (await client.commit(care.north, "registration", content)).trial == closed.trial
@@ -202,7 +203,7 @@ async def test_a_closed_registration_is_found_by_its_number_once_it_is_open(care
     assert current.is_same(made())
 
 
-async def test_a_closed_registration_opens_beside_another_trial_with_its_number(care: Ward) -> None:
+async def test_a_closed_registration_opens_beside_another_trial_with_its_number(care: MemoryNetwork) -> None:
     content = registration.written(made())
     closed = await client.commit(care.north, "registration", content)
     await client.enter(care.north, [made()])
@@ -210,7 +211,7 @@ async def test_a_closed_registration_opens_beside_another_trial_with_its_number(
     assert len(await client.find(care.rpc, "NCT99000001")) == 2
 
 
-async def test_committees_say_what_they_approved_and_no_longer_approve(care: Ward) -> None:
+async def test_committees_say_what_they_approved_and_no_longer_approve(care: MemoryNetwork) -> None:
     (taken,) = await client.enter(care.north, [made()])
     assert await code_of(client.approve(care.north, taken.trial, 1, DAY)) == "register.own_trial"
     await client.approve(care.south, taken.trial, 1, DAY)
@@ -222,7 +223,7 @@ async def test_committees_say_what_they_approved_and_no_longer_approve(care: War
     assert [one.committee for one in said.standing] == [care.west.identity]
 
 
-async def test_offices_of_one_institution_enter_at_once(care: Ward) -> None:
+async def test_offices_of_one_institution_enter_at_once(care: MemoryNetwork) -> None:
     """Numbers of documents and versions are taken by whoever is first; the others try again."""
     said = [[made(number=f"NCT9900000{number}"), made(people=number)] for number in range(3)]
     taken = await asyncio.gather(*(client.enter(care.north, one) for one in said))
@@ -231,7 +232,7 @@ async def test_offices_of_one_institution_enter_at_once(care: Ward) -> None:
 
 
 @pytest.mark.integration
-async def test_many_trials_are_found_by_their_words(care: Ward) -> None:
+async def test_many_trials_are_found_by_their_words(care: MemoryNetwork) -> None:
     """More than one transaction has room for, and more than one page of the list."""
     count = contract.PAGE_TRIALS + 2
     said = [made(number=f"NCT{number:08}", title=f"Trial {number} of bread") for number in range(count)]

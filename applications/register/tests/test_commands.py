@@ -23,9 +23,9 @@ from consilium.contracts.words import describe_entry
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 from consilium.ledger.receipt import verify_receipt
-from tests.unit.appkit.cli.memory import MemoryNode
-from tests.unit.node.care import Ward
-from tests.unit.node.harness import START_MS
+from consilium.testkit.memory.chain import START_MS
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import MemoryNetwork
 
 NUMBER = "NCT99000001"
 PROTOCOL = b"Everything about the trial"
@@ -59,7 +59,7 @@ class Told:
         self.trial = self.code = ""
         self.node = MemoryNode(self._prepare)
 
-    async def _prepare(self, care: Ward) -> None:
+    async def _prepare(self, care: MemoryNetwork) -> None:
         taken = await client.enter(care.south, [made(), LATER])
         closed = await client.commit(care.south, "protocol", PROTOCOL, taken[0].trial)
         await client.approve(care.west, taken[0].trial, 1, date(2022, 1, 5))
@@ -117,7 +117,7 @@ def test_what_a_sponsor_writes_begins_no_line_of_its_own() -> None:
 
 
 def test_words_that_fit_several_trials_list_them() -> None:
-    async def prepare(care: Ward) -> None:
+    async def prepare(care: MemoryNetwork) -> None:
         await client.enter(care.north, [made(), made(number="NCT99000002", title="Walking on stairs")])
         await care.tick()
 
@@ -211,7 +211,7 @@ def test_a_sponsor_enters_what_its_registry_has() -> None:
 def own() -> MemoryNode:
     """Where this institution has a trial, with a closed protocol."""
 
-    async def prepare(care: Ward) -> None:
+    async def prepare(care: MemoryNetwork) -> None:
         await client.enter(care.south, [made()])  # which has the same number, and is none of its business
         (taken,) = await client.enter(care.north, [made()])
         await client.commit(care.north, "protocol", PROTOCOL, taken.trial)
@@ -266,7 +266,7 @@ def test_a_committee_approves_what_it_has_read() -> None:
 def test_a_committee_never_approves_another_institutions_trial_by_its_number() -> None:
     """Whoever enters a trial under a number has it there first, and a sponsor may go by that of another registry."""
 
-    async def prepare(care: Ward) -> None:
+    async def prepare(care: MemoryNetwork) -> None:
         own = study(number="")
         own["protocolSection"]["identificationModule"] |= {
             "orgStudyIdInfo": {"id": "ISRCTN12345678"},
@@ -281,7 +281,7 @@ def test_a_committee_never_approves_another_institutions_trial_by_its_number() -
 
 
 def test_a_committee_takes_its_approval_back() -> None:
-    async def prepare(care: Ward) -> None:
+    async def prepare(care: MemoryNetwork) -> None:
         (taken,) = await client.enter(care.south, [made()])
         await client.approve(care.north, taken.trial, 1, date(2022, 1, 5))
         await care.tick()

@@ -22,8 +22,8 @@ from consilium.applications.register.tests.cases import (
 )
 from consilium.contracts.network import documents
 from consilium.ledger import codec
-from tests.unit.contracts import world as w
-from tests.unit.contracts.world import NORTH, SOUTH, WEST, Actor, World
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import NORTH, SOUTH, WEST, Actor, ContractHarness
 
 ACTS: dict[str, Callable[[int], codec.Wire]] = {
     "amend": cases.amending,
@@ -33,18 +33,18 @@ ACTS: dict[str, Callable[[int], codec.Wire]] = {
 
 
 @pytest.fixture
-def world() -> World:
-    made = World().populate()
+def world() -> ContractHarness:
+    made = ContractHarness().populate()
     made.ok(NORTH, cases.entering())
     return made
 
 
-def publish(world: World, who: Actor, content: bytes = FILE, version: int = 1) -> None:
+def publish(world: ContractHarness, who: Actor, content: bytes = FILE, version: int = 1) -> None:
     for _, body in cases.published(who, content, version):
         world.ok(who, body)  # type: ignore[arg-type]
 
 
-def test_what_was_said_stays_with_its_time(world: World) -> None:
+def test_what_was_said_stays_with_its_time(world: ContractHarness) -> None:
     publish(world, NORTH)
     world.ok(NORTH, cases.amending())
     said_ms = world.time_ms
@@ -56,7 +56,7 @@ def test_what_was_said_stays_with_its_time(world: World) -> None:
     assert contract.trial_of(world.state, TRIAL).versions == 2
 
 
-def test_a_registration_is_not_withdrawn_and_a_protocol_may_be(world: World) -> None:
+def test_a_registration_is_not_withdrawn_and_a_protocol_may_be(world: ContractHarness) -> None:
     publish(world, NORTH)
     publish(world, NORTH, SECOND, 2)
     world.ok(NORTH, cases.amending())
@@ -68,7 +68,7 @@ def test_a_registration_is_not_withdrawn_and_a_protocol_may_be(world: World) -> 
 
 
 def test_registrations_take_no_room_from_what_else_is_published(
-    monkeypatch: pytest.MonkeyPatch, world: World
+    monkeypatch: pytest.MonkeyPatch, world: ContractHarness
 ) -> None:
     """They are never withdrawn: an institution with many trials could publish nothing any more."""
     monkeypatch.setattr(documents, "HELD_BYTES_MAX", len(FILE) + 1)
@@ -81,7 +81,7 @@ def test_registrations_take_no_room_from_what_else_is_published(
     assert world.refused(NORTH, documents.Supply(w.some("more", 32), 0, FILE)) == "documents.too_many"
 
 
-def test_a_commitment_is_worth_nothing_in_another_trial(world: World) -> None:
+def test_a_commitment_is_worth_nothing_in_another_trial(world: ContractHarness) -> None:
     """Whoever copies one would otherwise have known a protocol before its author published it."""
     world.ok(NORTH, cases.committing())
     world.ok(SOUTH, contract.Enter(OTHER, []))
@@ -92,7 +92,7 @@ def test_a_commitment_is_worth_nothing_in_another_trial(world: World) -> None:
     assert world.refused(SOUTH, body) == "register.other_file"
 
 
-def test_a_closed_version_is_opened_once_and_keeps_its_time(world: World) -> None:
+def test_a_closed_version_is_opened_once_and_keeps_its_time(world: ContractHarness) -> None:
     world.ok(NORTH, cases.committing())
     said_ms = world.time_ms
     world.time_ms += 400 * w.DAY_MS
@@ -103,7 +103,7 @@ def test_a_closed_version_is_opened_once_and_keeps_its_time(world: World) -> Non
     assert world.refused(NORTH, cases.opening()) == "register.open_already"
 
 
-def test_an_approval_stays_to_be_seen_when_it_is_taken_back(world: World) -> None:
+def test_an_approval_stays_to_be_seen_when_it_is_taken_back(world: ContractHarness) -> None:
     world.ok(NORTH, cases.committing())
     world.ok(SOUTH, cases.approving())
     world.ok(WEST, cases.approving(from_day=TODAY - 30))
@@ -118,7 +118,7 @@ def test_an_approval_stays_to_be_seen_when_it_is_taken_back(world: World) -> Non
     ]
 
 
-def test_no_committee_leaves_the_others_without_room(world: World) -> None:
+def test_no_committee_leaves_the_others_without_room(world: ContractHarness) -> None:
     world.ok(NORTH, cases.committing())
     for _ in range(contract.APPROVALS_OF_ONE_MAX):
         world.ok(SOUTH, cases.approving())
@@ -127,7 +127,7 @@ def test_no_committee_leaves_the_others_without_room(world: World) -> None:
     world.ok(WEST, cases.approving())
 
 
-def test_two_institutions_stand_beside_each_other_under_a_number(world: World) -> None:
+def test_two_institutions_stand_beside_each_other_under_a_number(world: ContractHarness) -> None:
     world.ok(SOUTH, cases.entering(OTHER))
     world.ok(SOUTH, cases.entering(OTHER))  # said again, it is the same
     assert contract.under(world.state, NUMBER) == [
@@ -136,14 +136,16 @@ def test_two_institutions_stand_beside_each_other_under_a_number(world: World) -
     ]
 
 
-def test_one_institution_leaves_room_under_a_number(world: World) -> None:
+def test_one_institution_leaves_room_under_a_number(world: ContractHarness) -> None:
     for number in range(1, contract.NAMESAKES_OF_ONE_MAX):
         world.ok(NORTH, cases.entering(contract.trial_id(NORTH.id, w.some(f"trial {number}"))))
     assert world.refused(NORTH, cases.entering(SECOND_TRIAL)) == "register.too_many"
     world.ok(SOUTH, cases.entering(OTHER))
 
 
-def test_a_few_institutions_leave_room_under_a_number(monkeypatch: pytest.MonkeyPatch, world: World) -> None:
+def test_a_few_institutions_leave_room_under_a_number(
+    monkeypatch: pytest.MonkeyPatch, world: ContractHarness
+) -> None:
     monkeypatch.setattr(contract, "FURTHER_NAMESAKES_MAX", 2)
     world.ok(NORTH, cases.entering(SECOND_TRIAL))
     world.ok(SOUTH, cases.entering(OTHER))
@@ -152,7 +154,7 @@ def test_a_few_institutions_leave_room_under_a_number(monkeypatch: pytest.Monkey
     world.ok(WEST, cases.entering(contract.trial_id(WEST.id, w.some("trial"))))
 
 
-def test_a_trial_does_not_grow_without_end(monkeypatch: pytest.MonkeyPatch, world: World) -> None:
+def test_a_trial_does_not_grow_without_end(monkeypatch: pytest.MonkeyPatch, world: ContractHarness) -> None:
     """Who looks its number up reads it all, beside the trials of others."""
     monkeypatch.setattr(contract, "VERSIONS_MAX", 2)
     for version in (1, 2):
@@ -160,7 +162,7 @@ def test_a_trial_does_not_grow_without_end(monkeypatch: pytest.MonkeyPatch, worl
     assert world.refused(NORTH, cases.committing(3)) == "register.too_many"
 
 
-def test_a_trial_gets_its_number_later(world: World) -> None:
+def test_a_trial_gets_its_number_later(world: ContractHarness) -> None:
     world.ok(SOUTH, contract.Enter(OTHER, []))
     world.ok(SOUTH, contract.Enter(OTHER, ["ISRCTN12345678", "ISRCTN12345678"]))
     assert contract.trial_of(world.state, OTHER).numbers == ["ISRCTN12345678"]
@@ -168,7 +170,7 @@ def test_a_trial_gets_its_number_later(world: World) -> None:
     assert world.refused(SOUTH, contract.Enter(OTHER, more)) == "register.too_many"
 
 
-def test_every_trial_is_listed_page_by_page(monkeypatch: pytest.MonkeyPatch, world: World) -> None:
+def test_every_trial_is_listed_page_by_page(monkeypatch: pytest.MonkeyPatch, world: ContractHarness) -> None:
     monkeypatch.setattr(contract, "PAGE_TRIALS", 2)
     added = [contract.trial_id(SOUTH.id, w.some(f"trial {number}")) for number in range(4)]
     for one in added:
@@ -182,7 +184,7 @@ def test_every_trial_is_listed_page_by_page(monkeypatch: pytest.MonkeyPatch, wor
 @pytest.mark.parametrize(
     "number", ["nct99000001", "NCT 9900", "N" * 41, "ABC", "-NCT99000001", "NCT99000001\n"]
 )
-def test_a_number_has_one_form(world: World, number: str) -> None:
+def test_a_number_has_one_form(world: ContractHarness, number: str) -> None:
     assert world.refused(NORTH, contract.Enter(TRIAL, [number])) == "codec.malformed"
 
 
@@ -199,7 +201,7 @@ def test_a_number_has_one_form(world: World, number: str) -> None:
 )
 def test_versions_are_only_ever_added(steps: list[tuple[Actor, str, int]]) -> None:
     """Whatever is tried, and by whomever: what was said before stands as it was."""
-    world = World()
+    world = ContractHarness()
     world.ok(NORTH, cases.entering())
     publish(world, NORTH)
     before: list[contract.TrialVersion] = []

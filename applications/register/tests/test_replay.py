@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from consilium.applications.register.tests.samples import PAIN, study
+from consilium.testkit.memory.cluster import MemoryCluster
 from scripts import _cases
 from scripts.known_answers import report
 from scripts.known_answers.replaying import replay
 from tests.conftest import test_data as test_data
-from tests.unit.client.one_node import OneNode
 
 SOONER = {**PAIN, "timeFrame": "4 weeks"}
 HISTORY = [
@@ -31,7 +31,9 @@ HISTORY = [
 async def replayed(folder: Path, *options: str) -> dict[str, Any]:
     known = {"register": _cases.adapters()["register"]}
     cases, adapter = _cases.read(_cases.parse([str(folder), *options]), known)
-    return report.as_json((await replay(cases, adapter, lambda text: None, open_network=OneNode)).outcomes)
+    return report.as_json(
+        (await replay(cases, adapter, lambda text: None, open_network=MemoryCluster)).outcomes
+    )
 
 
 def write(folder: Path, *cases: dict[str, Any], **files: Any) -> Path:

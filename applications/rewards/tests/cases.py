@@ -15,9 +15,9 @@ from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.earning import about_key, programme_of
 from consilium.contracts.kernel.facts import FACTS, Fact, FactKind
 from consilium.ledger import codec
-from tests.unit.contracts import world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import NORTH, PETRA, SOUTH, START_MS, WEST, Actor, ContractHarness, some
 from tests.unit.contracts.golden_care_cases import Body, Case, Prepare, by
-from tests.unit.contracts.world import NORTH, PETRA, SOUTH, START_MS, WEST, Actor, World, some
 
 ADA, BOB = w.actor("spare/7"), w.actor("spare/8")
 """Their keys are those of members, and among those that the fuzzer signs with."""
@@ -59,7 +59,11 @@ def visit(number: int = 0) -> Actor:
 
 
 def earning(
-    world: World, who: Actor = ADA, thing: Actor | None = None, signer: Actor | None = None, **changes: Any
+    world: ContractHarness,
+    who: Actor = ADA,
+    thing: Actor | None = None,
+    signer: Actor | None = None,
+    **changes: Any,
 ) -> contract.Earn:
     """What a member signs at home."""
     thing = thing or visit()
@@ -78,7 +82,9 @@ def earning(
     return carried.sign(thing.key, world.chain_id, "rewards.earn", whole, **times).body
 
 
-def seen(world: World, thing: Actor | None = None, seer: Actor = SOUTH, fact: FactKind = ATTENDED) -> None:
+def seen(
+    world: ContractHarness, thing: Actor | None = None, seer: Actor = SOUTH, fact: FactKind = ATTENDED
+) -> None:
     """The clinic's application makes the fact."""
     about = about_key((thing or visit()).key.public)
     made = codec.encode(Fact(world.time_ms + 400 * DAY_MS))
@@ -90,7 +96,7 @@ ADMITTED: tuple[Actor, Body] = (SOUTH, admitting())
 READY = (OPENED, ADMITTED)
 
 
-def live(world: World) -> None:
+def live(world: ContractHarness) -> None:
     """A programme with a member, who has done something."""
     for who, body in READY:
         world.ok(who, body)
@@ -100,7 +106,7 @@ def live(world: World) -> None:
 def _earned(*, days: int = 0, seen_by: Actor | None = SOUTH, before: int = 0, **changes: Any) -> Prepare:
     """West hands in what Ada signed at home, after she earned so often."""
 
-    def prepared(world: World) -> tuple[bytes, codec.Wire]:
+    def prepared(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         for who, body in READY:
             world.ok(who, body)
         for number in range(before):
@@ -117,7 +123,7 @@ def _earned(*, days: int = 0, seen_by: Actor | None = SOUTH, before: int = 0, **
 CONFIRMING = contract.Confirm(visit().key.public)
 
 
-def _at_a_desk(world: World) -> tuple[bytes, codec.Wire]:
+def _at_a_desk(world: ContractHarness) -> tuple[bytes, codec.Wire]:
     kinds = [kind(contract.KEPT)]
     for who, body in ((NORTH, opening(kinds=kinds)), ADMITTED, (SOUTH, CONFIRMING)):
         world.ok(who, body if isinstance(body, codec.Wire) else body(world))
@@ -125,7 +131,7 @@ def _at_a_desk(world: World) -> tuple[bytes, codec.Wire]:
 
 
 def _clearing(days: int) -> Prepare:
-    def prepared(world: World) -> tuple[bytes, codec.Wire]:
+    def prepared(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         for who, body in READY:
             world.ok(who, body)
         world.time_ms += days * DAY_MS

@@ -19,8 +19,7 @@ from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.earning import programme_of
 from consilium.ledger.crypto import SigningKey
-from tests.unit.client.acting import later, network
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.network import MemoryNetwork, later, network
 
 NAME = "Kept appointments"
 KINDS = [
@@ -31,7 +30,7 @@ KINDS = [
 
 @dataclass
 class Fund:
-    care: Ward
+    care: MemoryNetwork
 
     @property
     def usd(self) -> bytes:

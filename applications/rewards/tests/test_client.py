@@ -20,7 +20,7 @@ from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.earning import programme_of
 from consilium.formats.national_identifiers import official_number
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import code_of, later
+from consilium.testkit.memory.network import code_of, later
 from tests.unit.node.services.patient_index.founders import founders
 
 NUMBER = official_number("us-ssn", "536-22-8143")

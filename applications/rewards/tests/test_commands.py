@@ -24,10 +24,9 @@ from consilium.client.operations.identity import patients
 from consilium.client.operations.identity.patients import Member as Institution
 from consilium.client.wallet import Cost
 from consilium.ledger.errors import Refused
-from tests.unit.appkit.cli.memory import MemoryNode
-from tests.unit.client.acting import network
-from tests.unit.node.care import Ward
-from tests.unit.node.harness import START_MS, wallet_of
+from consilium.testkit.memory.chain import START_MS, wallet_of
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import MemoryNetwork, network
 from tests.unit.node.services.patient_index.founders import Founders, founders
 
 PASSPHRASE = "a sentence of words"
@@ -50,7 +49,7 @@ def files(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 def node(*acts: Any, **rules: Any) -> MemoryNode:
     """A network with a fund, in which this happened before the command."""
 
-    async def prepare(care: Ward) -> None:
+    async def prepare(care: MemoryNetwork) -> None:
         await pay_out(care)
         await Fund(care).begin(**rules)
         for act in acts:
@@ -275,7 +274,7 @@ def test_one_person_is_admitted_once_by_their_number(monkeypatch: pytest.MonkeyP
 
     monkeypatch.setattr(patients, "member_of", member_of)
 
-    async def prepare(care: Ward) -> None:
+    async def prepare(care: MemoryNetwork) -> None:
         await pay_out(care)
         await Fund(care).begin(scheme="us-ssn")
 

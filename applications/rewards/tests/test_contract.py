@@ -15,16 +15,16 @@ from consilium.applications.rewards.tests.cases import ADA, BOB, FUND, MARK, ear
 from consilium.client.operations.identity import carried
 from consilium.contracts.kernel.calendar import DAY_MS, day_of
 from consilium.ledger import codec
-from tests.unit.contracts.world import NORTH, SOUTH, WEST, Actor, World, some
+from consilium.testkit.contracts import NORTH, SOUTH, WEST, Actor, ContractHarness, some
 
 YEAR_MS = 366 * DAY_MS
 BUDGET = 12_00
 
 
 @pytest.fixture
-def world() -> World:
+def world() -> ContractHarness:
     """North's fund has 12 dollars for people, who spend them at South. West, the bank, hands in what they sign."""
-    world = World().populate()
+    world = ContractHarness().populate()
     bound = money.binding(name="Kept appointments", fact=contract.EARNED.name, lifetime_ms=30 * DAY_MS)
     funded = money.paying(NORTH, money.part(FUND, BUDGET))
     for who, body in (money.OPENED, money.PAID_OUT, (NORTH, bound), (NORTH, funded)):
@@ -34,7 +34,7 @@ def world() -> World:
     return world
 
 
-def both(world: World, number: int = 0, **changes: Any) -> tuple[codec.Wire, codec.Wire]:
+def both(world: ContractHarness, number: int = 0, **changes: Any) -> tuple[codec.Wire, codec.Wire]:
     """What a wallet has handed in as one: it was earned, and becomes a voucher."""
     thing = visit(number)
     voucher = some(f"of {thing.name}")
@@ -42,7 +42,7 @@ def both(world: World, number: int = 0, **changes: Any) -> tuple[codec.Wire, cod
     return earned, money.granting(world, programme=FUND, voucher=voucher)
 
 
-def test_a_visit_becomes_a_voucher_once(world: World) -> None:
+def test_a_visit_becomes_a_voucher_once(world: ContractHarness) -> None:
     seen(world)
     world.ok(WEST, *both(world))
     held = accounts.HOLDS.get(world.state, some("of visit/0"))
@@ -51,7 +51,7 @@ def test_a_visit_becomes_a_voucher_once(world: World) -> None:
     assert world.refused(SOUTH, both(world)[1]) == "accounts.unseen"
 
 
-def test_what_was_earned_and_not_made_is_made_once_later(world: World) -> None:
+def test_what_was_earned_and_not_made_is_made_once_later(world: ContractHarness) -> None:
     seen(world)
     earned, granted = both(world)
     world.ok(WEST, earned)
@@ -59,7 +59,7 @@ def test_what_was_earned_and_not_made_is_made_once_later(world: World) -> None:
     assert world.refused(WEST, granted) == "accounts.unseen"
 
 
-def test_nobody_loses_a_reward_to_who_hands_in_half_of_it(world: World) -> None:
+def test_nobody_loses_a_reward_to_who_hands_in_half_of_it(world: ContractHarness) -> None:
     """Others see on its way what a member signed, and any of them may hand it in."""
     seen(world)
     earned, granted = both(world)
@@ -70,7 +70,7 @@ def test_nobody_loses_a_reward_to_who_hands_in_half_of_it(world: World) -> None:
     assert world.refused(WEST, earned, granted) == "rewards.not_seen"
 
 
-def test_the_budget_is_never_passed_and_what_was_done_is_not_lost(world: World) -> None:
+def test_the_budget_is_never_passed_and_what_was_done_is_not_lost(world: ContractHarness) -> None:
     for number in range(3):
         seen(world, visit(number))
     for number in range(2):
@@ -82,7 +82,7 @@ def test_the_budget_is_never_passed_and_what_was_done_is_not_lost(world: World) 
     assert accounts.ACCOUNTS.get(world.state, money.USD, FUND).balance == 0
 
 
-def test_a_voucher_is_spent_at_the_programmes_places_alone(world: World) -> None:
+def test_a_voucher_is_spent_at_the_programmes_places_alone(world: ContractHarness) -> None:
     seen(world)
     world.ok(WEST, *both(world))
     there = {who.name: money.handing_in(world, 5_00, "of visit/0", who) for who in (NORTH, SOUTH, WEST)}
@@ -93,7 +93,7 @@ def test_a_voucher_is_spent_at_the_programmes_places_alone(world: World) -> None
     world.ok(SOUTH, there["south"])
 
 
-def test_nobody_changes_what_was_earned_on_its_way(world: World) -> None:
+def test_nobody_changes_what_was_earned_on_its_way(world: ContractHarness) -> None:
     """Whoever hands it in sees all of it."""
     seen(world)
     signed = earning(world)
@@ -116,7 +116,7 @@ def test_nobody_changes_what_was_earned_on_its_way(world: World) -> None:
     world.ok(WEST, signed)
 
 
-def test_two_accounts_of_one_person_are_one(world: World) -> None:
+def test_two_accounts_of_one_person_are_one(world: ContractHarness) -> None:
     """Another clinic makes the same mark of the same number."""
     world.ok(NORTH, cases.opening(currency=money.USD, admitters=[SOUTH.id, WEST.id]))
     assert world.refused(WEST, cases.admitting(BOB)) == "rewards.admitted_already"
@@ -124,12 +124,12 @@ def test_two_accounts_of_one_person_are_one(world: World) -> None:
     assert world.refused(WEST, earning(world, BOB)) == "rewards.no_member"
 
 
-def earn(world: World, who: Actor, number: int) -> str:
+def earn(world: ContractHarness, who: Actor, number: int) -> str:
     seen(world, visit(number))
     return str(world.leaf(WEST, earning(world, who, visit(number))).code)
 
 
-def test_who_lost_the_key_goes_on_with_what_they_had(world: World) -> None:
+def test_who_lost_the_key_goes_on_with_what_they_had(world: ContractHarness) -> None:
     assert [earn(world, ADA, number) for number in range(10)] == ["ok"] * 10
     world.ok(SOUTH, cases.admitting(BOB, instead=True))
     assert earn(world, ADA, 11) == "rewards.no_member"
@@ -137,7 +137,7 @@ def test_who_lost_the_key_goes_on_with_what_they_had(world: World) -> None:
     assert contract.MARKS.get(world.state, FUND, MARK).member == contract.member_of(BOB.key.public)
 
 
-def test_a_year_ends_with_the_calendars(world: World) -> None:
+def test_a_year_ends_with_the_calendars(world: ContractHarness) -> None:
     assert [earn(world, ADA, number) for number in range(11)][-2:] == ["ok", "rewards.enough"]
     year = day_of(world.time_ms).year
     while day_of(world.time_ms + DAY_MS).year == year:
@@ -147,7 +147,7 @@ def test_a_year_ends_with_the_calendars(world: World) -> None:
     assert [earn(world, ADA, number) for number in range(12, 23)] == ["ok"] * 10 + ["rewards.enough"]
 
 
-def test_each_kind_has_a_number_and_a_time_of_its_own(world: World) -> None:
+def test_each_kind_has_a_number_and_a_time_of_its_own(world: ContractHarness) -> None:
     kinds = [cases.kind(times_max=3, again_ms=7 * DAY_MS), cases.kind(cases.GIVEN, times_max=1)]
     world.ok(NORTH, cases.opening(kinds=kinds))
     assert [earn(world, ADA, 1), earn(world, ADA, 2)] == ["ok", "rewards.too_soon"]
@@ -158,7 +158,7 @@ def test_each_kind_has_a_number_and_a_time_of_its_own(world: World) -> None:
         assert earn(world, ADA, number) == code
 
 
-def test_after_the_end_nothing_is_left_of_who_was_a_member(world: World) -> None:
+def test_after_the_end_nothing_is_left_of_who_was_a_member(world: ContractHarness) -> None:
     member = contract.member_of(ADA.key.public)
     assert earn(world, ADA, 0) == "ok"
     world.time_ms += 301 * DAY_MS
@@ -168,7 +168,7 @@ def test_after_the_end_nothing_is_left_of_who_was_a_member(world: World) -> None
     assert left == []
 
 
-def test_what_nobody_earned_goes_back_at_the_end_and_not_before(world: World) -> None:
+def test_what_nobody_earned_goes_back_at_the_end_and_not_before(world: ContractHarness) -> None:
     seen(world)
     world.ok(WEST, *both(world))
     rest = money.paying(FUND, money.part(NORTH, BUDGET - 5_00))
@@ -180,7 +180,7 @@ def test_what_nobody_earned_goes_back_at_the_end_and_not_before(world: World) ->
     assert accounts.ACCOUNTS.get(world.state, money.USD, FUND).balance == 0
 
 
-def test_what_a_desk_confirmed_earns_once_however_often_it_says_so(world: World) -> None:
+def test_what_a_desk_confirmed_earns_once_however_often_it_says_so(world: ContractHarness) -> None:
     """A clinic's program says the same again each night: the first may have served by then."""
     world.ok(NORTH, cases.opening(currency=money.USD, kinds=[cases.kind(contract.KEPT)]))
     world.ok(SOUTH, cases.CONFIRMING)
@@ -188,7 +188,7 @@ def test_what_a_desk_confirmed_earns_once_however_often_it_says_so(world: World)
     assert world.refused(SOUTH, cases.CONFIRMING) == "rewards.confirmed_already"
 
 
-def test_nobody_fills_the_list_of_all_programmes_for_others(world: World) -> None:
+def test_nobody_fills_the_list_of_all_programmes_for_others(world: ContractHarness) -> None:
     """Whoever has most of them makes room for others. What is not listed goes on all the same."""
     full = [
         contract.Listed(some(f"{owner} {number}"), some(f"owner {owner}"), world.time_ms + DAY_MS)

@@ -11,8 +11,8 @@ from consilium.applications.supply.contract import Goods
 from consilium.applications.supply.contract.packs import Span
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger import codec
+from consilium.testkit.contracts import NORTH, PAUL, SOUTH, START_MS, WEST, Actor, ContractHarness, some
 from tests.unit.contracts.golden_care_cases import Body, Case, Prepare, by
-from tests.unit.contracts.world import NORTH, PAUL, SOUTH, START_MS, WEST, Actor, World, some
 
 TODAY_MS = START_MS // DAY_MS * DAY_MS
 LAST_MS = TODAY_MS + 700 * DAY_MS
@@ -76,7 +76,7 @@ READY = (ACCREDITED, MADE)
 TRADED = (*READY, SENT, TAKEN)
 
 
-def live(world: World) -> None:
+def live(world: ContractHarness) -> None:
     """Some packs are with their maker, some on their way, some sold."""
     for who, body in (*TRADED, SOLD, COUNTED, (NORTH, sending(packs(250, 20), shipment="second"))):
         assert isinstance(body, codec.Wire)
@@ -86,7 +86,7 @@ def live(world: World) -> None:
 def _later(days: int, prepare: Prepare) -> Prepare:
     """The same so many days after it was prepared."""
 
-    def prepared(world: World) -> tuple[bytes, codec.Wire]:
+    def prepared(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         made = prepare(world)
         world.time_ms += days * DAY_MS
         return made

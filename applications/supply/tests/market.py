@@ -14,8 +14,7 @@ from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.store.database import Book
 from consilium.applications.supply.workflows.capture import capture
 from consilium.client.session import Session
-from tests.unit.client.acting import DAY_MS, later, network
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.network import DAY_MS, MemoryNetwork, later, network
 
 MAKER, WHOLESALER, PHARMACY = "9521001", "9521003", "9521005"
 GTIN = "09521001123457"
@@ -108,7 +107,7 @@ def document(*events: dict[str, Any]) -> bytes:
 class Trade:
     """Who acts is named by the company prefix."""
 
-    care: Ward
+    care: MemoryNetwork
     sessions: dict[str, Session]
     books: dict[str, Book]
     written: dict[str, list[str]] = field(default_factory=dict)

@@ -16,9 +16,9 @@ from consilium.applications.supply.model.events import Commissioning, Shipping
 from consilium.applications.supply.tests import papers
 from consilium.applications.supply.tests.traders import GTIN, LOT, Trade, code, trade
 from consilium.applications.supply.workflows.typed_events import gln_of
-from tests.unit.appkit.cli.memory import MemoryNode
-from tests.unit.node.care import Ward
-from tests.unit.node.harness import START_MS, wallet_of
+from consilium.testkit.memory.chain import START_MS, wallet_of
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import MemoryNetwork
 
 pytestmark = pytest.mark.integration
 
@@ -49,7 +49,7 @@ class Institution(MemoryNode):
     def __init__(self, number: int, *acts: Any) -> None:
         self.number = number
 
-        async def prepare(care: Ward) -> None:
+        async def prepare(care: MemoryNetwork) -> None:
             begin_anew()
             async with trade(Path(), care) as there:
                 for act in acts:

@@ -20,8 +20,8 @@ from typing import Any, NamedTuple
 from consilium.applications.supply import contract
 from consilium.applications.supply.tests import cases
 from consilium.contracts.kernel.calendar import DAY_MS
-from tests.unit.contracts import world as w
-from tests.unit.contracts.world import NORTH, SOUTH, WEST, Actor, World
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import NORTH, SOUTH, WEST, Actor, ContractHarness
 
 HOUR_MS = DAY_MS // 24
 PHARMACIES = tuple(w.actor(f"pharmacy {number}") for number in range(4))
@@ -44,7 +44,7 @@ class Sale(NamedTuple):
 
 @dataclass
 class Region:
-    world: World = field(default_factory=World)
+    world: ContractHarness = field(default_factory=ContractHarness)
     sales: list[Sale] = field(default_factory=list)
     values: dict[bytes, set[int]] = field(default_factory=lambda: defaultdict(set))
     sent: int = 0

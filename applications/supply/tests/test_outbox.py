@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from consilium.applications.supply.tests.market import MAKER, key, made, packs, trade
 from consilium.applications.supply.workflows import capture
-from tests.unit.client.acting import code_of
+from consilium.testkit.memory.network import code_of
 from tests.unit.client.faults import fail_over
 
 

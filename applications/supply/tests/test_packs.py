@@ -18,7 +18,7 @@ from consilium.contracts.registry import CONTRACTS, Registry, operation
 from consilium.ledger import codec
 from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import Overlay
-from tests.unit.contracts.world import NORTH, SOUTH, WEST, Actor, World, some
+from consilium.testkit.contracts import NORTH, SOUTH, WEST, Actor, ContractHarness, some
 
 LOT = some("lot")
 TRADERS = (NORTH, SOUTH, WEST)
@@ -26,24 +26,24 @@ NOBODYS = (b"", b"", None)
 
 
 @pytest.fixture
-def world() -> World:
-    made = World()
+def world() -> ContractHarness:
+    made = ContractHarness()
     made.ok(*cases.ACCREDITED)
     return made
 
 
-def whose(world: World, count: int) -> list[Party | None]:
+def whose(world: ContractHarness, count: int) -> list[Party | None]:
     return [packs.party_of(world.state, LOT, place) for place in range(count)]
 
 
-def size(world: World) -> int:
+def size(world: ContractHarness) -> int:
     """Of a lot's chunks, with their keys."""
     prefix = packs.CHUNKS.prefix
     return sum(len(key) + len(value) for key, value in world.state.values.items() if key.startswith(prefix))
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_what_anybody_tries_leaves_each_pack_with_one(world: World, seed: int) -> None:
+def test_what_anybody_tries_leaves_each_pack_with_one(world: ContractHarness, seed: int) -> None:
     """Against the plainest bookkeeping there is: a dictionary."""
     chance, count = random.Random(seed), 500
     world.ok(NORTH, cases.making(count))
@@ -88,7 +88,7 @@ def test_what_anybody_tries_leaves_each_pack_with_one(world: World, seed: int) -
     assert {"send", "receive", "sell"} <= set(done)
 
 
-def test_whole_cases_take_next_to_nothing(world: World) -> None:
+def test_whole_cases_take_next_to_nothing(world: ContractHarness) -> None:
     world.ok(NORTH, cases.making(9_600))
     for case in range(0, 200, 2):
         world.ok(NORTH, cases.sending(cases.packs(48 * case, 48), shipment=f"case {case}"))
@@ -96,7 +96,7 @@ def test_whole_cases_take_next_to_nothing(world: World) -> None:
     assert size(world) < 9_600 * 0.5
 
 
-def test_packs_picked_one_by_one_take_a_byte_each_and_their_parties(world: World) -> None:
+def test_packs_picked_one_by_one_take_a_byte_each_and_their_parties(world: ContractHarness) -> None:
     world.ok(NORTH, cases.making(2_400))
     for first in range(0, 2_400, 240):
         spans = [Span(place, 1) for place in range(first, first + 240, 2)]
@@ -107,7 +107,7 @@ def test_packs_picked_one_by_one_take_a_byte_each_and_their_parties(world: World
     assert whose(world, 3)[1] == Party(NORTH.id, "held")
 
 
-def test_chunks_and_counts_of_many_parties_weigh_more(world: World) -> None:
+def test_chunks_and_counts_of_many_parties_weigh_more(world: ContractHarness) -> None:
     """Whoever sends packs one by one makes them longer, for all nodes."""
     world.ok(NORTH, cases.making(240))
     world.ok(*cases.COUNTED)
@@ -119,7 +119,7 @@ def test_chunks_and_counts_of_many_parties_weigh_more(world: World) -> None:
     assert charged(world, goods) >= before + 200 * packs.PARTY_WEIGHT
 
 
-def charged(world: World, goods: list[contract.Goods]) -> int:
+def charged(world: ContractHarness, goods: list[contract.Goods]) -> int:
     """What a sale of these weighs beside its size."""
     context = OperationContext(
         state=Overlay(world.state),
@@ -134,7 +134,7 @@ def charged(world: World, goods: list[contract.Goods]) -> int:
     return context.weight
 
 
-def test_a_lot_of_which_packs_were_cleared_is_gone(world: World) -> None:
+def test_a_lot_of_which_packs_were_cleared_is_gone(world: ContractHarness) -> None:
     world.ok(NORTH, cases.making(240 * contract.CLEARED_CHUNKS + 1))
     world.time_ms = cases.LAST_MS
     world.ok(SOUTH, contract.Clear([LOT], [], []))
@@ -144,7 +144,7 @@ def test_a_lot_of_which_packs_were_cleared_is_gone(world: World) -> None:
     assert size(world) == 0
 
 
-def test_a_recall_reaches_what_was_made_of_the_lot(world: World) -> None:
+def test_a_recall_reaches_what_was_made_of_the_lot(world: ContractHarness) -> None:
     world.ok(NORTH, cases.making())
     world.ok(NORTH, cases.making(5, "bottles", made_of=[LOT]))
     world.ok(NORTH, cases.making(5, "halves", made_of=[some("bottles")]))
@@ -153,7 +153,7 @@ def test_a_recall_reaches_what_was_made_of_the_lot(world: World) -> None:
         assert world.refused(NORTH, contract.Sell([cases.packs(0, lot=lot)])) == "supply.recalled"
 
 
-def test_what_was_made_of_a_recalled_lot_stays_stopped_when_that_is_over(world: World) -> None:
+def test_what_was_made_of_a_recalled_lot_stays_stopped_when_that_is_over(world: ContractHarness) -> None:
     """Anybody may clear a lot after its last day."""
     sale = contract.Sell([cases.packs(0, lot="bottles")])
     world.ok(NORTH, cases.making())
@@ -172,7 +172,7 @@ def test_what_was_made_of_a_recalled_lot_stays_stopped_when_that_is_over(world: 
     world.ok(NORTH, sale)
 
 
-def test_goods_past_their_last_day_travel_back_undisturbed(world: World) -> None:
+def test_goods_past_their_last_day_travel_back_undisturbed(world: ContractHarness) -> None:
     world.ok(NORTH, cases.making())
     world.ok(NORTH, cases.sending(cases.packs(0, 5)))
     world.ok(SOUTH, cases.receiving(cases.packs(0, 5)))
@@ -183,7 +183,9 @@ def test_goods_past_their_last_day_travel_back_undisturbed(world: World) -> None
 
 
 @pytest.mark.parametrize("suspended", [NORTH, SOUTH])
-def test_goods_on_their_way_are_taken_by_whoever_is_still_a_member(world: World, suspended: Actor) -> None:
+def test_goods_on_their_way_are_taken_by_whoever_is_still_a_member(
+    world: ContractHarness, suspended: Actor
+) -> None:
     world.ok(NORTH, cases.making())
     world.ok(NORTH, cases.sending(cases.packs(0, 5)))
     known = identity.IDENTITIES.get(world.state, suspended.id)
@@ -201,7 +203,7 @@ def test_goods_on_their_way_are_taken_by_whoever_is_still_a_member(world: World,
 
 
 def test_makers_leave_room_for_the_recalls_of_authorities(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    world: ContractHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(contract, "RECALLS_OF_MAKERS_MAX", 2)
     for name in ("a", "b", "c"):
@@ -212,7 +214,7 @@ def test_makers_leave_room_for_the_recalls_of_authorities(
     world.ok(WEST, cases.recalling("c"))
 
 
-def test_vials_are_never_more_than_were_made(world: World) -> None:
+def test_vials_are_never_more_than_were_made(world: ContractHarness) -> None:
     world.ok(*cases.COUNTED)
     world.ok(NORTH, cases.sending(cases.some_of(600)))
     world.ok(SOUTH, cases.receiving(cases.some_of(600)))
@@ -227,7 +229,7 @@ def test_vials_are_never_more_than_were_made(world: World) -> None:
     }
 
 
-def test_packs_that_are_scanned_when_they_are_sold_are_sold_once(world: World) -> None:
+def test_packs_that_are_scanned_when_they_are_sold_are_sold_once(world: ContractHarness) -> None:
     world.ok(*cases.SCANNED_WHEN_SOLD)
     world.ok(NORTH, cases.sending(cases.some_of(10, "tablets")))
     world.ok(SOUTH, cases.receiving(cases.some_of(10, "tablets")))

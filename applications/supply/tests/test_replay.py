@@ -23,11 +23,11 @@ from consilium.applications.supply.tests.market import (
     sent,
     sold,
 )
+from consilium.testkit.memory.cluster import MemoryCluster
 from scripts import _cases
 from scripts.known_answers import reading, report
 from scripts.known_answers.replaying import replay
 from tests.conftest import test_data as test_data
-from tests.unit.client.one_node import OneNode
 
 PARTIES = {"maker": MAKER, "wholesaler": WHOLESALER, "pharmacy1": PHARMACY}
 TOLD = ("s01", "s16")
@@ -61,7 +61,7 @@ FINAL = {
 async def replayed(folder: Path, *options: str) -> dict[str, Any]:
     cases, adapter = _cases.read(_cases.parse([str(folder), *options]), _cases.adapters())
     small = [one for one in cases if len(one.asked) < 500]
-    done = await replay(small, adapter, lambda text: None, open_network=OneNode)
+    done = await replay(small, adapter, lambda text: None, open_network=MemoryCluster)
     return report.as_json(done.outcomes)
 
 

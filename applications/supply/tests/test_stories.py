@@ -10,10 +10,10 @@ import pytest
 
 from consilium.applications.supply.tests.market import document
 from consilium.applications.supply.tests.stories import PARTIES, Event, stories
+from consilium.testkit.memory.cluster import MemoryCluster
 from scripts import _cases
 from scripts.known_answers import report
 from scripts.known_answers.replaying import replay
-from tests.unit.client.one_node import OneNode
 
 pytestmark = pytest.mark.integration
 
@@ -43,6 +43,6 @@ def write(folder: Path) -> None:
 async def test_each_event_is_answered_as_the_state_of_its_packs_asks(tmp_path: Path) -> None:
     write(tmp_path)
     cases, adapter = _cases.read(_cases.parse([str(tmp_path)]), _cases.adapters())
-    done = await replay(cases, adapter, lambda text: None, open_network=OneNode)
+    done = await replay(cases, adapter, lambda text: None, open_network=MemoryCluster)
     found = report.as_json(done.outcomes)
     assert (found["differ"], found["not_replayable"]) == ([], [])

@@ -16,8 +16,7 @@ from consilium.applications.supply.model.events import Commissioning, Dispensing
 from consilium.applications.supply.store.database import Book
 from consilium.applications.supply.workflows import inventory, typed_events
 from consilium.client.session import Session
-from tests.unit.client.acting import network
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.network import MemoryNetwork, network
 
 GTIN = "09521001123457"
 PREFIX = "9521001"
@@ -68,14 +67,14 @@ class Trader:
 class Trade:
     """See the module. The maker is an authority too."""
 
-    care: Ward
+    care: MemoryNetwork
     maker: Trader
     linden: Trader
     harbour: Trader
 
 
 @asynccontextmanager
-async def trade(folder: Path, care: Ward | None = None) -> AsyncIterator[Trade]:
+async def trade(folder: Path, care: MemoryNetwork | None = None) -> AsyncIterator[Trade]:
     """Three packs were made, and two of them went to Linden Pharmacy."""
     async with AsyncExitStack() as stack:
         if care is None:

@@ -18,9 +18,9 @@ from consilium.applications.trials.contract import (
 from consilium.client.operations.identity import carried
 from consilium.contracts.network import documents
 from consilium.ledger.crypto import SigningKey
-from tests.unit.contracts import world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DORA, NORTH, SOUTH, WEST, Actor, ContractHarness
 from tests.unit.contracts.golden_care_cases import Body, Case, Prepare, by
-from tests.unit.contracts.world import DORA, NORTH, SOUTH, WEST, Actor, World
 
 TRIAL = w.some("trial")
 ANN, BOB = SigningKey(w.some("ann's slip", 32)), SigningKey(w.some("bob's slip", 32))
@@ -74,7 +74,7 @@ def consenting(
     participant = participants.participant_of((whose or key).public)
     body = participants.Consent(TRIAL, participant, site.id, form, key.public, carried.UNSIGNED)
 
-    def signed(world: World) -> participants.Consent:
+    def signed(world: ContractHarness) -> participants.Consent:
         until_ms = world.time_ms + w.DAY_MS
         return carried.sign(key, world.chain_id, "trials.consent", body, not_after_ms=until_ms).body
 
@@ -84,7 +84,7 @@ def consenting(
 def leaving(key: SigningKey = ANN, whose: SigningKey | None = None) -> Body:
     body = participants.Leave(participants.participant_of((whose or key).public), carried.UNSIGNED)
 
-    def signed(world: World) -> participants.Leave:
+    def signed(world: ContractHarness) -> participants.Leave:
         until_ms = world.time_ms + w.DAY_MS
         return carried.sign(key, world.chain_id, "trials.leave", body, not_after_ms=until_ms).body
 
@@ -126,7 +126,7 @@ def reporting(outcomes: bytes = OUTCOMES) -> data.Report:
 def answering(sealed: bytes | None = LETTER, site: Actor = SOUTH) -> Body:
     body = recruitment.Answer(INVITATION, site.id, ANN.public, sealed, carried.UNSIGNED)
 
-    def signed(world: World) -> recruitment.Answer:
+    def signed(world: ContractHarness) -> recruitment.Answer:
         until_ms = world.time_ms + w.DAY_MS
         return carried.sign(ANN, world.chain_id, "trials.answer", body, not_after_ms=until_ms).body
 
@@ -165,7 +165,7 @@ REVEALED: tuple[tuple[Actor, Body], ...] = (
 )
 
 
-def live(world: World) -> None:
+def live(world: ContractHarness) -> None:
     """A trial in which somebody takes part."""
     for who, body in (*RANDOMISED, (SOUTH, recording_()), (NORTH, ALERT), *CALLED, (WEST, INVITE)):
         world.ok(who, body if not callable(body) else body(world))

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from consilium.applications.trials import store as books
 from consilium.applications.trials.model.private_data import Entry
 from consilium.applications.trials.store import Batch, Book, Person
-from tests.unit.client.acting import code_of
+from consilium.testkit.memory.network import code_of
 
 WHO = bytes(16)
 

@@ -26,20 +26,19 @@ from consilium.applications.trials.operations import (
 from consilium.applications.trials.store import Book, Person
 from consilium.config.simulated_clock import reach
 from consilium.contracts.kernel.calendar import is_quarter_day
-from tests.unit.client.acting import DAY_MS, code_of, later, network, staff
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.network import DAY_MS, MemoryNetwork, code_of, later, network, staff
 
 OUTCOMES = ["pain score at week 12"]
 
 
-def drawn(care: Ward, *, blind: bool = True, **design: int) -> Drawing:
+def drawn(care: MemoryNetwork, *, blind: bool = True, **design: int) -> Drawing:
     """North is the sponsor, South a site, West all others."""
     west = care.west.identity
     shape = Design([1, 1], [4, 6], design.get("strata", 2), design.get("places", 40))
     return Drawing(shape, [care.north.identity, care.south.identity], west, west, west, blind)
 
 
-async def begun(care: Ward, places: int = 40, **options: object) -> bytes:
+async def begun(care: MemoryNetwork, places: int = 40, **options: object) -> bytes:
     """A trial with an approved protocol, a form in force, and a list."""
     shape = drawn(care, places=places)
     made, _ = await client.begin(care.north, care.south.identity, shape, **{"numbered": False, **options})
@@ -55,7 +54,7 @@ async def begun(care: Ward, places: int = 40, **options: object) -> bytes:
 
 
 async def enrolled(
-    care: Ward, made: bytes, tag: national_identifiers.Tagger | None = None
+    care: MemoryNetwork, made: bytes, tag: national_identifiers.Tagger | None = None
 ) -> participant_key.Slip:
     own = participant_key.new()
     signed = own.consent(care.north.chain_id, made, care.south.identity, 1, until_ms=later(care))

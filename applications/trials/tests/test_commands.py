@@ -16,10 +16,9 @@ from consilium.applications.trials.store import Book, Person
 from consilium.applications.trials.tests.test_client import begun, enrolled
 from consilium.applications.trials.tests.test_odm import FILE
 from consilium.client.wallet import Wallet
-from tests.unit.appkit.cli.memory import MemoryNode
-from tests.unit.client.acting import later
-from tests.unit.node.care import Ward
-from tests.unit.node.harness import wallet_of
+from consilium.testkit.memory.chain import wallet_of
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import MemoryNetwork, later
 
 
 class Site(MemoryNode):
@@ -62,7 +61,7 @@ def test_who_lost_their_slip_gets_another() -> None:
     """As after a line that broke off before the code was read."""
     trial = bytes.fromhex("9f" * 16)
 
-    async def prepare(care: Ward) -> None:
+    async def prepare(care: MemoryNetwork) -> None:
         own = await enrolled(care, await begun(care, identifier=trial))
         async with Book(Path("site.book")) as book:
             await book.know(Person(participant=own.participant, name="P01"))
@@ -86,7 +85,7 @@ def test_files_that_are_none_are_refused_before_anything_is_written() -> None:
 def test_a_site_sees_who_signs_again_and_takes_no_consent_that_does_not_hold(tmp_path: Path) -> None:
     trial = bytes.fromhex("9f" * 16)
 
-    async def prepare(care: Ward) -> None:
+    async def prepare(care: MemoryNetwork) -> None:
         own = await enrolled(care, await begun(care, identifier=trial))
         await client.submit(care.north, trial, "form", b"I know of the new risk.")
         await client.approve(care.south, trial, "form", 2)

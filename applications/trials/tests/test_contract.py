@@ -7,31 +7,31 @@ import pytest
 from consilium.applications.trials.contract import data, documents, participants, randomisation, trial
 from consilium.applications.trials.tests import cases
 from consilium.applications.trials.tests.cases import ANN, BOB, FRESH, TRIAL
-from tests.unit.contracts import world as w
-from tests.unit.contracts.world import DORA, NORTH, SOUTH, WEST, World
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DORA, NORTH, SOUTH, WEST, ContractHarness
 
 
-def lived(*steps) -> World:
-    world = World().populate()
+def lived(*steps) -> ContractHarness:
+    world = ContractHarness().populate()
     return go(world, *steps)
 
 
-def go(world: World, *steps) -> World:
+def go(world: ContractHarness, *steps) -> ContractHarness:
     for who, body in steps:
         world.ok(who, body(world) if callable(body) else body)
     return world
 
 
-def course(world: World) -> trial.Course:
+def course(world: ContractHarness) -> trial.Course:
     return trial.course_of(world.state, TRIAL)
 
 
 @pytest.fixture
-def world() -> World:
+def world() -> ContractHarness:
     return lived(*cases.DRAWN)
 
 
-def test_a_new_form_asks_again_by_a_day(world: World) -> None:
+def test_a_new_form_asks_again_by_a_day(world: ContractHarness) -> None:
     go(world, (SOUTH, cases.consenting()), (SOUTH, cases.enrolling()))
     go(world, *cases.SECOND, (SOUTH, cases.approving("form", 2)), (NORTH, cases.ENFORCE))
     world.time_ms = cases.ENFORCE.from_ms - 2 * w.STEP_MS
@@ -46,7 +46,7 @@ def test_a_new_form_asks_again_by_a_day(world: World) -> None:
     go(world, (NORTH, cases.consenting(2)), (SOUTH, cases.randomising()))
 
 
-def test_who_left_is_out_for_good_and_still_counts(world: World) -> None:
+def test_who_left_is_out_for_good_and_still_counts(world: ContractHarness) -> None:
     go(world, (SOUTH, cases.consenting()), (SOUTH, cases.enrolling(tag=cases.TAG)), (WEST, cases.leaving()))
     assert (course(world).enrolled, course(world).left) == (1, 1)
     assert world.refused(SOUTH, cases.leaving()(world)) == "trials.left"
@@ -56,7 +56,7 @@ def test_who_left_is_out_for_good_and_still_counts(world: World) -> None:
     assert world.refused(SOUTH, cases.enrolling(BOB, cases.TAG)) == "trials.enrolled_already"
 
 
-def test_the_site_alone_gives_a_participant_another_key(world: World) -> None:
+def test_the_site_alone_gives_a_participant_another_key(world: ContractHarness) -> None:
     go(world, (SOUTH, cases.consenting()))
     stolen = cases.consenting(1, FRESH, ANN)
     assert world.refused(NORTH, stolen(world)) == "trials.not_yours"
@@ -65,14 +65,14 @@ def test_the_site_alone_gives_a_participant_another_key(world: World) -> None:
     go(world, (WEST, cases.leaving(FRESH, ANN)))
 
 
-def test_an_old_consent_is_not_handed_in_twice(world: World) -> None:
+def test_an_old_consent_is_not_handed_in_twice(world: ContractHarness) -> None:
     """Else who saw it could undo a change of keys."""
     once = cases.consenting()(world)
     go(world, (SOUTH, once), (SOUTH, cases.consenting(1, FRESH, ANN)))
     assert world.refused(SOUTH, once) == "carried.used_already"
 
 
-def test_places_follow_each_other_in_each_stratum(world: World) -> None:
+def test_places_follow_each_other_in_each_stratum(world: ContractHarness) -> None:
     for key, stratum in ((ANN, 0), (BOB, 1), (FRESH, 0)):
         go(world, (SOUTH, cases.consenting(1, key)), (SOUTH, cases.enrolling(key)))
         go(world, (SOUTH, cases.randomising(key, stratum)))
@@ -80,7 +80,7 @@ def test_places_follow_each_other_in_each_stratum(world: World) -> None:
     assert [(one.stratum, one.place) for one in found] == [(0, 0), (1, 0), (0, 1)]
 
 
-def test_nobody_draws_before_both_seeds_or_changes_the_list(world: World) -> None:
+def test_nobody_draws_before_both_seeds_or_changes_the_list(world: ContractHarness) -> None:
     assert world.refused(WEST, cases.DRAW) == "trials.taken"
     assert world.refused(NORTH, cases.committing(cases.OTHER_SEED)) == "trials.taken"
     go(world, (NORTH, cases.committing()))  # the sealed one was lost
@@ -104,12 +104,12 @@ def test_the_plan_is_final_once_one_seed_is_revealed() -> None:
     assert world.refused(NORTH, data.Plan(TRIAL, w.some("a better plan", 32))) == "trials.locked"
 
 
-def test_a_protocol_that_is_taken_back_enrols_nobody(world: World) -> None:
+def test_a_protocol_that_is_taken_back_enrols_nobody(world: ContractHarness) -> None:
     go(world, (SOUTH, cases.consenting()), (SOUTH, documents.Revoke(TRIAL, "protocol", 1)))
     assert world.refused(SOUTH, cases.enrolling()) == "trials.not_approved"
 
 
-def test_a_site_that_ended_enrols_nobody_and_still_corrects(world: World) -> None:
+def test_a_site_that_ended_enrols_nobody_and_still_corrects(world: ContractHarness) -> None:
     go(world, (SOUTH, cases.consenting()), (NORTH, trial.Dismiss(TRIAL, SOUTH.id)))
     assert world.refused(SOUTH, cases.enrolling()) == "trials.unknown"
     go(world, (SOUTH, cases.recording_()), (SOUTH, cases.recording_(2, 5, 2)))
@@ -119,7 +119,7 @@ def test_a_site_that_ended_enrols_nobody_and_still_corrects(world: World) -> Non
 
 def test_in_a_blind_trial_nobody_who_is_told_arms_has_people_of_their_own() -> None:
     """They could count which arm comes next."""
-    world = World().populate()
+    world = ContractHarness().populate()
     apart = cases.drawn(keeper=DORA.id, desk=DORA.id, monitors=DORA.id)
     assert world.refused(NORTH, cases.beginning(apart)) == "identity.not_an_institution"
     east = w.actor("east")
@@ -131,14 +131,14 @@ def test_in_a_blind_trial_nobody_who_is_told_arms_has_people_of_their_own() -> N
 
 
 def test_in_a_numbered_trial_nobody_comes_without_a_tag() -> None:
-    world = World().populate()
+    world = ContractHarness().populate()
     begun = cases.beginning(numbered=True)
     go(world, (NORTH, begun), *cases.DRAWN[1:], (SOUTH, cases.consenting()))
     assert world.refused(SOUTH, cases.enrolling()) == "trials.no_number"
     go(world, (SOUTH, cases.enrolling(tag=cases.TAG)))
 
 
-def test_a_late_report_of_a_reaction_is_taken(world: World) -> None:
+def test_a_late_report_of_a_reaction_is_taken(world: ContractHarness) -> None:
     go(world, (NORTH, cases.ALERT))
     world.time_ms += 9 * w.DAY_MS
     go(world, (NORTH, cases.NOTIFY))
@@ -146,7 +146,7 @@ def test_a_late_report_of_a_reaction_is_taken(world: World) -> None:
     assert known.told_ms > known.due_ms
 
 
-def test_the_last_day_for_a_report_counts_whole(world: World) -> None:
+def test_the_last_day_for_a_report_counts_whole(world: ContractHarness) -> None:
     go(world, (NORTH, cases.ALERT))
     known = data.REACTIONS.get(world.state, cases.REACTION)
     eighth_ms = (known.learnt_ms // w.DAY_MS + 8) * w.DAY_MS

@@ -9,7 +9,7 @@ from consilium.applications.trials.contract.trial import Apart
 from consilium.applications.trials.operations import data_entry, emergency, queries
 from consilium.applications.trials.store import Book, Person
 from consilium.applications.trials.tests.test_client import begun, enrolled, known_as
-from tests.unit.client.acting import DAY_MS, later, network
+from consilium.testkit.memory.network import DAY_MS, later, network
 
 SAID = ("Ada Example", "visit 1/pain", "sixty-two", "Dr Lee", "digits swapped", "overdose", "ada")
 

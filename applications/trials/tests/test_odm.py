@@ -13,7 +13,7 @@ from consilium.applications.trials.operations import data_entry, data_import
 from consilium.applications.trials.store import Book, Person
 from consilium.applications.trials.tests.test_client import begun, enrolled
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import network
+from consilium.testkit.memory.network import network
 
 ITEM = '<ItemData ItemOID="PAIN" Value="{}" TransactionType="{}"><AuditRecord>{}</AuditRecord></ItemData>'
 WHO = '<UserRef UserOID="lee"/><DateTimeStamp>2025-02-01T09:00:00+00:00</DateTimeStamp>'

@@ -24,10 +24,9 @@ from consilium.client.session import Session
 from consilium.client.wallet import Cost, Wallet
 from consilium.config.simulated_clock import reach
 from consilium.ledger.errors import Refused
-from tests.unit.appkit.cli.memory import MemoryNode
-from tests.unit.client.acting import DAY_MS, code_of, network
-from tests.unit.node.care import HEADER, Ward
-from tests.unit.node.harness import wallet_of
+from consilium.testkit.memory.chain import wallet_of
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import DAY_MS, HEADER, MemoryNetwork, code_of, network
 
 WANTED = {
     "title": "Two medicines for asthma",
@@ -91,7 +90,9 @@ def test_criteria_are_read_as_people_write_them_or_refused_with_the_way_out() ->
         assert refused.value.code == "trials.bad_criteria"
 
 
-async def patient(care: Ward, hospital: Session, said: list[Any], purpose: str | None = "HRESCH") -> Session:
+async def patient(
+    care: MemoryNetwork, hospital: Session, said: list[Any], purpose: str | None = "HRESCH"
+) -> Session:
     """Somebody with a chart, who lets the hospital ask about research."""
     wallet = Wallet.create("somebody", "patient")
     await records.enrol(hospital, "patient", wallet)

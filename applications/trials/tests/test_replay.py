@@ -12,11 +12,11 @@ import pytest
 from consilium.applications.trials.contract.trial import Design
 from consilium.applications.trials.formats import randomisation_file
 from consilium.applications.trials.model import allocation_list
+from consilium.testkit.memory.cluster import MemoryCluster
 from scripts import _cases
 from scripts.known_answers import report
 from scripts.known_answers.replaying import replay
 from tests.conftest import test_data as test_data
-from tests.unit.client.one_node import OneNode
 
 PAIRS = "same-person"
 """Tags of official numbers take several institutions with a node each."""
@@ -26,7 +26,9 @@ async def replayed(folder: Path, *options: str) -> dict[str, Any]:
     known = {"trials": _cases.adapters()["trials"]}
     cases, adapter = _cases.read(_cases.parse([str(folder), *options]), known)
     asked = [one for one in cases if one.id != PAIRS]
-    return report.as_json((await replay(asked, adapter, lambda text: None, open_network=OneNode)).outcomes)
+    return report.as_json(
+        (await replay(asked, adapter, lambda text: None, open_network=MemoryCluster)).outcomes
+    )
 
 
 @pytest.mark.timeout(300)

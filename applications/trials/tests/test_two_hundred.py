@@ -16,7 +16,7 @@ from consilium.applications.trials.model import audit_trail, participant_key
 from consilium.applications.trials.operations import data_entry, queries, results, unblinded
 from consilium.applications.trials.store import Book
 from consilium.applications.trials.tests.test_client import OUTCOMES, begun, known_as
-from tests.unit.client.acting import later, network
+from consilium.testkit.memory.network import later, network
 
 PEOPLE = 200
 SEPARATE = Path(__file__).with_name("recompute.py")

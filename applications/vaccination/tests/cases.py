@@ -7,9 +7,9 @@ from __future__ import annotations
 from consilium.applications.vaccination import contract
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger import codec
-from tests.unit.contracts import world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import NORTH, PETRA, SOUTH, START_MS, WEST, Actor, ContractHarness, some
 from tests.unit.contracts.golden_care_cases import Body, Case, Prepare, by
-from tests.unit.contracts.world import NORTH, PETRA, SOUTH, START_MS, WEST, Actor, World, some
 
 CALLED = "North Hospital"
 
@@ -39,7 +39,7 @@ CERTIFIED: tuple[Actor, Body] = (NORTH, certifying())
 READY = (PERMITTED, CERTIFIED)
 
 
-def live(world: World) -> None:
+def live(world: ContractHarness) -> None:
     """One certificate stands, one was corrected, and one was taken back."""
     others = [(NORTH, certifying(one)) for one in ("wrong", "another")]
     for who, body in (
@@ -54,7 +54,7 @@ def live(world: World) -> None:
 def _after(days: int, prepare: Prepare) -> Prepare:
     """The same so many days after it was prepared."""
 
-    def prepared(world: World) -> tuple[bytes, codec.Wire]:
+    def prepared(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         made = prepare(world)
         world.time_ms += days * DAY_MS
         return made

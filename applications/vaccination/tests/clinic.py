@@ -10,8 +10,7 @@ from typing import Any
 from consilium.applications.vaccination import client
 from consilium.applications.vaccination.model.entry import Vaccination
 from consilium.applications.vaccination.model.vaccines import Code
-from tests.unit.client.acting import later, network
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.network import MemoryNetwork, later, network
 
 CALLED = "North Hospital"
 YEAR_MS = 365 * 86_400_000
@@ -36,12 +35,12 @@ def ada(**changes: Any) -> Vaccination:
     return Vaccination(**{**plain, **changes})
 
 
-async def permit(care: Ward) -> None:
+async def permit(care: MemoryNetwork) -> None:
     await client.permit(care.west, care.north.identity, CALLED, later(care, YEAR_MS))
 
 
 @asynccontextmanager
-async def clinic() -> AsyncIterator[Ward]:
+async def clinic() -> AsyncIterator[MemoryNetwork]:
     async with network() as care:
         await permit(care)
         yield care

@@ -19,13 +19,12 @@ from consilium.contracts.kernel.earning import about_key
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import verify_transaction
-from tests.unit.client.acting import code_of
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.network import MemoryNetwork, code_of
 
 MINUTE_MS = 60_000
 
 
-async def earns(care: Ward, key: bytes) -> bool:
+async def earns(care: MemoryNetwork, key: bytes) -> bool:
     time_ms = await care.north.tip_ms()
     return await CertifiedState(care.rpc).judge(
         lambda state: contract.GIVEN.stands(state, time_ms, care.north.identity, about_key(key))

@@ -19,8 +19,8 @@ from consilium.applications.vaccination.model.entry import Vaccination
 from consilium.applications.vaccination.tests.clinic import CALLED, DAY, ada, permit
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import genesis_to_json
-from tests.unit.appkit.cli.memory import MemoryNode
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import MemoryNetwork
 
 ADA = ("--name", "Ada Example", "--born", "1985-03-02", "--code", "cvx|208", "--dose", "2 of 2")
 
@@ -39,7 +39,7 @@ class Clinic(MemoryNode):
         self.made: list[bytes] = []
         self.genesis = b""
 
-    async def _prepare(self, care: Ward) -> None:
+    async def _prepare(self, care: MemoryNetwork) -> None:
         await permit(care)
         issued = [await client.certify(care.north, one) for one in self.certified]
         self.made = [certificate.write(one.certificate) for one in issued]
@@ -170,7 +170,7 @@ def test_the_paper_that_was_corrected_does_not_take_back_the_right_one() -> None
     corrected = ada()
 
     class Corrected(Clinic):
-        async def _prepare(self, care: Ward) -> None:
+        async def _prepare(self, care: MemoryNetwork) -> None:
             await super()._prepare(care)
             wrong = certificate.signing_key(certificate.read(self.made[0])).public
             await client.correct(care.north, wrong, replace(corrected, lot="FF9999"))

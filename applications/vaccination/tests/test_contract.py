@@ -18,17 +18,17 @@ from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.earning import about_key
 from consilium.ledger import codec
 from consilium.ledger.execution import RESULT_BYTES_MAX
-from tests.unit.contracts.world import NORTH, SOUTH, WEST, World
+from consilium.testkit.contracts import NORTH, SOUTH, WEST, ContractHarness
 
 
 @pytest.fixture
-def world() -> World:
-    made = World()
+def world() -> ContractHarness:
+    made = ContractHarness()
     made.ok(WEST, permitting())
     return made
 
 
-def earns(world: World, *labels: str) -> list[str]:
+def earns(world: ContractHarness, *labels: str) -> list[str]:
     """With which certificates somebody can earn something now."""
     return [
         one
@@ -37,12 +37,12 @@ def earns(world: World, *labels: str) -> list[str]:
     ]
 
 
-def reward(world: World, label: str) -> None:
+def reward(world: ContractHarness, label: str) -> None:
     """A programme relies on the vaccination."""
     del world.state.values[facts.FACTS.key(contract.GIVEN.code, NORTH.id, about_key(key(label)))]
 
 
-def state_of(world: World, label: str) -> str:
+def state_of(world: ContractHarness, label: str) -> str:
     known = contract.CERTIFICATES.get(world.state, NORTH.id, key(label))
     assert known is not None
     return known.state
@@ -51,12 +51,14 @@ def state_of(world: World, label: str) -> str:
 # --- who may ----------------------------------------------------------------------------------------------------------
 
 
-def test_a_certification_says_what_its_issuer_calls_the_institution(world: World) -> None:
+def test_a_certification_says_what_its_issuer_calls_the_institution(world: ContractHarness) -> None:
     (result,) = world.ok(NORTH, certifying()).results
     assert codec.decode(result, contract.Certified, RESULT_BYTES_MAX).called == cases.CALLED
 
 
-def test_nobody_vaccinates_by_their_own_word_or_after_their_issuer_took_it_back(world: World) -> None:
+def test_nobody_vaccinates_by_their_own_word_or_after_their_issuer_took_it_back(
+    world: ContractHarness,
+) -> None:
     assert world.refused(SOUTH, certifying()) == "vaccination.not_permitted"
     world.ok(NORTH, certifying())
     world.ok(WEST, permitting(days=-1))
@@ -65,13 +67,13 @@ def test_nobody_vaccinates_by_their_own_word_or_after_their_issuer_took_it_back(
     world.ok(NORTH, withdrawing())
 
 
-def test_who_may_no_more_certifies_nothing_in_the_same_block(world: World) -> None:
+def test_who_may_no_more_certifies_nothing_in_the_same_block(world: ContractHarness) -> None:
     certified, taken_back = world.sign(NORTH, certifying()), world.sign(WEST, permitting(days=-1))
     outcome = world.block([certified, taken_back])
     assert [refusal.code for _, refusal in outcome.refusals] == ["vaccination.not_permitted"]
 
 
-def test_two_institutions_certify_under_one_key_without_a_quarrel(world: World) -> None:
+def test_two_institutions_certify_under_one_key_without_a_quarrel(world: ContractHarness) -> None:
     """Whoever sees a transaction on its way cannot take the place of its certificate."""
     world.ok(WEST, permitting(SOUTH))
     world.ok(SOUTH, certifying())
@@ -82,7 +84,7 @@ def test_two_institutions_certify_under_one_key_without_a_quarrel(world: World) 
 # --- earning once -----------------------------------------------------------------------------------------------------
 
 
-def test_the_same_vaccination_earns_once_however_often_it_is_certified(world: World) -> None:
+def test_the_same_vaccination_earns_once_however_often_it_is_certified(world: ContractHarness) -> None:
     world.ok(NORTH, certifying())
     assert world.refused(NORTH, certifying()) == "vaccination.certified_already"
     assert earns(world, "certificate") == ["certificate"]
@@ -93,7 +95,9 @@ def test_the_same_vaccination_earns_once_however_often_it_is_certified(world: Wo
     assert earns(world, "certificate") == []
 
 
-def test_what_was_taken_back_earns_nothing_and_a_mistake_costs_nobody_their_reward(world: World) -> None:
+def test_what_was_taken_back_earns_nothing_and_a_mistake_costs_nobody_their_reward(
+    world: ContractHarness,
+) -> None:
     world.ok(NORTH, certifying())
     world.ok(NORTH, withdrawing())
     assert earns(world, "certificate") == []
@@ -101,7 +105,7 @@ def test_what_was_taken_back_earns_nothing_and_a_mistake_costs_nobody_their_rewa
     assert earns(world, "certificate") == ["certificate"]
 
 
-def test_the_reward_moves_with_a_correction_and_back(world: World) -> None:
+def test_the_reward_moves_with_a_correction_and_back(world: ContractHarness) -> None:
     world.ok(NORTH, certifying("wrong"))
     world.ok(NORTH, correcting("wrong", "right"))
     assert (earns(world, "wrong", "right"), state_of(world, "wrong")) == (["right"], "corrected")
@@ -113,7 +117,9 @@ def test_the_reward_moves_with_a_correction_and_back(world: World) -> None:
     assert (earns(world, "wrong", "right"), state_of(world, "right")) == ([], "standing")
 
 
-def test_nobody_earns_twice_by_correcting_others_into_a_certificate_that_has_earned(world: World) -> None:
+def test_nobody_earns_twice_by_correcting_others_into_a_certificate_that_has_earned(
+    world: ContractHarness,
+) -> None:
     world.ok(NORTH, certifying())
     reward(world, "certificate")
     world.ok(NORTH, withdrawing())
@@ -122,7 +128,7 @@ def test_nobody_earns_twice_by_correcting_others_into_a_certificate_that_has_ear
     assert earns(world, "certificate", "other") == []
 
 
-def test_a_reward_that_nobody_fetched_in_time_does_not_come_back(world: World) -> None:
+def test_a_reward_that_nobody_fetched_in_time_does_not_come_back(world: ContractHarness) -> None:
     world.ok(WEST, permitting(days=900))
     world.ok(NORTH, certifying())
     world.time_ms += contract.USED_WITHIN_MS + DAY_MS
@@ -130,7 +136,7 @@ def test_a_reward_that_nobody_fetched_in_time_does_not_come_back(world: World) -
     assert earns(world, "certificate", "right") == []
 
 
-def test_a_correction_of_the_same_vaccination_changes_its_root_alone(world: World) -> None:
+def test_a_correction_of_the_same_vaccination_changes_its_root_alone(world: ContractHarness) -> None:
     world.ok(NORTH, certifying())
     before = dict(world.state.values)
     world.ok(NORTH, correcting())

@@ -15,9 +15,10 @@ from consilium.contracts.kernel import facts, payments
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.network import documents
 from consilium.ledger import codec
-from tests.unit.contracts import care, world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DAN, DORA, NORTH, SOUTH, START_MS, WEST, Actor, ContractHarness, some
+from tests.unit.contracts import care
 from tests.unit.contracts.golden_care_cases import Body, Case, Prepare, by
-from tests.unit.contracts.world import DAN, DORA, NORTH, SOUTH, START_MS, WEST, Actor, World, some
 
 SLIP, OTHER_SLIP, DESK, OTHER_DESK = (w.actor(f"spare/{number}") for number in (7, 8, 9, 10))
 """Their keys are those of slips and desks, and among those that the fuzzer signs with."""
@@ -48,7 +49,7 @@ def permitting(region: str = "DE", who: Actor = DORA, days: int = 90) -> contrac
 
 
 def offering(
-    world: World, label: str = "hours", clinic: Actor = SOUTH, signer: Actor = DORA, **changes: Any
+    world: ContractHarness, label: str = "hours", clinic: Actor = SOUTH, signer: Actor = DORA, **changes: Any
 ) -> contract.Offer:
     """Four places of half an hour without a fee, unless it says otherwise."""
     plain: dict[str, Any] = {
@@ -65,13 +66,13 @@ def offering(
     return w.attested(world, clinic, bare, "witness", signer)  # type: ignore[return-value]
 
 
-def paid(world: World) -> contract.Offer:
+def paid(world: ContractHarness) -> contract.Offer:
     """Hours with a fee."""
     return offering(world, currency=USD, fee=FEE)
 
 
 def booking(
-    world: World, place: int = 0, slip: Actor = SLIP, label: str = "hours", **changes: Any
+    world: ContractHarness, place: int = 0, slip: Actor = SLIP, label: str = "hours", **changes: Any
 ) -> contract.Book:
     plain: dict[str, Any] = {"region": "DE-BY", "form": form_of(), "payer": None}
     bare = contract.Book(
@@ -86,7 +87,7 @@ def booking(
     return booked
 
 
-def said(world: World, who: Actor, bare: Any) -> Any:
+def said(world: ContractHarness, who: Actor, bare: Any) -> Any:
     """What somebody says with the key of a slip or desk, for any member to hand in within a day."""
     (name,) = (name for name, spec in world.registry.operations.items() if spec.body is type(bare))
     unsigned = msgspec.structs.replace(bare, act=carried.UNSIGNED)
@@ -94,24 +95,26 @@ def said(world: World, who: Actor, bare: Any) -> Any:
     return carried.sign(who.key, world.chain_id, name, unsigned, not_after_ms=end).body
 
 
-def joining(world: World, side: contract.Side, form: bytes | None = None, who: Actor | None = None) -> Any:
+def joining(
+    world: ContractHarness, side: contract.Side, form: bytes | None = None, who: Actor | None = None
+) -> Any:
     signer = who or (SLIP if side == "patient" else DESK)
     return said(world, signer, contract.Join(VISIT, side, form or form_of(), carried.UNSIGNED))
 
 
-def ending(world: World, missed: bool = False) -> Any:
+def ending(world: ContractHarness, missed: bool = False) -> Any:
     return said(world, DESK, contract.End(VISIT, missed, carried.UNSIGNED))
 
 
-def confirming(world: World) -> Any:
+def confirming(world: ContractHarness) -> Any:
     return said(world, SLIP, contract.Confirm(VISIT, carried.UNSIGNED))
 
 
-def objecting(world: World) -> Any:
+def objecting(world: ContractHarness) -> Any:
     return said(world, SLIP, contract.Object(VISIT, carried.UNSIGNED))
 
 
-def cancelling(world: World) -> Any:
+def cancelling(world: ContractHarness) -> Any:
     return said(world, SLIP, contract.Cancel(VISIT, carried.UNSIGNED))
 
 
@@ -120,7 +123,9 @@ def until_ms(place: int = 0) -> int:
     return BEGINS_MS + (place + 1) * 30 * MINUTE_MS
 
 
-def pledging(world: World, clinic: Actor = SOUTH, payer: Actor | None = None, fee: int = FEE) -> None:
+def pledging(
+    world: ContractHarness, clinic: Actor = SOUTH, payer: Actor | None = None, fee: int = FEE
+) -> None:
     """Another application sets the fee aside: of a voucher that the clinic hands in, or a payer's own."""
     until = contract.pledged_until_ms(until_ms())
     about = payments.pledge(USD, clinic.id, fee, contract.OWED.name, VISIT, until)
@@ -136,7 +141,7 @@ BOOKED: tuple[Actor, Body] = (SOUTH, booking)
 HERE = (*READY, OFFERED, BOOKED)
 
 
-def live(world: World) -> None:
+def live(world: ContractHarness) -> None:
     """A visit is booked, and another place is free."""
     for who, body in HERE:
         world.ok(who, body if isinstance(body, codec.Wire) else body(world))
@@ -145,7 +150,7 @@ def live(world: World) -> None:
 def at(time_ms: int, who: Actor, body: Body, *before: tuple[Actor, Body]) -> Prepare:
     """By somebody at a time, once these others are done."""
 
-    def prepared(world: World) -> tuple[bytes, codec.Wire]:
+    def prepared(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         for actor, earlier in before:
             world.ok(actor, earlier if isinstance(earlier, codec.Wire) else earlier(world))
         world.time_ms = time_ms
@@ -154,7 +159,7 @@ def at(time_ms: int, who: Actor, body: Body, *before: tuple[Actor, Body]) -> Pre
     return prepared
 
 
-def together(world: World, *sides: contract.Side) -> None:
+def together(world: ContractHarness, *sides: contract.Side) -> None:
     """The visit begins, and these sides join."""
     world.time_ms = BEGINS_MS
     for side in sides:
@@ -170,7 +175,7 @@ def _after_joining(
 ) -> Prepare:
     """By somebody so many minutes after the start, where these sides joined, and then these things were done."""
 
-    def prepared(world: World) -> tuple[bytes, codec.Wire]:
+    def prepared(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         by(SOUTH, booking, *READY, OFFERED, BOOKED)(world)
         together(world, *sides)
         world.time_ms = BEGINS_MS + 15 * MINUTE_MS
@@ -185,7 +190,7 @@ def _after_joining(
 def _with_money(payer: Actor | None, fee: int = FEE) -> Prepare:
     """A place with a fee, which waits."""
 
-    def prepared(world: World) -> tuple[bytes, codec.Wire]:
+    def prepared(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         by(SOUTH, booking, *READY, (SOUTH, paid))(world)
         pledging(world, payer=payer, fee=fee)
         return SOUTH.id, booking(world, payer=payer.id if payer else None)

@@ -18,8 +18,7 @@ from consilium.client.wallet import Wallet
 from consilium.config.simulated_clock import reach
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.crypto import SigningKey
-from tests.unit.client.acting import network, staff
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.network import MemoryNetwork, network, staff
 
 FORM = b"I agree to be seen by video."
 FEE = 40_00
@@ -33,7 +32,7 @@ REGION = "DE-BY"
 class Clinic:
     """`home` is somebody without an identity, at a node of the network."""
 
-    care: Ward
+    care: MemoryNetwork
     dora: Wallet
     licence: bytes
     hours: Hours
@@ -84,7 +83,9 @@ class Clinic:
         return 0 if held is None else money.free(held, await self.home.tip_ms())
 
 
-async def prepare(care: Ward, *, fee: int = FEE, in_ms: int = DAY_MS) -> tuple[Wallet, bytes, bytes, bytes]:
+async def prepare(
+    care: MemoryNetwork, *, fee: int = FEE, in_ms: int = DAY_MS
+) -> tuple[Wallet, bytes, bytes, bytes]:
     """Dora with her licence and permit, the form in force, and her hours, which begin in so long. Returns the licence,
     the offer and the currency too."""
     await fund(care)

@@ -15,7 +15,7 @@ from consilium.client.operations.identity.carrying import carry
 from consilium.client.session import Session
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import code_of
+from consilium.testkit.memory.network import code_of
 
 SOON = 60 * MINUTE_MS
 

@@ -24,10 +24,9 @@ from consilium.client.operations.network import credentials
 from consilium.client.wallet import Cost, Wallet
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.ledger.errors import Refused
-from tests.unit.appkit.cli.memory import MemoryNode
-from tests.unit.client.acting import later, staff
-from tests.unit.node.care import Ward
-from tests.unit.node.harness import START_MS, wallet_of
+from consilium.testkit.memory.chain import START_MS, wallet_of
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import MemoryNetwork, later, staff
 
 pytestmark = pytest.mark.integration
 
@@ -63,7 +62,7 @@ class Day:
     def __init__(self, *acts: Any, fee: int = clinic.FEE) -> None:
         self.acts, self.fee = acts, fee
 
-    async def __call__(self, care: Ward) -> None:
+    async def __call__(self, care: MemoryNetwork) -> None:
         dora, licence, offered, usd = await clinic.prepare(care, fee=self.fee, in_ms=60 * MINUTE_MS)
         keep(dora, "dora.wallet")
         found = await care.north.state(contract.OFFERS, offered)

@@ -13,13 +13,13 @@ from consilium.client.crypto import boxes
 from consilium.client.operations.identity import carried
 from consilium.client.private_data import letter_digest
 from consilium.ledger import codec
-from tests.unit.contracts.world import DAY_MS, SOUTH, Actor, World, some
+from consilium.testkit.contracts import DAY_MS, SOUTH, Actor, ContractHarness, some
 
 CLINIC = boxes.box_key_of(b"\x01" * 32)
 ADA = Letter("Ada Example", "1969-03-01", "+49 30 1234", "My knee hurts", bytes(range(16)))
 
 
-def booked(world: World, own: Slip, place: int) -> list[codec.Wire]:
+def booked(world: ContractHarness, own: Slip, place: int) -> list[codec.Wire]:
     """What the ledger is given of one visit from booking to agreement, each signed by the slip."""
     who = Actor("ada", own.signing, own.visit)
     text = letter_digest(booking_note.seal(ADA, own, CLINIC.public))
@@ -45,7 +45,7 @@ def values_in(bodies: list[codec.Wire]) -> set[bytes]:
 
 
 def test_two_visits_of_one_person_share_nothing_of_theirs() -> None:
-    world = World()
+    world = ContractHarness()
     first, second = (booked(world, Slip(bytes([number]) * 16), number) for number in (1, 2))
     shared = values_in(first) & values_in(second)
     assert shared == {some("hours"), cases.form_of()}

@@ -43,7 +43,7 @@ from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.kernel.facts import FACTS
 from consilium.ledger.errors import Refused
 from consilium.testkit.local_cluster import LocalCluster
-from tests.unit.client.acting import code_of, staff
+from consilium.testkit.memory.network import code_of, staff
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

@@ -15,7 +15,7 @@ from consilium.applications.visit.tests.cases import BEGINS_MS, VISIT, joining
 from consilium.client.operations.identity import carried
 from consilium.contracts.kernel.earning import about_key
 from consilium.contracts.people.credentials import RevokeCredential
-from tests.unit.contracts.world import DAY_MS, NORTH, SOUTH, WEST, World, some
+from consilium.testkit.contracts import DAY_MS, NORTH, SOUTH, WEST, ContractHarness, some
 
 END_MS = cases.until_ms()
 FEE = 25_00
@@ -28,16 +28,16 @@ def awaited() -> money.Awaited:
     return money.Awaited(contract.OWED.name, SOUTH.id, VISIT)
 
 
-def pledging(world: World) -> Any:
+def pledging(world: ContractHarness) -> Any:
     """Ada's voucher of 40 dollars waits with 25 of them."""
     held = bank.giving().hold
     bare = money.Pledge(held, SOUTH.id, FEE, awaited(), PLEDGED_UNTIL_MS, carried.UNSIGNED)
     return cases.said(world, bank.VOUCHER, bare)
 
 
-def offered() -> World:
+def offered() -> ContractHarness:
     """Hours for tomorrow at nine, and somebody with a voucher."""
-    made = World().populate()
+    made = ContractHarness().populate()
     for who, body in (*bank.READY, bank.GIVEN, *cases.READY):
         made.ok(who, body(made) if callable(body) else body)
     made.ok(SOUTH, cases.offering(made, currency=bank.USD, fee=FEE))
@@ -45,43 +45,43 @@ def offered() -> World:
 
 
 @pytest.fixture
-def world() -> World:
+def world() -> ContractHarness:
     """Booked with a voucher."""
     made = offered()
     made.ok(SOUTH, pledging(made), cases.booking(made))
     return made
 
 
-def at(world: World, minutes: int) -> World:
+def at(world: ContractHarness, minutes: int) -> ContractHarness:
     """So many minutes after the start. The next block is there a second later."""
     world.time_ms = BEGINS_MS + minutes * MINUTE_MS
     return world
 
 
-def joined(world: World, *sides: str) -> World:
+def joined(world: ContractHarness, *sides: str) -> ContractHarness:
     at(world, -5)
     for side in sides:
         world.ok(NORTH, joining(world, side))  # type: ignore[arg-type]
     return world
 
 
-def free(world: World) -> int:
+def free(world: ContractHarness) -> int:
     """What Ada can spend of her voucher, in cents."""
     held = money.HOLDS.get(world.state, bank.giving().hold)
     return 0 if held is None else money.free(held, world.time_ms)
 
 
-def collect(world: World) -> str:
+def collect(world: ContractHarness) -> str:
     """Whether the clinic gets the fee."""
     return world.leaf(SOUTH, money.Collect(bank.giving().hold, VISIT)).code
 
 
-def state(world: World) -> str:
+def state(world: ContractHarness) -> str:
     found = contract.VISITS.get(world.state, VISIT)
     return "gone" if found is None else found.state
 
 
-def facts(world: World) -> set[str]:
+def facts(world: ContractHarness) -> set[str]:
     known = ((contract.OWED, VISIT), (contract.KEPT, VISIT), (contract.ATTENDED, EARNS_BY))
     return {
         one.name.partition(".")[2]
@@ -90,7 +90,7 @@ def facts(world: World) -> set[str]:
     }
 
 
-def nothing_is_owed(world: World) -> None:
+def nothing_is_owed(world: ContractHarness) -> None:
     """The clinic gets nothing, and Ada has all her money back by itself."""
     assert facts(world) == set()
     assert collect(world) == "accounts.unseen"
@@ -109,7 +109,7 @@ def test_nobody_keeps_a_patient_from_booking_by_half_of_what_was_signed() -> Non
     assert (state(world), free(world)) == ("booked", 15_00)
 
 
-def test_both_sides_meet_at_the_clinic_however_many_nodes_it_has(world: World) -> None:
+def test_both_sides_meet_at_the_clinic_however_many_nodes_it_has(world: ContractHarness) -> None:
     """Else the clinician sits in the room of one node, and the patient in that of another."""
     room = contract.ROOM.find(world.state, VISIT)
     assert room is not None
@@ -120,7 +120,7 @@ def test_both_sides_meet_at_the_clinic_however_many_nodes_it_has(world: World) -
 # --- the table ------------------------------------------------------------------------------------------------------
 
 
-def test_both_came_and_both_say_so(world: World) -> None:
+def test_both_came_and_both_say_so(world: ContractHarness) -> None:
     at(joined(world, *BOTH), 20)
     hold = bank.giving().hold
     world.ok(SOUTH, cases.ending(world), cases.confirming(world), money.Collect(hold, VISIT))
@@ -130,7 +130,7 @@ def test_both_came_and_both_say_so(world: World) -> None:
     assert collect(world) == "accounts.not_pledged"
 
 
-def test_the_clinician_says_so_and_nobody_objects(world: World) -> None:
+def test_the_clinician_says_so_and_nobody_objects(world: ContractHarness) -> None:
     at(joined(world, *BOTH), 20)
     world.ok(SOUTH, cases.ending(world))
     assert (state(world), facts(world), collect(world)) == ("ended", set(), "accounts.unseen")
@@ -141,7 +141,7 @@ def test_the_clinician_says_so_and_nobody_objects(world: World) -> None:
     assert (state(world), facts(world), collect(world)) == ("kept", {"owed", "kept", "attended"}, "ok")
 
 
-def test_the_clinician_says_so_and_the_patient_objects(world: World) -> None:
+def test_the_clinician_says_so_and_the_patient_objects(world: ContractHarness) -> None:
     at(joined(world, *BOTH), 20)
     world.ok(SOUTH, cases.ending(world))
     world.ok(NORTH, cases.objecting(world))
@@ -150,7 +150,7 @@ def test_the_clinician_says_so_and_the_patient_objects(world: World) -> None:
     nothing_is_owed(world)
 
 
-def test_a_patient_who_objected_agrees_after_all(world: World) -> None:
+def test_a_patient_who_objected_agrees_after_all(world: ContractHarness) -> None:
     at(joined(world, *BOTH), 20)
     world.ok(SOUTH, cases.ending(world))
     world.ok(NORTH, cases.objecting(world))
@@ -165,14 +165,14 @@ def test_a_patient_who_objected_agrees_after_all(world: World) -> None:
     assert world.refused(SOUTH, Settle(VISIT)) == "visit.closed"
 
 
-def test_both_came_and_the_clinician_says_nothing(world: World) -> None:
+def test_both_came_and_the_clinician_says_nothing(world: ContractHarness) -> None:
     at(joined(world, *BOTH), 30)
     world.time_ms += DAY_MS
     assert world.refused(SOUTH, cases.ending(world)) == "visit.closed"
     nothing_is_owed(world)
 
 
-def test_the_patient_did_not_come(world: World) -> None:
+def test_the_patient_did_not_come(world: ContractHarness) -> None:
     at(joined(world, "clinician"), 9)
     assert world.refused(SOUTH, cases.ending(world, missed=True)) == "visit.nobody_waited"
     at(world, 10)
@@ -183,7 +183,7 @@ def test_the_patient_did_not_come(world: World) -> None:
 
 
 @pytest.mark.parametrize("sides", [(), ("patient",)])
-def test_the_clinician_did_not_come(world: World, sides: tuple[str, ...]) -> None:
+def test_the_clinician_did_not_come(world: ContractHarness, sides: tuple[str, ...]) -> None:
     at(joined(world, *sides), 25)
     for missed in (False, True):
         refused = world.refused(SOUTH, cases.ending(world, missed=missed))
@@ -191,7 +191,7 @@ def test_the_clinician_did_not_come(world: World, sides: tuple[str, ...]) -> Non
     nothing_is_owed(world)
 
 
-def test_a_clinician_who_comes_late_has_not_waited(world: World) -> None:
+def test_a_clinician_who_comes_late_has_not_waited(world: ContractHarness) -> None:
     at(world, 21)
     world.ok(SOUTH, joining(world, "clinician"))
     at(world, 40)
@@ -202,7 +202,7 @@ def test_a_clinician_who_comes_late_has_not_waited(world: World) -> None:
 # --- cancelled ------------------------------------------------------------------------------------------------------
 
 
-def test_what_is_cancelled_in_time_gives_the_place_free(world: World) -> None:
+def test_what_is_cancelled_in_time_gives_the_place_free(world: ContractHarness) -> None:
     world.ok(NORTH, cases.cancelling(world))
     assert state(world) == "cancelled"
     world.ok(SOUTH, money.Waive(bank.giving().hold, VISIT))
@@ -212,7 +212,7 @@ def test_what_is_cancelled_in_time_gives_the_place_free(world: World) -> None:
     assert hours.places == [None] * 4
 
 
-def test_a_patient_who_cancels_late_owes_the_fee(world: World) -> None:
+def test_a_patient_who_cancels_late_owes_the_fee(world: ContractHarness) -> None:
     at(world, -60)
     world.ok(NORTH, cases.cancelling(world))
     assert (state(world), facts(world)) == ("missed", set())
@@ -220,7 +220,7 @@ def test_a_patient_who_cancels_late_owes_the_fee(world: World) -> None:
     assert (facts(world), collect(world)) == ({"owed"}, "ok")
 
 
-def test_a_clinic_that_cancels_gets_nothing(world: World) -> None:
+def test_a_clinic_that_cancels_gets_nothing(world: ContractHarness) -> None:
     at(joined(world, *BOTH), 5)
     world.ok(SOUTH, contract.Cancel(VISIT, None), money.Waive(bank.giving().hold, VISIT))
     assert (state(world), free(world)) == ("cancelled", 40_00)
@@ -230,7 +230,7 @@ def test_a_clinic_that_cancels_gets_nothing(world: World) -> None:
 # --- one clear answer on both sides ---------------------------------------------------------------------------------
 
 
-def test_a_licence_that_ended_this_morning(world: World) -> None:
+def test_a_licence_that_ended_this_morning(world: ContractHarness) -> None:
     at(world, -60)
     world.ok(WEST, RevokeCredential(some("credential/visits")))
     at(world, 0)
@@ -238,7 +238,7 @@ def test_a_licence_that_ended_this_morning(world: World) -> None:
     nothing_is_owed(world)
 
 
-def test_a_licence_that_ends_after_the_clinician_came(world: World) -> None:
+def test_a_licence_that_ends_after_the_clinician_came(world: ContractHarness) -> None:
     """The patient is turned away, and has not stayed away."""
     joined(world, "clinician")
     world.ok(WEST, RevokeCredential(some("credential/visits")))
@@ -248,21 +248,21 @@ def test_a_licence_that_ends_after_the_clinician_came(world: World) -> None:
     nothing_is_owed(world)
 
 
-def test_who_cancels_a_visit_that_could_not_be_owes_nothing(world: World) -> None:
+def test_who_cancels_a_visit_that_could_not_be_owes_nothing(world: ContractHarness) -> None:
     at(world, -60)
     world.ok(WEST, RevokeCredential(some("credential/visits")))
     world.ok(NORTH, cases.cancelling(world))
     assert state(world) == "cancelled"
 
 
-def test_a_permit_that_was_taken_back(world: World) -> None:
+def test_a_permit_that_was_taken_back(world: ContractHarness) -> None:
     world.ok(WEST, cases.permitting(days=0))
     at(world, 0)
     assert {world.refused(SOUTH, joining(world, side)) for side in BOTH} == {"visit.not_permitted"}  # type: ignore[arg-type]
     nothing_is_owed(world)
 
 
-def test_a_form_out_of_date(world: World) -> None:
+def test_a_form_out_of_date(world: ContractHarness) -> None:
     """Both read the new one, and then the visit goes on. Who has not read it yet owes nothing."""
     for who, body in cases.publishing(SOUTH, cases.LATER_FORM, 2):
         world.ok(who, body)  # type: ignore[arg-type]
@@ -283,7 +283,7 @@ def test_a_form_out_of_date(world: World) -> None:
 # --- once -----------------------------------------------------------------------------------------------------------
 
 
-def test_a_slip_that_is_presented_twice(world: World) -> None:
+def test_a_slip_that_is_presented_twice(world: ContractHarness) -> None:
     again = cases.booking(world, place=1)
     assert world.refused(SOUTH, again) == "visit.slip_used"
     at(joined(world, *BOTH), 20)
@@ -292,7 +292,7 @@ def test_a_slip_that_is_presented_twice(world: World) -> None:
     assert world.refused(SOUTH, cases.ending(world)) == "visit.closed"
 
 
-def test_a_slip_serves_once_even_when_its_visit_is_gone(world: World) -> None:
+def test_a_slip_serves_once_even_when_its_visit_is_gone(world: ContractHarness) -> None:
     """Whoever booked with it again could keep the clinic from its fee: a fact stands once."""
     at(joined(world, *BOTH), 20)
     world.ok(SOUTH, cases.ending(world), cases.confirming(world))
@@ -304,7 +304,7 @@ def test_a_slip_serves_once_even_when_its_visit_is_gone(world: World) -> None:
     assert world.refused(SOUTH, cases.booking(world, label="later")) == "visit.slip_used"
 
 
-def test_whoever_has_the_slip_earns_by_it_and_uses_up_neither_fee_nor_claim(world: World) -> None:
+def test_whoever_has_the_slip_earns_by_it_and_uses_up_neither_fee_nor_claim(world: ContractHarness) -> None:
     at(joined(world, *BOTH), 20)
     world.ok(SOUTH, cases.ending(world), cases.confirming(world))
     known = (contract.OWED, contract.KEPT, contract.ATTENDED)
@@ -312,14 +312,14 @@ def test_whoever_has_the_slip_earns_by_it_and_uses_up_neither_fee_nor_claim(worl
     assert reached == [contract.ATTENDED]
 
 
-def test_a_fee_that_waits_too_short_or_for_another(world: World) -> None:
+def test_a_fee_that_waits_too_short_or_for_another(world: ContractHarness) -> None:
     """What another application set aside fits this very visit, or does not count."""
     for other in (
         {"until_ms": PLEDGED_UNTIL_MS - 1},
         {"amount": FEE - 1},
         {"to": NORTH.id, "fact": money.Awaited(contract.OWED.name, NORTH.id, VISIT)},
     ):
-        made = World().populate()
+        made = ContractHarness().populate()
         for who, body in (*bank.READY, bank.GIVEN, *cases.READY):
             made.ok(who, body(made) if callable(body) else body)
         made.ok(SOUTH, cases.offering(made, currency=bank.USD, fee=FEE))
@@ -347,7 +347,7 @@ def test_a_fee_that_waits_too_short_or_for_another(world: World) -> None:
     ],
 )
 def test_hours_at_two_institutions_never_overlap(
-    world: World, minutes: int, places: int, answer: str
+    world: ContractHarness, minutes: int, places: int, answer: str
 ) -> None:
     """Also where they begin the day before."""
     world.time_ms -= DAY_MS
@@ -357,7 +357,7 @@ def test_hours_at_two_institutions_never_overlap(
     assert world.leaf(NORTH, offered).code == answer
 
 
-def test_withdrawn_hours_can_be_offered_elsewhere(world: World) -> None:
+def test_withdrawn_hours_can_be_offered_elsewhere(world: ContractHarness) -> None:
     """Once nobody has booked them."""
     elsewhere = cases.offering(world, "elsewhere", NORTH)
     world.ok(SOUTH, contract.Withdraw(some("hours")))
@@ -370,11 +370,11 @@ def test_withdrawn_hours_can_be_offered_elsewhere(world: World) -> None:
 # --- off the chain --------------------------------------------------------------------------------------------------
 
 
-def side(world: World, key: bytes) -> int | None:
+def side(world: ContractHarness, key: bytes) -> int | None:
     return contract.ROOM.side_of(world.state, VISIT, key, world.time_ms)
 
 
-def test_the_two_sides_have_a_room_around_their_visit_and_nobody_else_does(world: World) -> None:
+def test_the_two_sides_have_a_room_around_their_visit_and_nobody_else_does(world: ContractHarness) -> None:
     patient, desk, other = (one.key.public for one in (cases.SLIP, cases.DESK, cases.OTHER_DESK))
     at(world, -16)
     assert (side(world, patient), side(world, desk)) == (None, None)
@@ -386,13 +386,13 @@ def test_the_two_sides_have_a_room_around_their_visit_and_nobody_else_does(world
     assert side(world, patient) is None
 
 
-def test_a_cancelled_visit_has_no_room(world: World) -> None:
+def test_a_cancelled_visit_has_no_room(world: ContractHarness) -> None:
     at(world, -5)
     world.ok(SOUTH, contract.Cancel(VISIT, None))
     assert side(world, cases.SLIP.key.public) is None
 
 
-def test_clinic_and_slip_read_the_letter_until_thirty_days_after(world: World) -> None:
+def test_clinic_and_slip_read_the_letter_until_thirty_days_after(world: ContractHarness) -> None:
     def readers() -> list[bool]:
         keys = (SOUTH.id, cases.SLIP.key.public, cases.DESK.key.public, NORTH.id)
         return [contract.LETTER.may_read(world.state, VISIT, key, world.time_ms) for key in keys]

@@ -8,19 +8,19 @@ from consilium.applications.visit import contract
 from consilium.applications.visit.tests.cases import permitting
 from consilium.contracts.network import quotas
 from consilium.ledger import codec
-from tests.unit.contracts.world import DORA, WEST, World
+from consilium.testkit.contracts import DORA, WEST, ContractHarness
 
 
 @pytest.fixture
-def world() -> World:
-    return World().populate()
+def world() -> ContractHarness:
+    return ContractHarness().populate()
 
 
-def permits(world: World) -> int:
+def permits(world: ContractHarness) -> int:
     return sum(key.startswith(contract.PERMITS.prefix) for key in world.state.values)
 
 
-def test_a_permit_that_is_taken_back_leaves_nothing(world: World) -> None:
+def test_a_permit_that_is_taken_back_leaves_nothing(world: ContractHarness) -> None:
     world.ok(WEST, permitting())
     assert contract.may_see(world.state, DORA.id, "DE-BY", world.time_ms)
     world.ok(WEST, permitting(days=-1))
@@ -30,7 +30,7 @@ def test_a_permit_that_is_taken_back_leaves_nothing(world: World) -> None:
     assert permits(world) == 0
 
 
-def test_permits_end_at_the_issuers_quota_and_are_taken_back_beyond_it(world: World) -> None:
+def test_permits_end_at_the_issuers_quota_and_are_taken_back_beyond_it(world: ContractHarness) -> None:
     """There are a million regions to write: nobody fills the state with them."""
     world.ok(WEST, permitting())
     world.state.values[quotas.QUOTAS.key()] = codec.encode(

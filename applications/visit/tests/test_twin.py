@@ -14,7 +14,7 @@ from consilium.applications.visit.contract import MINUTE_MS, Settle
 from consilium.applications.visit.tests import cases
 from consilium.applications.visit.tests.cases import BEGINS_MS, VISIT, joining
 from consilium.applications.visit.tests.test_outcomes import FEE, PLEDGED_UNTIL_MS, free, pledging
-from tests.unit.contracts.world import DAY_MS, NORTH, SOUTH, World
+from consilium.testkit.contracts import DAY_MS, NORTH, SOUTH, ContractHarness
 
 pytestmark = pytest.mark.integration
 
@@ -34,8 +34,8 @@ def owed(patient: int | None, clinician: int | None, says: str, answer: str) -> 
     return says == "it took place" and came and waited and answer != "no"
 
 
-def booked() -> World:
-    made = World().populate()
+def booked() -> ContractHarness:
+    made = ContractHarness().populate()
     for who, body in (*bank.READY, bank.GIVEN, *cases.READY):
         made.ok(who, body(made) if callable(body) else body)
     made.ok(SOUTH, cases.offering(made, currency=bank.USD, fee=FEE))

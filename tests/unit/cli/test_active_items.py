@@ -31,11 +31,10 @@ from consilium.client.operations.records.records import Imported
 from consilium.client.wallet import Wallet
 from consilium.ingest.intake import Taken
 from consilium.ledger.errors import Refused
-from tests.unit.appkit.cli.memory import MemoryNode
-from tests.unit.client.acting import network
+from consilium.testkit.memory.chain import wallet_of
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import MemoryNetwork, network
 from tests.unit.client.operations.charts.test_charts import IDS, Custody
-from tests.unit.node.care import Ward
-from tests.unit.node.harness import wallet_of
 
 NODE = "http://127.0.0.1:1"
 """Nobody is asked there: `Target.connect` is replaced."""
@@ -272,7 +271,7 @@ async def test_custodians_that_have_their_shares_are_named_though_the_next_refus
 
 
 def test_an_accounting_stands_though_an_old_receipt_is_not_to_be_had() -> None:
-    async def forgetful(care: Ward) -> None:
+    async def forgetful(care: MemoryNetwork) -> None:
         async def receipt(transaction: bytes) -> bytes:
             raise Refused("chain.before_snapshot")
 

@@ -24,9 +24,9 @@ from consilium.client.operations.records import epochs, records
 from consilium.client.session import RefusedByLedger
 from consilium.client.wallet import Cost, Wallet
 from consilium.ledger.errors import Refused
-from tests.unit.appkit.cli.memory import MemoryNode
-from tests.unit.node.care import Ward
-from tests.unit.node.harness import wallet_of
+from consilium.testkit.memory.chain import wallet_of
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import MemoryNetwork
 
 PASSPHRASE = "a sentence of words"
 LEE, KIM = wallet_of("lee"), wallet_of("kim")
@@ -45,7 +45,7 @@ def folder(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
 def run(app: Any, *arguments: str, silent: bool = False) -> Any:
     """What a command says that is refused, by a ledger that is asked, or that does not answer in time."""
 
-    async def employed(care: Ward) -> None:
+    async def employed(care: MemoryNetwork) -> None:
         for one in (LEE, KIM):
             await records.enrol(care.north, "practitioner", one)
         if silent:

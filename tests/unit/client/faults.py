@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from consilium.client.rpc import Submission
 from consilium.ledger.errors import Refused
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.network import MemoryNetwork
 
 FAILOVER_CODES = (
     "mempool.full",
@@ -15,7 +15,7 @@ FAILOVER_CODES = (
 """What a second node may answer if it is full, is ahead of the first node, or lags behind it."""
 
 
-def fail_over(care: Ward, code: str) -> None:
+def fail_over(care: MemoryNetwork, code: str) -> None:
     """Commit the next transaction at one node, lose its response, and let a second node answer with `code`."""
     submit = care.rpc.submit
 
@@ -29,6 +29,6 @@ def fail_over(care: Ward, code: str) -> None:
     care.rpc.submit = second_node
 
 
-def lose_response(care: Ward, method: str = "wait") -> None:
+def lose_response(care: MemoryNetwork, method: str = "wait") -> None:
     """Let the next call of an RPC method time out."""
     care.rpc.fail[method] = [Refused("rpc.timeout", "no response")]

@@ -11,7 +11,7 @@ from consilium.client.events import EventCursor, first_position, wait_until_visi
 from consilium.client.operations.network import history
 from consilium.client.rpc import BEFORE_ALL, Cursor, RpcClient, failover, own_writes
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import code_of
+from consilium.testkit.memory.network import code_of
 from tests.unit.node.fake_node import FakeNode, event_at, served
 
 pytestmark = pytest.mark.integration

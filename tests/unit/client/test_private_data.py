@@ -10,16 +10,16 @@ import pytest
 from consilium.client import private_data
 from consilium.client.private_data import LETTER_BYTES_MAX, fetch, leave
 from consilium.ledger.errors import Refused
+from consilium.testkit.contracts import NORTH, SOUTH, WEST, ContractHarness
 from tests.unit.contracts.samples import slips
 from tests.unit.contracts.samples.test_samples import PATIENTS, REGISTRY, SLIP, TEXT, claiming, issuing
-from tests.unit.contracts.world import NORTH, SOUTH, WEST, World
 from tests.unit.node.services.private_data.post import PostNode
 
 
 @pytest.fixture
 def nodes() -> list[Any]:
     """Three nodes of a network where North has issued a slip."""
-    world = World(registry=REGISTRY)
+    world = ContractHarness(registry=REGISTRY)
     world.ok(NORTH, issuing())
     return [PostNode(world) for _ in range(3)]
 

@@ -28,16 +28,16 @@ from consilium.ledger.transaction import (
     verify_transaction,
 )
 from consilium.runtime import clock
-from tests.unit.node.care import Ward, ward
-from tests.unit.node.harness import START_MS, Harness, enrolment, wallet_of
+from consilium.testkit.memory.chain import START_MS, ChainHarness, enrolment, wallet_of
+from consilium.testkit.memory.network import MemoryNetwork, empty_network
 
-HARNESS = Harness(1)
+HARNESS = ChainHarness(1)
 HOUR_MS = 3_600_000
 
 
 @pytest.fixture
-async def care() -> AsyncIterator[Ward]:
-    async with ward() as made:
+async def care() -> AsyncIterator[MemoryNetwork]:
+    async with empty_network() as made:
         yield made
 
 
@@ -280,7 +280,7 @@ async def test_a_snapshot_from_before_its_end_is_enough_to_say_so() -> None:
         await made.submit_again(signed)
 
 
-async def test_what_was_included_is_found_though_nobody_answers_in_time(care: Ward) -> None:
+async def test_what_was_included_is_found_though_nobody_answers_in_time(care: MemoryNetwork) -> None:
     kept: list[Any] = []
 
     async def keep(signed: Any) -> None:
@@ -319,7 +319,7 @@ async def test_nothing_is_handed_in_that_every_node_would_refuse() -> None:
     assert talk.submitted == []
 
 
-async def test_the_ledgers_own_refusal_reaches_the_application(care: Ward) -> None:
+async def test_the_ledgers_own_refusal_reaches_the_application(care: MemoryNetwork) -> None:
     patient = wallet_of("p")
     enrol = operation("identity.enrol", enrolment(care.harness, care.north.wallet, "patient", patient))
     await care.north.submit([enrol], certified=True)
@@ -334,7 +334,7 @@ async def test_the_ledgers_own_refusal_reaches_the_application(care: Ward) -> No
     assert refused.value.code == "identity.unknown"
 
 
-async def test_state_is_read_as_it_is_certified(care: Ward) -> None:
+async def test_state_is_read_as_it_is_certified(care: MemoryNetwork) -> None:
     known = await care.south.identity_of(care.north.identity)
     assert known.keys == [care.north.wallet.signing.public]
     assert await care.south.state(identity.IDENTITIES, bytes(16)) is None

@@ -12,7 +12,7 @@ from consilium.config import reload
 from consilium.config.loader import Config, load_config
 from consilium.config.reload import Reloads
 from consilium.testkit.cluster import folder as cluster
-from tests.unit.node.harness import until
+from consilium.testkit.memory.chain import until
 
 pytestmark = pytest.mark.integration
 

@@ -26,8 +26,8 @@ from consilium.contracts.records import (
     records,
     takeover,
 )
-from tests.unit.contracts import world as w
-from tests.unit.contracts.world import DAN, DORA, NORTH, PETRA, SOUTH, WEST, Actor, World, some
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DAN, DORA, NORTH, PETRA, SOUTH, WEST, Actor, ContractHarness, some
 
 HOUR_MS = 60 * 60 * 1000
 QUARTER_DAY = 1_704_067_200_000
@@ -44,7 +44,7 @@ def forming(kind: teams.TeamKind = "care-team", team: bytes = TEAM) -> teams.For
 
 
 def attesting(
-    world: World,
+    world: ContractHarness,
     label: str = "t",
     *,
     patient: Actor = PETRA,
@@ -65,7 +65,7 @@ def ending(label: str = "t") -> treatment.EndTreatment:
 
 
 def mandating(
-    world: World,
+    world: ContractHarness,
     label: str = "m",
     *,
     reader: Actor = SOUTH,
@@ -90,7 +90,7 @@ def mandating(
 
 
 def licensing(
-    world: World,
+    world: ContractHarness,
     who: Actor = DORA,
     label: str = "licence",
     kind: credentials.CredentialKind = "licence",
@@ -109,7 +109,7 @@ def licensing(
 
 
 def declaring(
-    world: World,
+    world: ContractHarness,
     label: str = "g",
     *,
     patient: Actor = PETRA,
@@ -147,7 +147,7 @@ def appointing(
 
 
 def beginning_session(
-    world: World,
+    world: ContractHarness,
     key: Actor,
     *,
     practitioner: Actor = DORA,
@@ -166,7 +166,7 @@ def beginning_session(
 
 
 def inviting(
-    world: World,
+    world: ContractHarness,
     guest: Actor = GUEST,
     *,
     patient: Actor = PETRA,
@@ -206,7 +206,7 @@ def epochs_of(patient: Actor, custodian: Actor = SOUTH, label: str = "own") -> l
     return sorted(found, key=lambda one: one.compartment)
 
 
-def new_key_proof(world: World, patient: Actor, fresh: Actor, generation: int = 0) -> bytes:
+def new_key_proof(world: ContractHarness, patient: Actor, fresh: Actor, generation: int = 0) -> bytes:
     digest = takeover.takeover_digest(
         chain_id=world.chain_id,
         patient=patient.id,
@@ -218,7 +218,7 @@ def new_key_proof(world: World, patient: Actor, fresh: Actor, generation: int = 
 
 
 def taking_over(
-    world: World, *, patient: Actor = PETRA, fresh: Actor = FRESH, generation: int = 0
+    world: ContractHarness, *, patient: Actor = PETRA, fresh: Actor = FRESH, generation: int = 0
 ) -> takeover.TakeOver:
     return takeover.TakeOver(
         patient.id,
@@ -256,14 +256,14 @@ def passing_on(
     )
 
 
-def with_guardians(world: World, *guardians: Actor) -> World:
+def with_guardians(world: ContractHarness, *guardians: Actor) -> ContractHarness:
     """Petra appoints them."""
     for changes, one in enumerate(guardians):
         world.ok(PETRA, appointing(one, changes=changes))
     return world
 
 
-def with_delegated_manager(world: World, changes: int = 0) -> World:
+def with_delegated_manager(world: ContractHarness, changes: int = 0) -> ContractHarness:
     """Petra lets North, which enrolled her, consent for her."""
     world.ok(
         PETRA,
@@ -272,7 +272,7 @@ def with_delegated_manager(world: World, changes: int = 0) -> World:
     return world
 
 
-def with_licence(world: World) -> World:
+def with_licence(world: ContractHarness) -> ContractHarness:
     """West licenses Dora and Dan."""
     world.ok(WEST, licensing(world), licensing(world, DAN, "dan's licence"))
     return world

@@ -38,8 +38,9 @@ from consilium.contracts.registry import Registry
 from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, SigningKey
 from consilium.ledger.state import StateReader
-from tests.unit.contracts import care, world as w
-from tests.unit.contracts.world import Actor
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import Actor
+from tests.unit.contracts import care
 
 LONG_LIST_MAX = 300
 BODY_ROOM_BYTES = 15_000

@@ -24,18 +24,19 @@ from consilium.contracts.people import (
 )
 from consilium.ledger import codec
 from consilium.ledger.genesis import FOUNDER
-from tests.unit.contracts import care, summarising, world as w
-from tests.unit.contracts.world import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, Actor, World
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, Actor, ContractHarness
+from tests.unit.contracts import care, summarising
 
-Prepare = Callable[[World], tuple[bytes, codec.Wire]]
+Prepare = Callable[[ContractHarness], tuple[bytes, codec.Wire]]
 Case = tuple[str, Prepare]
-Body = codec.Wire | Callable[[World], codec.Wire]
+Body = codec.Wire | Callable[[ContractHarness], codec.Wire]
 
 
 def by(who: Actor, body: Body, *before: tuple[Actor, Body]) -> Prepare:
     """`body` by `who`, after these others."""
 
-    def prepare(world: World) -> tuple[bytes, codec.Wire]:
+    def prepare(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         for actor, earlier in before:
             world.ok(actor, _made(earlier, world))
         return who.id, _made(body, world)
@@ -43,16 +44,16 @@ def by(who: Actor, body: Body, *before: tuple[Actor, Body]) -> Prepare:
     return prepare
 
 
-def _made(body: Body, world: World) -> codec.Wire:
+def _made(body: Body, world: ContractHarness) -> codec.Wire:
     return body if isinstance(body, codec.Wire) else body(world)
 
 
-def _with_settings(world: World) -> tuple[bytes, codec.Wire]:
+def _with_settings(world: ContractHarness) -> tuple[bytes, codec.Wire]:
     world.state.values[settings.SETTINGS.key()] = codec.encode(settings.DEFAULTS)
     return FOUNDER, settings.DEFAULTS
 
 
-def _overdue(world: World) -> tuple[bytes, codec.Wire]:
+def _overdue(world: ContractHarness) -> tuple[bytes, codec.Wire]:
     by(DORA, PREFERENCE, *BROKEN)(world)
     world.time_ms += settings.DEFAULTS.review_ms
     return PAUL.id, emergency.ReportOverdue(care.glass())
@@ -71,7 +72,7 @@ BROKEN = (LICENSED, DANS, (DORA, care.declaring))
 def _summaries(who: Actor, body: Body, *before: tuple[Actor, Body]) -> Prepare:
     """In a network that uses emergency summaries; South has a key for Dora and a colleague."""
 
-    def prepare(world: World) -> tuple[bytes, codec.Wire]:
+    def prepare(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         summarising.switch_on(world)
         return by(who, body, *before)(world)
 

@@ -39,19 +39,19 @@ from consilium.ledger.genesis import FOUNDER
 from consilium.ledger.state import Overlay, StateReader
 from consilium.ledger.transaction import Operation
 from consilium.ledger.validators import Validator, ValidatorSet
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import APP, DORA, NOBODY, NORTH, PAUL, PETRA, SOUTH, ContractHarness
 from tests.unit.contracts import (
     golden_care_cases,
     golden_disclosure_cases,
     golden_erasure_cases,
     golden_writing_cases,
-    world as w,
 )
 from tests.unit.contracts.records.test_records import _SHARED, beginning, sharing
-from tests.unit.contracts.world import APP, DORA, NOBODY, NORTH, PAUL, PETRA, SOUTH, World
 
 _FIRST = Registry((*SHARED[1], *plugins.contracts()))
 
-Case = tuple[str, Callable[[World], tuple[bytes, codec.Wire]]]
+Case = tuple[str, Callable[[ContractHarness], tuple[bytes, codec.Wire]]]
 """A name, and what prepares the world and returns (sender, body)."""
 
 
@@ -140,7 +140,7 @@ def of_application(name: str) -> Any:
 
 
 def _case(
-    operation: str, name: str, prepare: Callable[[World], tuple[bytes, codec.Wire]], **more: int
+    operation: str, name: str, prepare: Callable[[ContractHarness], tuple[bytes, codec.Wire]], **more: int
 ) -> dict[str, Any]:
     world = _SHARED.copy()
     sender, body = prepare(world)
@@ -168,14 +168,16 @@ def _case(
     return {**inputs, "pre": pre, **outcome}
 
 
-def _as(who: w.Actor, make: Callable[[World], codec.Wire]) -> Callable[[World], tuple[bytes, codec.Wire]]:
+def _as(
+    who: w.Actor, make: Callable[[ContractHarness], codec.Wire]
+) -> Callable[[ContractHarness], tuple[bytes, codec.Wire]]:
     return lambda world: (who.id, make(world))
 
 
 def _after(
     who: w.Actor, *before: tuple[w.Actor, codec.Wire], body: codec.Wire
-) -> Callable[[World], tuple[bytes, codec.Wire]]:
-    def prepare(world: World) -> tuple[bytes, codec.Wire]:
+) -> Callable[[ContractHarness], tuple[bytes, codec.Wire]]:
+    def prepare(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         for actor, earlier in before:
             world.ok(actor, earlier)
         return who.id, body
@@ -183,16 +185,18 @@ def _after(
     return prepare
 
 
-def _adding(who: w.Actor, new: w.Actor) -> Callable[[World], codec.Wire]:
-    def make(world: World) -> codec.Wire:
+def _adding(who: w.Actor, new: w.Actor) -> Callable[[ContractHarness], codec.Wire]:
+    def make(world: ContractHarness) -> codec.Wire:
         digest = identity.addition_digest(chain_id=world.chain_id, identity=who.id, key=new.key.public)
         return identity.AddKey(new.key.public, new.key.sign(digest))
 
     return make
 
 
-def _with_second_key(body: Callable[[w.Actor], codec.Wire]) -> Callable[[World], tuple[bytes, codec.Wire]]:
-    def prepare(world: World) -> tuple[bytes, codec.Wire]:
+def _with_second_key(
+    body: Callable[[w.Actor], codec.Wire],
+) -> Callable[[ContractHarness], tuple[bytes, codec.Wire]]:
+    def prepare(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         second = w.actor("second")
         world.ok(DORA, _adding(DORA, second)(world))
         return DORA.id, body(second)
@@ -200,7 +204,7 @@ def _with_second_key(body: Callable[[w.Actor], codec.Wire]) -> Callable[[World],
     return prepare
 
 
-def _new_patient(world: World) -> tuple[bytes, codec.Wire]:
+def _new_patient(world: ContractHarness) -> tuple[bytes, codec.Wire]:
     world.ok(NORTH, world.enrolment(NOBODY, NORTH, "patient"))
     return NORTH.id, w.opening(NOBODY)
 
@@ -217,16 +221,18 @@ SECOND = w.actor("second validator")
 ADDITION = w.proposing("add", AddValidator(SECOND.key.public, SOUTH.id))
 
 
-def _candidate(make: Callable[[World], codec.Wire]) -> Callable[[World], tuple[bytes, codec.Wire]]:
-    def prepare(world: World) -> tuple[bytes, codec.Wire]:
+def _candidate(
+    make: Callable[[ContractHarness], codec.Wire],
+) -> Callable[[ContractHarness], tuple[bytes, codec.Wire]]:
+    def prepare(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         world.ok(NORTH, ADDITION)
         return SOUTH.id, make(world)
 
     return prepare
 
 
-def _open_in_two(*, approve: bool) -> Callable[[World], tuple[bytes, codec.Wire]]:
-    def prepare(world: World) -> tuple[bytes, codec.Wire]:
+def _open_in_two(*, approve: bool) -> Callable[[ContractHarness], tuple[bytes, codec.Wire]]:
+    def prepare(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         world.validators = ValidatorSet(
             [Validator(NORTH.key.public, NORTH.id), Validator(SOUTH.key.public, SOUTH.id)]
         )
@@ -236,38 +242,38 @@ def _open_in_two(*, approve: bool) -> Callable[[World], tuple[bytes, codec.Wire]
     return prepare
 
 
-def _withdrawing(who: w.Actor) -> Callable[[World], tuple[bytes, codec.Wire]]:
-    def prepare(world: World) -> tuple[bytes, codec.Wire]:
+def _withdrawing(who: w.Actor) -> Callable[[ContractHarness], tuple[bytes, codec.Wire]]:
+    def prepare(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         _open_in_two(approve=True)(world)
         return who.id, w.withdrawing("add")
 
     return prepare
 
 
-def _signed_by_another(world: World) -> codec.Wire:
+def _signed_by_another(world: ContractHarness) -> codec.Wire:
     return msgspec.structs.replace(w.ready(world, NOBODY, SOUTH, 8), key=SECOND.key.public)
 
 
-def _replacing_alone(world: World) -> codec.Wire:
+def _replacing_alone(world: ContractHarness) -> codec.Wire:
     signed = w.replacing(world, NORTH, NORTH, SECOND)
     return msgspec.structs.replace(signed, old_signature=signed.new_signature)
 
 
-def _forged(world: World) -> codec.Wire:
+def _forged(world: ContractHarness) -> codec.Wire:
     true = w.evidence(world, NORTH, 5)
     return ReportEvidence(msgspec.structs.replace(true, second_signature=true.first_signature))
 
 
-def _admitting(world: World) -> codec.Wire:
+def _admitting(world: ContractHarness) -> codec.Wire:
     return w.proposing("admit", w.admission(world, NEW))
 
 
-def _switching(world: World) -> SwitchRules:
+def _switching(world: ContractHarness) -> SwitchRules:
     return SwitchRules("alpha", 1, w.START_MS + 30 * w.DAY_MS)
 
 
-def _equipping(who: w.Actor) -> Callable[[World], tuple[bytes, codec.Wire]]:
-    return _after(who, (NORTH, _switching(w.World())), body=Equipped("alpha", 1, NORTH.key.public))
+def _equipping(who: w.Actor) -> Callable[[ContractHarness], tuple[bytes, codec.Wire]]:
+    return _after(who, (NORTH, _switching(w.ContractHarness())), body=Equipped("alpha", 1, NORTH.key.public))
 
 
 RULES = b"Who is treated twice on one day is billed once.\n"

@@ -11,14 +11,15 @@ from consilium.contracts.access.disclosures import (
     ConsultAccounting,
 )
 from consilium.ledger import codec
-from tests.unit.contracts import care, world as w
-from tests.unit.contracts.world import APP, DAN, DORA, NORTH, PETRA, SOUTH, WEST, Actor, World
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import APP, DAN, DORA, NORTH, PETRA, SOUTH, WEST, Actor, ContractHarness
+from tests.unit.contracts import care
 
-Prepare = Callable[[World], tuple[bytes, codec.Wire]]
+Prepare = Callable[[ContractHarness], tuple[bytes, codec.Wire]]
 PLACE = w.compartment_of(PETRA)
 
 
-def _asked(world: World, who: Actor) -> tuple[bytes, access.Decision]:
+def _asked(world: ContractHarness, who: Actor) -> tuple[bytes, access.Decision]:
     transaction = world.sign(who, w.asking(compartments=[PLACE]))
     world.block([transaction])
     raw = world.state.get(access.decision_key(transaction.id, 0))
@@ -28,7 +29,7 @@ def _asked(world: World, who: Actor) -> tuple[bytes, access.Decision]:
 
 
 def _attesting(reader: Actor, custodian: Actor, records: int = 3, late_ms: int = 0) -> Prepare:
-    def prepare(world: World) -> tuple[bytes, codec.Wire]:
+    def prepare(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         world.ok(PETRA, w.granting("c", SOUTH))
         transaction, decision = _asked(world, reader)
         released = AttestedRelease(transaction, 0, 0, 0, records, decision.time_ms + late_ms)
@@ -37,14 +38,14 @@ def _attesting(reader: Actor, custodian: Actor, records: int = 3, late_ms: int =
     return prepare
 
 
-def _twice(world: World) -> tuple[bytes, codec.Wire]:
+def _twice(world: ContractHarness) -> tuple[bytes, codec.Wire]:
     sender, body = _attesting(SOUTH, NORTH)(world)
     world.ok(NORTH, body)
     return sender, body
 
 
 def _consulting(who: Actor, credential: bytes | None = None) -> Prepare:
-    def prepare(world: World) -> tuple[bytes, codec.Wire]:
+    def prepare(world: ContractHarness) -> tuple[bytes, codec.Wire]:
         if credential is not None:
             world.ok(WEST, care.licensing(world, DAN, "audit", "auditor"))
         return who.id, ConsultAccounting(PETRA.id, credential)

@@ -14,9 +14,9 @@ from consilium.contracts.kernel.classes import (
     VIOLENCE,
 )
 from consilium.ledger import codec
-from tests.unit.contracts import world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import NORTH, PAUL, PETRA, SOUTH, WEST, Actor, ContractHarness, some
 from tests.unit.contracts.golden_care_cases import Case, by
-from tests.unit.contracts.world import NORTH, PAUL, PETRA, SOUTH, WEST, Actor, World, some
 
 RECORD = w.anchoring("r", PETRA)
 SENSITIVE = w.anchoring("h", PETRA, bundle="h", classes=(HIV, VIOLENCE))
@@ -55,7 +55,7 @@ ORDERED = erasing(records=[RECORD.record], basis="recorded-in-error")
 PLACE = w.compartment_of(PETRA)
 
 
-def _when_due(world: World) -> tuple[bytes, codec.Wire]:
+def _when_due(world: ContractHarness) -> tuple[bytes, codec.Wire]:
     sender, _ = by(NORTH, ORDERED, (NORTH, RECORD), (NORTH, ORDERED))(world)
     world.time_ms += CONTEST_MS
     return sender, forgetting.CarryOutErasure(erasure())

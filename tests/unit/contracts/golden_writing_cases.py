@@ -10,9 +10,10 @@ from consilium.contracts.people import representation
 from consilium.contracts.writing import corrections, writing
 from consilium.ledger import codec
 from consilium.ledger.validators import Validator, ValidatorSet
-from tests.unit.contracts import care, world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DORA, NORTH, PAUL, PETRA, SOUTH, WEST, Actor, ContractHarness
+from tests.unit.contracts import care
 from tests.unit.contracts.golden_care_cases import BROKEN, Case, by
-from tests.unit.contracts.world import DORA, NORTH, PAUL, PETRA, SOUTH, WEST, Actor, World
 
 STRANGE = w.anchoring("strange", PETRA, bundle="strange")
 """South's, which has no reason to write into Petra's chart."""
@@ -34,12 +35,12 @@ def ordering(
     return writing.PlaceOrder(w.some(f"order/{label}"), patient.id, author.id, not_after)
 
 
-def _stopped(world: World) -> tuple[bytes, codec.Wire]:
+def _stopped(world: ContractHarness) -> tuple[bytes, codec.Wire]:
     world.ok(NORTH, writing.Stop(SOUTH.id))
     return SOUTH.id, STRANGE
 
 
-def _one_of_two(world: World) -> tuple[bytes, codec.Wire]:
+def _one_of_two(world: ContractHarness) -> tuple[bytes, codec.Wire]:
     world.validators = ValidatorSet(
         [Validator(NORTH.key.public, NORTH.id), Validator(SOUTH.key.public, SOUTH.id)]
     )

@@ -9,8 +9,9 @@ from consilium.contracts.access import summaries
 from consilium.contracts.kernel import settings
 from consilium.contracts.people import identity
 from consilium.ledger import codec
-from tests.unit.contracts import care, world as w
-from tests.unit.contracts.world import DORA, PETRA, SOUTH, WEST, Actor, World, some
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DORA, PETRA, SOUTH, WEST, Actor, ContractHarness, some
+from tests.unit.contracts import care
 
 SAM = w.actor("sam")
 KEY = some("summary key")
@@ -18,7 +19,7 @@ SUMMARY = some("summary")
 WITHDRAWAL = summaries.WithdrawSummary(PETRA.id, SOUTH.id)
 
 
-def switch_on(world: World) -> World:
+def switch_on(world: ContractHarness) -> ContractHarness:
     """The network uses summaries, and Sam works for South too."""
     settled = msgspec.structs.replace(settings.DEFAULTS, emergency_summaries=True)
     world.state.values[settings.SETTINGS.key()] = codec.encode(settled)
@@ -28,18 +29,18 @@ def switch_on(world: World) -> World:
     return world
 
 
-def setting_key(world: World, *, key: bytes = KEY, holders: int = 2) -> summaries.SetSummaryKey:
+def setting_key(world: ContractHarness, *, key: bytes = KEY, holders: int = 2) -> summaries.SetSummaryKey:
     points = [w.some_point(f"summary/{number}") for number in range(2)]
     named = [DORA.id, SAM.id] if holders == 2 else [DORA.id, DORA.id]
     return summaries.SetSummaryKey(key, points, named)
 
 
-def placing(world: World, *, key: bytes = KEY) -> summaries.PlaceSummary:
+def placing(world: ContractHarness, *, key: bytes = KEY) -> summaries.PlaceSummary:
     return summaries.PlaceSummary(SUMMARY, PETRA.id, key, some("anchor", 32), some("envelope", 32))
 
 
 def opening(
-    world: World,
+    world: ContractHarness,
     *,
     sequence: int = 1,
     previous: bytes = summaries.FIRST,
@@ -79,7 +80,7 @@ def opening(
 
 
 def reporting(
-    world: World,
+    world: ContractHarness,
     *,
     sequence: int = 1,
     second: Actor = SAM,

@@ -23,9 +23,21 @@ from consilium.contracts.kernel.classes import HIV
 from consilium.contracts.network import ballot
 from consilium.contracts.records import records, rekeying as rekeyed
 from consilium.ledger import codec
-from tests.unit.contracts import care, summarising, world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import (
+    DAN,
+    DAY_MS,
+    DORA,
+    NORTH,
+    PAUL,
+    PETRA,
+    SOUTH,
+    WEST,
+    ContractHarness,
+    some,
+)
+from tests.unit.contracts import care, summarising
 from tests.unit.contracts.care import FRESH, QUARTER_DAY
-from tests.unit.contracts.world import DAN, DAY_MS, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, World, some
 
 GENERAL_PLACE = w.compartment_of(PETRA)
 HIV_PLACE = w.compartment_of(PETRA, HIV)
@@ -34,12 +46,12 @@ SAM = w.actor("sam")
 
 
 @pytest.fixture
-def world() -> World:
-    return World().populate()
+def world() -> ContractHarness:
+    return ContractHarness().populate()
 
 
 def asked(
-    world: World,
+    world: ContractHarness,
     who: w.Actor,
     purpose: str = "TREAT",
     place: bytes = GENERAL_PLACE,
@@ -53,7 +65,7 @@ def asked(
 # --- an institution that countersigns its own staff ----------------------------------------------------------------
 
 
-def test_an_employer_does_not_countersign_what_its_own_employee_grants(world: World) -> None:
+def test_an_employer_does_not_countersign_what_its_own_employee_grants(world: ContractHarness) -> None:
     """South employs the patient's delegate, opens a session for her, and would be both signatures."""
     world.ok(SOUTH, world.enrolment(SAM, SOUTH, "practitioner"))
     world.ok(PETRA, care.appointing(DORA, capacity="delegate"))
@@ -63,7 +75,7 @@ def test_an_employer_does_not_countersign_what_its_own_employee_grants(world: Wo
     world.ok(DORA, w.attested(world, DORA, body, "countersignature", NORTH))
 
 
-def test_the_institution_of_an_actor_does_not_countersign(world: World) -> None:
+def test_the_institution_of_an_actor_does_not_countersign(world: ContractHarness) -> None:
     """Neither for its practitioner nor for a team that it formed."""
     care.with_delegated_manager(world)
     world.ok(SOUTH, care.forming())
@@ -74,7 +86,7 @@ def test_the_institution_of_an_actor_does_not_countersign(world: World) -> None:
         world.ok(NORTH, w.attested(world, NORTH, body, "countersignature", WEST))
 
 
-def test_the_employer_of_a_guardian_does_not_countersign_the_appointment(world: World) -> None:
+def test_the_employer_of_a_guardian_does_not_countersign_the_appointment(world: ContractHarness) -> None:
     body = care.appointing(DORA)
     signed = w.attested(world, NORTH, body, "countersignature", SOUTH)
     assert world.refused(NORTH, signed) == "attestation.not_independent"
@@ -84,7 +96,7 @@ def test_the_employer_of_a_guardian_does_not_countersign_the_appointment(world: 
 # --- an employer with the session keys of its staff ----------------------------------------------------------------
 
 
-def test_an_employer_does_not_represent_whom_its_employee_represents(world: World) -> None:
+def test_an_employer_does_not_represent_whom_its_employee_represents(world: ContractHarness) -> None:
     world.ok(PETRA, care.appointing(DORA))
     world.ok(PETRA, w.granting("mine", SOUTH))
     world.ok(SOUTH, care.beginning_session(world, SHIFT))
@@ -95,7 +107,7 @@ def test_an_employer_does_not_represent_whom_its_employee_represents(world: Worl
     world.ok(DORA, grant)
 
 
-def test_a_session_key_passes_nothing_on_that_would_outlast_the_shift(world: World) -> None:
+def test_a_session_key_passes_nothing_on_that_would_outlast_the_shift(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("t", DORA, transferable=True))
     world.ok(SOUTH, care.beginning_session(world, SHIFT))
     body = delegation.PassOn(
@@ -109,7 +121,7 @@ def test_a_session_key_passes_nothing_on_that_would_outlast_the_shift(world: Wor
 
 
 def report(
-    world: World, entry: summaries.SummaryOpening
+    world: ContractHarness, entry: summaries.SummaryOpening
 ) -> tuple[summaries.SummaryOpened, accounting.Opened]:
     """What an entry becomes: what the patient is told, and the line of the accounting."""
     world.ok(SOUTH, summarising.reporting(world, entry=entry))
@@ -125,7 +137,7 @@ def report(
     return told, line.content
 
 
-def test_an_opening_is_not_signed_with_session_keys(world: World) -> None:
+def test_an_opening_is_not_signed_with_session_keys(world: ContractHarness) -> None:
     summarising.switch_on(world)
     world.ok(SOUTH, summarising.setting_key(world))
     keys = [w.actor(f"shift {number}") for number in range(2)]
@@ -153,7 +165,7 @@ def test_an_opening_is_not_signed_with_session_keys(world: World) -> None:
     assert (line.opener, line.second) == (SOUTH.id, SOUTH.id)
 
 
-def test_an_institution_does_not_write_strangers_into_an_accounting(world: World) -> None:
+def test_an_institution_does_not_write_strangers_into_an_accounting(world: ContractHarness) -> None:
     """Dan of North and Sam never signed anything: South answers for its entry alone."""
     summarising.switch_on(world)
     entry = msgspec.structs.replace(
@@ -175,7 +187,7 @@ def test_an_institution_does_not_write_strangers_into_an_accounting(world: World
 # --- a guardian, a manager -------------------------------------------------------------------------------------------
 
 
-def test_a_guardian_does_not_lift_a_denial_beyond_the_general_class(world: World) -> None:
+def test_a_guardian_does_not_lift_a_denial_beyond_the_general_class(world: ContractHarness) -> None:
     world.ok(PETRA, care.appointing(PAUL))
     world.ok(PETRA, w.granting("yes", None, compartments=[HIV_PLACE]))
     world.ok(PETRA, w.granting("no", SOUTH, purposes=None, effect="deny"))
@@ -187,7 +199,7 @@ def test_a_guardian_does_not_lift_a_denial_beyond_the_general_class(world: World
     world.ok(PAUL, w.revoking("yes"))
 
 
-def test_a_patient_can_shut_out_a_proxy(world: World) -> None:
+def test_a_patient_can_shut_out_a_proxy(world: ContractHarness) -> None:
     world.ok(PETRA, care.appointing(PAUL))
     world.ok(PETRA, w.granting("yes", None, purposes=["PATRQT"]))
     assert asked(world, PAUL, "PATRQT").basis == "representative"
@@ -197,13 +209,13 @@ def test_a_patient_can_shut_out_a_proxy(world: World) -> None:
     assert world.refused(PAUL, w.revoking("no")) == "consent.not_the_patient"
 
 
-def test_a_permit_to_everybody_is_none_to_patients(world: World) -> None:
+def test_a_permit_to_everybody_is_none_to_patients(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("yes", None, purposes=["TREAT", "PATRQT"]))
     for purpose in ("TREAT", "PATRQT"):
         assert asked(world, PAUL, purpose).basis == "no-basis"
 
 
-def test_others_leave_room_for_the_patients_own_denial(world: World) -> None:
+def test_others_leave_room_for_the_patients_own_denial(world: ContractHarness) -> None:
     care.with_delegated_manager(world)
     for number in range(consent.CONSENTS_OF_OTHERS_MAX):
         world.ok(NORTH, w.granting(f"n{number}", SOUTH, compartments=[GENERAL_PLACE]))
@@ -213,7 +225,7 @@ def test_others_leave_room_for_the_patients_own_denial(world: World) -> None:
     assert asked(world, SOUTH).basis == "denied"
 
 
-def test_what_was_granted_with_a_kept_key_does_not_outlast_a_take_over(world: World) -> None:
+def test_what_was_granted_with_a_kept_key_does_not_outlast_a_take_over(world: ContractHarness) -> None:
     """North made Petra's first key, and permits itself everything for ever in her name."""
     trojan = w.granting("trojan", NORTH, purposes=["TREAT", "HMARKT"], not_after=2**52, transferable=True)
     world.ok(PETRA, trojan)
@@ -241,7 +253,7 @@ def rekeying(patient: w.Actor, code: int, label: str) -> records.BeginEpoch:
     return records.BeginEpoch(w.compartment_of(patient, code), points, [NORTH.id, SOUTH.id][: len(points)])
 
 
-def test_nobody_gives_what_the_patient_keyed_another_key(world: World) -> None:
+def test_nobody_gives_what_the_patient_keyed_another_key(world: ContractHarness) -> None:
     """Who makes a key reads what is sealed to it: a manager that keeps the envelopes needs no decision then."""
     pat = w.actor("pat")
     world.ok(NORTH, world.enrolment(pat, NORTH, "patient"))
@@ -257,7 +269,7 @@ def test_nobody_gives_what_the_patient_keyed_another_key(world: World) -> None:
     assert world.refused(NORTH, rekeying(PETRA, HIV, "again")) == "records.patients_own_key"
 
 
-def test_a_manager_does_not_use_epochs_up(world: World) -> None:
+def test_a_manager_does_not_use_epochs_up(world: ContractHarness) -> None:
     """Without a key left there is no take-over, and what looks at every epoch could not be erased."""
     for number in range(rekeyed.EPOCHS_OF_OTHERS_MAX):
         world.ok(NORTH, rekeying(PETRA, 0, f"burn {number}"))
@@ -268,7 +280,7 @@ def test_a_manager_does_not_use_epochs_up(world: World) -> None:
     world.ok(PETRA, rekeying(PETRA, 0, "the patient's own"))
 
 
-def test_many_epochs_are_erased_in_steps(world: World) -> None:
+def test_many_epochs_are_erased_in_steps(world: ContractHarness) -> None:
     for number in range(EPOCHS_PER_ERASURE_MAX + 1):
         world.ok(PETRA, rekeying(PETRA, 0, f"e{number % 2}"))
     world.ok(NORTH, w.anchoring("r", PETRA, epoch=EPOCHS_PER_ERASURE_MAX + 1))
@@ -290,7 +302,7 @@ def test_many_epochs_are_erased_in_steps(world: World) -> None:
 # --- an authority that is one no more --------------------------------------------------------------------------------
 
 
-def test_a_former_authority_holds_nothing_of_others_back(world: World) -> None:
+def test_a_former_authority_holds_nothing_of_others_back(world: ContractHarness) -> None:
     hold = retention.PlaceHold(some("h"), PETRA.id, None, True, "court-order", world.time_ms + 1_000 * DAY_MS)
     world.ok(WEST, hold)
 

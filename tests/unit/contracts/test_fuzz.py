@@ -79,6 +79,8 @@ from consilium.ledger.transaction import (
     sign_transaction,
 )
 from consilium.ledger.validators import Validator, ValidatorSet
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, ContractHarness
 from tests.unit.contracts import (
     care,
     fuzzing,
@@ -86,12 +88,10 @@ from tests.unit.contracts import (
     golden_erasure_cases,
     golden_writing_cases,
     summarising,
-    world as w,
 )
 from tests.unit.contracts.fuzzing import ACTORS, SPARE, Drawing, Pool
 from tests.unit.contracts.records.test_records import _SHARED
 from tests.unit.contracts.test_golden import file_of
-from tests.unit.contracts.world import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, World
 
 pytestmark = pytest.mark.integration
 
@@ -128,7 +128,7 @@ SUBJECTS = (None, *plugins.names())
 
 
 @functools.cache
-def lived(application: str | None = None) -> World:
+def lived(application: str | None = None) -> ContractHarness:
     """A world in which much has happened: an entry of nearly every kind, of one application too."""
     world = summarising.switch_on(_SHARED.copy())
     first = w.anchoring("r", PETRA)
@@ -196,7 +196,7 @@ def templates() -> dict[str, list[Template]]:
     }
 
 
-def pool_of(world: World) -> Pool:
+def pool_of(world: ContractHarness) -> Pool:
     pool = Pool(world.registry)
     pool.learn(sorted(world.state.values.items()))
     return pool
@@ -335,14 +335,14 @@ def forget(registry: Registry) -> None:
 
 
 @functools.cache
-def crowded(room: int, application: str | None = None) -> World:
+def crowded(room: int, application: str | None = None) -> ContractHarness:
     """The same world with every list filled up to `room` places."""
     world = copy.copy(lived(application))
     world.state = MemoryState(fuzzing.crowded(world.registry, world.state.values, room))
     return world
 
 
-def run_one(name: str, rng: random.Random, pool: Pool, world: World | None = None) -> str:
+def run_one(name: str, rng: random.Random, pool: Pool, world: ContractHarness | None = None) -> str:
     """One drawn operation, on the world in which much has happened or another; returns its code."""
     world = world or lived()
     time_ms = world.time_ms + rng.choice(STEPS_MS)
@@ -593,7 +593,7 @@ def test_the_drawing_reaches_every_operation(application: str | None) -> None:
     def is_done(name: str, seed: int) -> bool:
         return any(one(name, random.Random(f"{name}/{seed}"), pool, world) == OK for one in (run_one, golden))
 
-    def golden(name: str, rng: random.Random, pool: Pool, world: World) -> str:
+    def golden(name: str, rng: random.Random, pool: Pool, world: ContractHarness) -> str:
         return run_golden(name, rng, pool)
 
     never = [

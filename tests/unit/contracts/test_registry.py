@@ -24,8 +24,8 @@ from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import MemoryState, Overlay
 from consilium.ledger.transaction import Operation
-from tests.unit.contracts import world as w
-from tests.unit.contracts.world import NORTH, PETRA, SOUTH, World
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import NORTH, PETRA, SOUTH, ContractHarness
 
 
 class Body(codec.Wire, frozen=True):
@@ -192,14 +192,14 @@ def test_a_new_contract_runs_beside_the_others() -> None:
 
     spec = OperationSpec("notes.keep", Body, handler, Body)
     known = registry.Registry((*registry.CONTRACTS, Contract("notes", (spec,), (slot,))))
-    world = World(registry=known)
+    world = ContractHarness(registry=known)
     leaf = world.ok(NORTH, Body(9))
     assert codec.decode(leaf.results[0], Body, 16) == Body(9)
     assert slot.get(world.state, NORTH.id) == Body(9)
 
 
 def test_validators_stay() -> None:
-    world = World()
+    world = ContractHarness()
     assert world.registry.next_validators(world.state, world.validators) is world.validators
 
 
@@ -217,13 +217,13 @@ def test_operations_are_made_within_their_bounds() -> None:
 
 
 def test_all_operations_of_a_transaction_take_effect_or_none() -> None:
-    world = World().populate()
+    world = ContractHarness().populate()
     assert world.refused(PETRA, w.granting("c", SOUTH), w.revoking("none")) == "consent.unknown"
     assert consent.CONSENTS.get(world.state, w.some("consent/c")) is None
 
 
 def test_what_a_transaction_grants_it_can_use() -> None:
-    world = World().populate()
+    world = ContractHarness().populate()
     second = w.actor("second")
     digest = identity.addition_digest(chain_id=world.chain_id, identity=SOUTH.id, key=second.key.public)
     addition = identity.AddKey(second.key.public, second.key.sign(digest))

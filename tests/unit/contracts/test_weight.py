@@ -38,9 +38,10 @@ from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import Overlay
 from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX, OPERATIONS_MAX, Operation
 from consilium.ledger.weight import BATCH_WEIGHT_MAX, BLOCK_WEIGHT_MAX, TRANSACTION_WEIGHT_MAX
-from tests.unit.contracts import care, golden_erasure_cases, world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DORA, NORTH, PETRA, SOUTH, Actor, ContractHarness, some
+from tests.unit.contracts import care, golden_erasure_cases
 from tests.unit.contracts.test_fuzz import SEEDS, SLOW, crowded, draw, forget, lived, pool_of, signer_of
-from tests.unit.contracts.world import DORA, NORTH, PETRA, SOUTH, Actor, World, some
 
 pytestmark = pytest.mark.integration
 
@@ -115,7 +116,9 @@ def check(body: Operation, context: OperationContext) -> float:
     return cost
 
 
-def context_of(world: World, sender: bytes, key: bytes, time_ms: int, height: int) -> OperationContext:
+def context_of(
+    world: ContractHarness, sender: bytes, key: bytes, time_ms: int, height: int
+) -> OperationContext:
     return OperationContext(
         Counted(world.state),
         height,
@@ -146,16 +149,16 @@ def test_no_drawn_operation_costs_more_than_it_weighs(seed: int) -> None:
 # --- what the fuzzer does not find: the largest of each kind ---------------------------------------------------------
 
 
-def by(world: World, who: Actor) -> OperationContext:
+def by(world: ContractHarness, who: Actor) -> OperationContext:
     return context_of(world, who.id, who.key.public, world.time_ms + 1, world.height + 1)
 
 
 @pytest.fixture
-def world() -> World:
-    return World().populate()
+def world() -> ContractHarness:
+    return ContractHarness().populate()
 
 
-def test_a_request_of_somebody_with_all_consents_that_one_can_have(world: World) -> None:
+def test_a_request_of_somebody_with_all_consents_that_one_can_have(world: ContractHarness) -> None:
     parties = [some(f"team/{number}") for number in range(teams.TEAMS_PER_MEMBER_MAX)]
     for team in parties:
         world.ok(SOUTH, care.forming(team=team), teams.AdmitMember(team, DORA.id))
@@ -176,7 +179,7 @@ def test_a_request_of_somebody_with_all_consents_that_one_can_have(world: World)
     assert cost >= context.weight / (5 * FACTOR)  # what state adds is counted as what it is, not for fear
 
 
-def test_releases_on_as_many_verdicts_as_fit(world: World) -> None:
+def test_releases_on_as_many_verdicts_as_fit(world: ContractHarness) -> None:
     world.ok(NORTH, w.anchoring("r", PETRA))
     world.ok(PETRA, w.granting("c", SOUTH))
     asked = []
@@ -190,7 +193,7 @@ def test_releases_on_as_many_verdicts_as_fit(world: World) -> None:
     assert len(context.state.changes()) > ATTESTATIONS_MAX
 
 
-def test_erasing_as_many_records_as_one_order_names(world: World) -> None:
+def test_erasing_as_many_records_as_one_order_names(world: ContractHarness) -> None:
     named = []
     for number in range(RECORDS_PER_ERASURE_MAX):
         body = w.anchoring(f"r{number}", PETRA, bundle=f"b{number}", classes=(1, 3, 6))
@@ -231,7 +234,7 @@ def test_an_operation_that_nobody_knows_weighs_nearly_nothing() -> None:
     assert 0 < REGISTRY.weight(Operation("no.such", bytes(16_000))) < 100
 
 
-def test_a_genesis_document_may_weigh_what_it_likes(world: World) -> None:
+def test_a_genesis_document_may_weigh_what_it_likes(world: ContractHarness) -> None:
     context = context_of(world, SOUTH.id, SOUTH.key.public, world.time_ms, 0)
     context.charge(10 * BLOCK_WEIGHT_MAX)
     with pytest.raises(Refused) as refused:

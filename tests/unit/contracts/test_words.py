@@ -16,8 +16,8 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import ReceiptLeaf
 from consilium.ledger.transaction import Operation
-from tests.unit.contracts import world as w
-from tests.unit.contracts.world import DORA, NORTH, PAUL, PETRA, SOUTH, World
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DORA, NORTH, PAUL, PETRA, SOUTH, ContractHarness
 
 NAMES = {
     PETRA.id: "Petra",
@@ -49,8 +49,8 @@ def test_the_largest_time_is_no_error() -> None:
     assert words.time_in_words(codec.UINT_MAX).endswith(" UTC")
 
 
-def _world() -> World:
-    world = World().populate()
+def _world() -> ContractHarness:
+    world = ContractHarness().populate()
     world.ok(NORTH, *(w.anchoring(f"r{i}", PETRA, position=i, count=2) for i in range(2)))
     world.ok(PETRA, w.granting("c", SOUTH))
     return world

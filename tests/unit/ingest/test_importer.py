@@ -10,8 +10,8 @@ from consilium import sdk
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.classes import NAMES
 from consilium.ledger.errors import Refused
+from consilium.testkit.memory.network import code_of, network
 from consilium.testkit.synthetic.labelled import generate_labelled
-from tests.unit.client.acting import code_of, network
 
 
 async def test_a_new_patient_gets_a_chart_with_every_record() -> None:

@@ -22,9 +22,9 @@ from consilium.ingest.validation.bundle import PatientKey, parse_bundle
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import verify_transaction
 from consilium.runtime import files
+from consilium.testkit.memory.network import MemoryNetwork, empty_network
 from consilium.testkit.synthetic.labelled import generate_labelled
 from consilium.testkit.synthetic.patients import generate_bundle
-from tests.unit.node.care import Ward, ward
 
 KEY = PatientKey("ab" * 32)
 OTHER = PatientKey("cd" * 32)
@@ -165,12 +165,12 @@ class Account:
 
 
 @pytest.fixture
-async def care() -> AsyncIterator[Ward]:
-    async with ward() as made:
+async def care() -> AsyncIterator[MemoryNetwork]:
+    async with empty_network() as made:
         yield made
 
 
-def _intake(care: Ward, folder: Path, wallet: Wallet | None = None, by: int = 0) -> intake.Intake:
+def _intake(care: MemoryNetwork, folder: Path, wallet: Wallet | None = None, by: int = 0) -> intake.Intake:
     rpc: Any = care.rpc
     theirs = wallet or Wallet.create("Ada", "patient")
     return intake.Intake(
@@ -187,7 +187,9 @@ def _checked(folder: Path, name: str, raw: bytes) -> intake.BundleFile:
     return intake.BundleFile(_file(folder, name, raw), parse_bundle(raw), hashlib.sha256(raw).digest())
 
 
-async def test_records_are_classified_and_go_to_their_compartments(care: Ward, tmp_path: Path) -> None:
+async def test_records_are_classified_and_go_to_their_compartments(
+    care: MemoryNetwork, tmp_path: Path
+) -> None:
     labelled = generate_labelled(3)
     taken = await _intake(care, tmp_path).take(_checked(tmp_path, "a.json", labelled.raw))
     general = taken.imported.compartment
@@ -200,7 +202,7 @@ async def test_records_are_classified_and_go_to_their_compartments(care: Ward, t
     assert taken.unserved
 
 
-async def test_one_account_takes_no_other_persons_chart(care: Ward, tmp_path: Path) -> None:
+async def test_one_account_takes_no_other_persons_chart(care: MemoryNetwork, tmp_path: Path) -> None:
     take = _intake(care, tmp_path)
     ada, bob = (_checked(tmp_path, f"{seed}.json", generate_bundle(seed, 5)) for seed in (1, 2))
     await take.take(ada)
@@ -211,7 +213,9 @@ async def test_one_account_takes_no_other_persons_chart(care: Ward, tmp_path: Pa
     assert care.rpc.calls.count("submit") == before
 
 
-async def test_the_wrong_wallet_is_told_before_that_the_file_is_known(care: Ward, tmp_path: Path) -> None:
+async def test_the_wrong_wallet_is_told_before_that_the_file_is_known(
+    care: MemoryNetwork, tmp_path: Path
+) -> None:
     ada, bob = Wallet.create("Ada", "patient"), Wallet.create("Bob", "patient")
     files = [_checked(tmp_path, f"{seed}.json", generate_bundle(seed, 5)) for seed in (1, 2)]
     for wallet, file in zip((ada, bob), files, strict=True):
@@ -222,7 +226,7 @@ async def test_the_wrong_wallet_is_told_before_that_the_file_is_known(care: Ward
         await _intake(care, tmp_path, bob).require_importable(files[1])
 
 
-async def test_a_file_that_was_imported_is_known_again(care: Ward, tmp_path: Path) -> None:
+async def test_a_file_that_was_imported_is_known_again(care: MemoryNetwork, tmp_path: Path) -> None:
     take = _intake(care, tmp_path)
     file = _checked(tmp_path, "a.json", generate_bundle(1, 5))
     await take.require_new(file)
@@ -234,7 +238,7 @@ async def test_a_file_that_was_imported_is_known_again(care: Ward, tmp_path: Pat
 
 
 @pytest.mark.integration
-async def test_a_run_that_was_cut_off_is_begun_again(care: Ward, tmp_path: Path) -> None:
+async def test_a_run_that_was_cut_off_is_begun_again(care: MemoryNetwork, tmp_path: Path) -> None:
     take = _intake(care, tmp_path)
     file = _checked(tmp_path, "a.json", generate_bundle(1, 5))
     care.rpc.fail["put_envelopes"] = [Refused("rpc.timeout")]
@@ -245,7 +249,7 @@ async def test_a_run_that_was_cut_off_is_begun_again(care: Ward, tmp_path: Path)
 
 
 async def test_a_run_that_never_heard_of_its_success_is_not_repeated(
-    care: Ward, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     take = _intake(care, tmp_path)
     file = _checked(tmp_path, "a.json", generate_bundle(1, 5))
@@ -260,7 +264,7 @@ async def test_a_run_that_never_heard_of_its_success_is_not_repeated(
 class Held:
     """A pool that says yes to the last transaction of an import and keeps it: its sender hears no more of it."""
 
-    def __init__(self, care: Ward) -> None:
+    def __init__(self, care: MemoryNetwork) -> None:
         self.raw: list[bytes] = []
         self._care = care
 
@@ -275,7 +279,7 @@ class Held:
 
 
 async def _cut_off(
-    care: Ward, take: intake.Intake, file: intake.BundleFile, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, take: intake.Intake, file: intake.BundleFile, monkeypatch: pytest.MonkeyPatch
 ) -> bytes:
     """Import a file up to a last transaction that is still on its way, and return that."""
     held = Held(care)
@@ -288,7 +292,7 @@ async def _cut_off(
 
 
 async def test_what_is_still_on_its_way_is_not_imported_twice(
-    care: Ward, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     take = _intake(care, tmp_path)
     file = _checked(tmp_path, "a.json", generate_bundle(1, 5))
@@ -301,7 +305,7 @@ async def test_what_is_still_on_its_way_is_not_imported_twice(
 
 
 async def test_what_may_still_be_decided_is_not_begun_again(
-    care: Ward, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     take = _intake(care, tmp_path)
     file = _checked(tmp_path, "a.json", generate_bundle(1, 5))
@@ -315,7 +319,7 @@ async def test_what_may_still_be_decided_is_not_begun_again(
 
 
 async def test_what_can_no_longer_be_decided_is_begun_again(
-    care: Ward, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     take = _intake(care, tmp_path)
     file = _checked(tmp_path, "a.json", generate_bundle(1, 5))
@@ -329,7 +333,7 @@ async def test_what_can_no_longer_be_decided_is_begun_again(
 
 
 async def test_a_second_hospital_with_a_validator_adds_to_the_chart(
-    care: Ward, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its node has the envelopes, and the custodian's fetches them."""
     validators = [{"institution": wallet.identity.hex()} for wallet in care.harness.wallets[:2]]
@@ -360,7 +364,9 @@ async def test_a_second_hospital_with_a_validator_adds_to_the_chart(
     assert {one.written.reason for one in lines if one.written} == {"representative", "patient"}
 
 
-async def test_without_a_validator_the_envelopes_would_reach_nobody(care: Ward, tmp_path: Path) -> None:
+async def test_without_a_validator_the_envelopes_would_reach_nobody(
+    care: MemoryNetwork, tmp_path: Path
+) -> None:
     ada = Account(Wallet.create("Ada", "patient"))
     file = _checked(tmp_path, "a.json", generate_bundle(1, 5))
     rpc: Any = care.rpc
@@ -372,7 +378,7 @@ async def test_without_a_validator_the_envelopes_would_reach_nobody(care: Ward, 
 
 
 async def test_who_knows_the_id_alone_delivers_and_is_told_how_readers_see_it(
-    care: Ward, tmp_path: Path
+    care: MemoryNetwork, tmp_path: Path
 ) -> None:
     ada = Wallet.create("Ada", "patient")
     await _intake(care, tmp_path, ada).take(_checked(tmp_path, "a.json", generate_bundle(1, 5)))

@@ -19,16 +19,15 @@ from consilium.ingest.matching.earlier_records import EarlierClasses
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.validation.bundle import Bundle, parse_bundle
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import later, network, staff
-from tests.unit.node.care import Ward, ward
+from consilium.testkit.memory.network import MemoryNetwork, empty_network, later, network, staff
 
 LOCAL = "https://hospital.example/codes"
 PETRA, PAULA = b"petra's account.", b"paula's account."
 
 
 @pytest.fixture
-async def care() -> AsyncIterator[Ward]:
-    async with ward() as made:
+async def care() -> AsyncIterator[MemoryNetwork]:
+    async with empty_network() as made:
         yield made
 
 
@@ -83,7 +82,7 @@ async def names(classing: Classing, patient: bytes, given: Bundle) -> list[tuple
 
 
 async def test_a_result_has_the_class_of_an_order_that_was_imported_earlier(
-    care: Ward, tmp_path: Path
+    care: MemoryNetwork, tmp_path: Path
 ) -> None:
     journal = IntakeJournal(tmp_path / "journal")
     first = bundle(order("75622-1", "hiv-7"), order("718-7", "blood-7"))
@@ -140,7 +139,7 @@ def _practitioner(identifier: str, who: Wallet) -> dict:
     return {"resourceType": "Practitioner", "id": identifier, "identifier": named}
 
 
-async def test_the_institutions_table_counts(care: Ward, tmp_path: Path) -> None:
+async def test_the_institutions_table_counts(care: MemoryNetwork, tmp_path: Path) -> None:
     own = extended_table(json.dumps({"version": 1, "codes": {LOCAL: {"genetics": ["X1"]}}}).encode())
     classing = Classing(care.north, IntakeJournal(tmp_path / "journal"), own)
     assert await names(classing, PETRA, bundle(observation())) == [("genetics",)]

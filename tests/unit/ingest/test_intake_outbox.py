@@ -6,16 +6,15 @@ import pytest
 
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import VALIDITY_MAX_MS
+from consilium.testkit.memory.network import code_of, empty_network
 from consilium.testkit.synthetic.patients import generate_bundle
-from tests.unit.client.acting import code_of
 from tests.unit.client.faults import fail_over
 from tests.unit.ingest.test_intake import _checked, _cut_off, _intake
-from tests.unit.node.care import ward
 
 
 @pytest.fixture
 async def interrupted(tmp_path, monkeypatch):
-    async with ward() as care:
+    async with empty_network() as care:
         importer, file = _intake(care, tmp_path), _checked(tmp_path, "a.json", generate_bundle(1, 5))
         await _cut_off(care, importer, file, monkeypatch)
         yield care, importer, file

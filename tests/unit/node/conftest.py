@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.node.harness import Harness
+from consilium.testkit.memory.chain import ChainHarness
 
 
 @pytest.fixture
-def solo() -> Harness:
+def solo() -> ChainHarness:
     """One institution: its validator decides alone."""
-    return Harness(1)
+    return ChainHarness(1)
 
 
 @pytest.fixture
-def four() -> Harness:
+def four() -> ChainHarness:
     """Four institutions, one of which may lie."""
-    return Harness(4)
+    return ChainHarness(4)

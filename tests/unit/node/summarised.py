@@ -16,8 +16,9 @@ from consilium.ledger.crypto import SigningKey
 from consilium.node.custody.emergency.api import Signer
 from consilium.node.custody.emergency.summaries import SummaryDesk
 from consilium.runtime.clock import NodeClock
-from tests.unit.contracts import care, summarising, world as w
-from tests.unit.contracts.world import DORA, PETRA, SOUTH, Actor, World, some
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DORA, PETRA, SOUTH, Actor, ContractHarness, some
+from tests.unit.contracts import care, summarising
 
 TEXT = b'{"resourceType":"Bundle"}'
 SAM = summarising.SAM
@@ -45,7 +46,9 @@ class Ward:
     """The world, and South's desk on it; its clock is a minute and more ahead of the newest block unless told."""
 
     folder: Path
-    world: World = field(default_factory=lambda: summarising.switch_on(World().populate()))
+    world: ContractHarness = field(
+        default_factory=lambda: summarising.switch_on(ContractHarness().populate())
+    )
     secret: CompartmentSecret = field(default_factory=lambda: sharing.make_compartment(2, 2))
     silence_ms: int = 60_000
 

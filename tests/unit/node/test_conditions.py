@@ -21,20 +21,20 @@ from consilium.contracts.kernel.conditions import Condition
 from consilium.gateway.consent.fhir_import import Known
 from consilium.gateway.consent.intake import take_consent
 from consilium.ledger.errors import Refused
-from tests.unit.node.care import Ward, ward
+from consilium.testkit.memory.network import MemoryNetwork, empty_network
 
 KINDS = ("Observation", "Condition", "Observation")
 FOREVER = consenting.FOREVER
 
 
 @pytest.fixture
-async def care() -> AsyncIterator[Ward]:
-    async with ward() as made:
+async def care() -> AsyncIterator[MemoryNetwork]:
+    async with empty_network() as made:
         await made.admit_petra()
         yield made
 
 
-async def imported(care: Ward) -> Imported:
+async def imported(care: MemoryNetwork) -> Imported:
     payloads = [
         Payload(f"{kind} {place}".encode(), HeaderFields(kind, str(place), "text/plain", labels=("N",)))
         for place, kind in enumerate(KINDS)
@@ -42,7 +42,7 @@ async def imported(care: Ward) -> Imported:
     return await records.import_records(care.north, care.petra.identity, payloads)
 
 
-def provision(care: Ward, **changes: object) -> consent.Provision:
+def provision(care: MemoryNetwork, **changes: object) -> consent.Provision:
     values: dict[str, object] = {
         "depth": 0,
         "effect": "permit",
@@ -56,7 +56,7 @@ def provision(care: Ward, **changes: object) -> consent.Provision:
     return consent.Provision(**{**values, **changes})  # type: ignore[arg-type]
 
 
-async def test_what_a_condition_denies_is_withheld_and_the_rest_is_read(care: Ward) -> None:
+async def test_what_a_condition_denies_is_withheld_and_the_rest_is_read(care: MemoryNetwork) -> None:
     made = await imported(care)
     exception = provision(care, depth=1, effect="deny", conditional=True)
     await consenting.grant_provisions(
@@ -72,7 +72,7 @@ async def test_what_a_condition_denies_is_withheld_and_the_rest_is_read(care: Wa
     assert [one.payload for one in opened] == [b"Observation 0", b"Observation 2"]
 
 
-async def test_what_a_condition_permits_is_all_that_is_read(care: Ward) -> None:
+async def test_what_a_condition_permits_is_all_that_is_read(care: MemoryNetwork) -> None:
     made = await imported(care)
     await consenting.grant_provisions(
         care.patient,
@@ -84,7 +84,7 @@ async def test_what_a_condition_permits_is_all_that_is_read(care: Ward) -> None:
     assert [one.payload for one in opened] == [b"Condition 1"]
 
 
-async def test_a_custodian_without_the_conditions_releases_nothing(care: Ward) -> None:
+async def test_a_custodian_without_the_conditions_releases_nothing(care: MemoryNetwork) -> None:
     made = await imported(care)
     await consenting.grant_provisions(
         care.patient,
@@ -116,7 +116,7 @@ class Offline:
 class OtherCustodian:
     """Keeps another compartment of the patient, and has nothing to release from it."""
 
-    def __init__(self, care: Ward, asked: access.Asked) -> None:
+    def __init__(self, care: MemoryNetwork, asked: access.Asked) -> None:
         self._institution, self._asked = care.west.identity, asked
 
     async def status(self) -> dict[str, str]:
@@ -129,7 +129,7 @@ class OtherCustodian:
 
 @pytest.mark.parametrize(("conditional", "by_name"), [(True, True), (True, False), (False, False)])
 async def test_another_custodians_answer_does_not_hide_that_records_are_missing(
-    care: Ward, conditional: bool, by_name: bool
+    care: MemoryNetwork, conditional: bool, by_name: bool
 ) -> None:
     made = await imported(care)
     conditions = [Condition(0, resource_types=["Condition"])] if conditional else []
@@ -144,7 +144,7 @@ async def test_another_custodians_answer_does_not_hide_that_records_are_missing(
 
 @pytest.mark.parametrize(("kind", "count"), [("Condition", 1), ("Procedure", 0)])
 async def test_excluded_records_are_not_missing_if_their_custodian_answered(
-    care: Ward, kind: str, count: int
+    care: MemoryNetwork, kind: str, count: int
 ) -> None:
     made = await imported(care)
     await consenting.grant_provisions(
@@ -154,7 +154,7 @@ async def test_excluded_records_are_not_missing_if_their_custodian_answered(
     assert len(await access.fetch(care.south, asked, Offline(), care.rpc)) == count
 
 
-async def test_a_custodian_accepts_only_the_conditions_that_a_consent_names(care: Ward) -> None:
+async def test_a_custodian_accepts_only_the_conditions_that_a_consent_names(care: MemoryNetwork) -> None:
     granted = []
     for kind in ("Condition", "Observation"):
         identifier, _ = await consenting.grant_provisions(
@@ -173,7 +173,7 @@ async def test_a_custodian_accepts_only_the_conditions_that_a_consent_names(care
 
 
 async def test_a_custodian_that_did_not_get_the_conditions_is_reported(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     missing: list[bytes] = []
 
@@ -192,7 +192,7 @@ async def test_a_custodian_that_did_not_get_the_conditions_is_reported(
     assert care.north.identity in missing
 
 
-async def test_a_fhir_consent_is_taken_in_with_its_original(care: Ward) -> None:
+async def test_a_fhir_consent_is_taken_in_with_its_original(care: MemoryNetwork) -> None:
     made = await imported(care)
     system = "http://terminology.hl7.org/CodeSystem/"
     resource = {

@@ -15,10 +15,10 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.files import create_secret
 from consilium.storage.vault import object_client
 from consilium.testkit.cluster.folder import NodeFolder
+from consilium.testkit.memory.chain import until
 from tests.s3_mock import Dialect, s3_mock
 from tests.unit.client.conftest import build
 from tests.unit.node.app.test_wiring import folder, started
-from tests.unit.node.harness import until
 
 pytestmark = pytest.mark.integration
 

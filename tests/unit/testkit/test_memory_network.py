@@ -10,8 +10,8 @@ from consilium.client.events import wait_until_visible
 from consilium.client.session import Session
 from consilium.contracts.people.identity import IDENTITIES
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import network, staff
-from tests.unit.node.care import CERTIFY_S, LAG_S
+from consilium.testkit.memory.network import network, staff
+from consilium.testkit.memory.rpc import CERTIFY_S, LAG_S
 
 
 async def knows(session: Session, identity: bytes) -> bool:

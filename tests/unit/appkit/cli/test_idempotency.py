@@ -17,8 +17,7 @@ from consilium.client.session import Session, new_id
 from consilium.contracts import registry
 from consilium.contracts.people import teams
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import code_of, network
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.network import MemoryNetwork, code_of, network
 
 
 def lost() -> Refused:
@@ -32,7 +31,7 @@ def files(folder: Path) -> list[Path]:
 class Clerk:
     """Forms a team, each time another one."""
 
-    def __init__(self, care: Ward, folder: Path) -> None:
+    def __init__(self, care: MemoryNetwork, folder: Path) -> None:
         self.care = care
         self.session: Session = care.north
         self.retyped = Retyped(folder)

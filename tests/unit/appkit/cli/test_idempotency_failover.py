@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from consilium.testkit.memory.network import code_of, network
 from tests.unit.appkit.cli.test_idempotency import Clerk
-from tests.unit.client.acting import code_of, network
 from tests.unit.client.faults import FAILOVER_CODES, fail_over
 
 

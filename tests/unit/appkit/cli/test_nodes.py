@@ -8,11 +8,11 @@ import pytest
 
 from consilium.appkit.cli import nodes
 from consilium.ledger.errors import Refused
-from tests.unit.node.care import ward
+from consilium.testkit.memory.network import empty_network
 
 
 async def test_somebody_is_known_or_it_is_said() -> None:
-    async with ward() as care:
+    async with empty_network() as care:
         rpc: Any = care.rpc
         await nodes.require_known(rpc, care.north.identity)
         with pytest.raises(Refused, match=r"identity\.unknown"):

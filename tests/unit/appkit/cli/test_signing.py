@@ -27,8 +27,8 @@ from consilium.client.wallet import Cost, Wallet
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import GENESIS_VERSION, Genesis
 from consilium.ledger.validators import Validator
-from tests.unit.appkit.cli.memory import MemoryNode
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import MemoryNetwork
 
 INSTITUTION, LEE, KIM = Wallet.create("institution"), Wallet.create("lee"), Wallet.create("kim")
 GENESIS = Genesis(GENESIS_VERSION, "test", 1, [Validator(LEE.signing.public, bytes(16))], [])
@@ -197,7 +197,7 @@ def test_the_next_command_finds_what_was_done() -> None:
     """State is read as certified: the command waits for that."""
     awaited: list[bool] = []
 
-    async def watched(care: Ward) -> None:
+    async def watched(care: MemoryNetwork) -> None:
         wait = care.rpc.wait
 
         async def noted(transaction: bytes, timeout_s: float = 20, certified: bool = False) -> Committed:

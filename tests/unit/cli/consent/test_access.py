@@ -16,10 +16,10 @@ from consilium.client.operations.charts.disclosures import Accounting
 from consilium.client.operations.identity import identity
 from consilium.client.wallet import Cost, Wallet
 from consilium.ledger.errors import Refused
-from tests.unit.appkit.cli.memory import MemoryNode
+from consilium.testkit.memory.chain import wallet_of
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import MemoryNetwork
 from tests.unit.client.operations.charts.test_disclosures import opened_without_a_quorum
-from tests.unit.node.care import Ward
-from tests.unit.node.harness import wallet_of
 
 
 def exported(tmp_path: Path, form: access.Format) -> tuple[Path, Accounting]:
@@ -75,7 +75,7 @@ def test_a_patient_with_a_later_key_gets_the_accounting(petra: Path) -> None:
     card = Wallet.create("card")
     wallets.save(card, Path("card.wallet"), "a sentence of words", Cost(1, 8 * 1024))
 
-    async def added(care: Ward) -> None:
+    async def added(care: MemoryNetwork) -> None:
         await identity.add_key(care.patient, card)
         await care.tick()
 

@@ -17,13 +17,13 @@ from consilium.client.operations.consent import consent as consenting
 from consilium.client.operations.consent.consent import FOREVER
 from consilium.contracts.access.consent import CONSENTS
 from consilium.ledger.errors import Refused
-from tests.unit.node.care import Ward, ward
+from consilium.testkit.memory.network import MemoryNetwork, empty_network
 from tests.unit.node.test_conditions import imported
 
 
 @pytest.fixture
-async def care() -> AsyncIterator[Ward]:
-    async with ward() as made:
+async def care() -> AsyncIterator[MemoryNetwork]:
+    async with empty_network() as made:
         await made.admit_petra()
         yield made
 
@@ -32,7 +32,7 @@ def act(command: Any) -> Any:
     return command.__wrapped__
 
 
-async def granted(care: Ward, **given: Any) -> dict[str, Any]:
+async def granted(care: MemoryNetwork, **given: Any) -> dict[str, Any]:
     until = await care.patient.tip_ms() + 86_400_000
     grant = act(commands.grant)
     answer = await grant(
@@ -42,7 +42,7 @@ async def granted(care: Ward, **given: Any) -> dict[str, Any]:
     return answer.value
 
 
-async def test_a_grant_with_conditions_opens_what_it_says_and_no_more(care: Ward) -> None:
+async def test_a_grant_with_conditions_opens_what_it_says_and_no_more(care: MemoryNetwork) -> None:
     made = await imported(care)
     value = await granted(care, limits=_asked(types=["condition"], labels=["n"]))
     assert "of the type Condition" in value["says"][0]
@@ -52,13 +52,13 @@ async def test_a_grant_with_conditions_opens_what_it_says_and_no_more(care: Ward
     assert [one.payload for one in opened] == [b"Condition 1"]
 
 
-async def test_what_is_only_checked_is_not_granted(care: Ward) -> None:
+async def test_what_is_only_checked_is_not_granted(care: MemoryNetwork) -> None:
     value = await granted(care, check=True)
     assert value.keys() == {"says", "classes"}
     assert "may read all your records" in value["says"][0]
 
 
-async def test_an_export_imported_again_is_the_same_consent(care: Ward, tmp_path: Path) -> None:
+async def test_an_export_imported_again_is_the_same_consent(care: MemoryNetwork, tmp_path: Path) -> None:
     await imported(care)
     limits = _asked(
         types=["Condition"], authors=["Practitioner/7"], data_from="2020", data_until="2024-05", labels=["N"]
@@ -87,7 +87,7 @@ async def test_an_export_imported_again_is_the_same_consent(care: Ward, tmp_path
 
 
 async def test_a_file_of_a_hospital_is_imported_with_the_names_that_are_given(
-    care: Ward, tmp_path: Path
+    care: MemoryNetwork, tmp_path: Path
 ) -> None:
     await imported(care)
     system = "http://terminology.hl7.org/CodeSystem/"

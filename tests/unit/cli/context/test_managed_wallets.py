@@ -13,7 +13,7 @@ from consilium.ingest.intake import FolderAccounts
 from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal, KnownPerson
 from consilium.ingest.validation.patient_identifiers import PatientKey
 from consilium.ledger.errors import Refused
-from tests.unit.node.harness import wallet_of
+from consilium.testkit.memory.chain import wallet_of
 
 
 def test_an_account_is_named_by_its_folder_and_id(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

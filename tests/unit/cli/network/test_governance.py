@@ -16,7 +16,7 @@ from consilium.contracts.network import ballot
 from consilium.contracts.network.quotas import Quotas
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis.terms import changes_from
-from tests.unit.client.acting import network
+from consilium.testkit.memory.network import network
 
 
 def test_of_settings_those_are_named_that_would_change() -> None:

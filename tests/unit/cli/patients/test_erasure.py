@@ -14,14 +14,14 @@ from consilium.cli.patients.erasure import app
 from consilium.client import wallet as wallets
 from consilium.client.operations.identity import identity
 from consilium.client.wallet import Cost, Wallet
-from tests.unit.appkit.cli.memory import MemoryNode
-from tests.unit.node.care import Ward
-from tests.unit.node.harness import wallet_of
+from consilium.testkit.memory.chain import wallet_of
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import MemoryNetwork
 
 PETRA, CARD = wallet_of("petra"), Wallet.create("card")
 
 
-async def added(care: Ward) -> None:
+async def added(care: MemoryNetwork) -> None:
     """The card's key speaks for Petra, as one does that guardians gave her."""
     await identity.add_key(care.patient, CARD)
     await care.import_notes(2)

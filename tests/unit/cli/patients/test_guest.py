@@ -15,10 +15,9 @@ from consilium.cli.patients.guest import app
 from consilium.client import wallet as wallets
 from consilium.client.operations.charts import guests
 from consilium.client.wallet import Cost
-from tests.unit.appkit.cli.memory import MemoryNode
-from tests.unit.client.acting import later
-from tests.unit.node.care import Ward
-from tests.unit.node.harness import START_MS, wallet_of
+from consilium.testkit.memory.chain import START_MS, wallet_of
+from consilium.testkit.memory.commands import MemoryNode
+from consilium.testkit.memory.network import MemoryNetwork, later
 
 BY = ("--node", "there", "--wallet", "petra.wallet")
 
@@ -50,7 +49,7 @@ def test_the_link_is_shown_as_a_code_and_the_passcode_apart() -> None:
 def test_a_link_is_listed_with_all_that_it_takes_to_send_it_again() -> None:
     made: list[guests.Invited] = []
 
-    async def invited(care: Ward) -> None:
+    async def invited(care: MemoryNetwork) -> None:
         made.append(await guests.invite(care.patient, "Aunt Jo", not_after_ms=later(care)))
         await care.tick()
 

@@ -13,7 +13,7 @@ from consilium.client.operations.records.records import Payload, import_records
 from consilium.client.wallet.classes import class_map_of
 from consilium.contracts.kernel.classes import CLASSES, GENERAL, HIV, SUBSTANCE_USE
 from consilium.contracts.records import records
-from tests.unit.node.care import ward
+from consilium.testkit.memory.network import empty_network
 
 PLAIN = HeaderFields("Condition", "1", "application/fhir+json", labels=("R",))
 
@@ -47,7 +47,7 @@ def test_a_header_full_of_labels_has_room_for_it_and_says_that_it_is_cut() -> No
 
 
 async def test_an_import_seals_the_label_with_the_record() -> None:
-    async with ward() as care:
+    async with empty_network() as care:
         await care.admit_petra()
         compartments = {}
         for kept in care.petra.compartments:

@@ -12,7 +12,7 @@ from consilium.client.rpc.answers import Committed
 from consilium.client.rpc.line import LineClient
 from consilium.ledger.errors import Refused
 from consilium.node.rpc.methods import METHODS
-from tests.unit.client.acting import code_of
+from consilium.testkit.memory.network import code_of
 from tests.unit.node.fake_node import FakeNode, served, transaction_id
 
 pytestmark = pytest.mark.integration

@@ -12,7 +12,7 @@ from consilium.client.session import RefusedByLedger
 from consilium.client.transactions.atomic import as_one
 from consilium.client.wallet import Wallet
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import network
+from consilium.testkit.memory.network import network
 
 
 def enrolling(name: str, kept: list[bytes]):

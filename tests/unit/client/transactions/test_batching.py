@@ -10,7 +10,7 @@ from consilium.client.operations.records import records
 from consilium.client.session import RefusedByLedger
 from consilium.client.transactions.batching import Together
 from consilium.client.wallet import Wallet
-from tests.unit.client.acting import network
+from consilium.testkit.memory.network import network
 
 
 def together(session) -> Together:

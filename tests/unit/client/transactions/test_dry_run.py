@@ -10,13 +10,13 @@ from consilium.client.certified_state import CertifiedState
 from consilium.client.session import RefusedByLedger
 from consilium.client.transactions.dry_run import rehearse
 from consilium.contracts.registry import operation
+from consilium.testkit.contracts import NORTH, SOUTH, WEST, Actor, ContractHarness
 from tests.unit.contracts.samples import slips
 from tests.unit.contracts.samples.nodes import WorldNode
 from tests.unit.contracts.samples.test_samples import REGISTRY, SLIP, claiming, issuing
-from tests.unit.contracts.world import NORTH, SOUTH, WEST, Actor, World
 
 
-async def tried(world: World, who: Actor, *bodies: Any) -> dict[bytes, bytes | None]:
+async def tried(world: ContractHarness, who: Actor, *bodies: Any) -> dict[bytes, bytes | None]:
     names = {slips.Issue: "slips.issue", slips.Claim: "slips.claim", slips.Release: "slips.release"}
     node = WorldNode(world)
     operations = [operation(names[type(body)], body) for body in bodies]
@@ -25,7 +25,7 @@ async def tried(world: World, who: Actor, *bodies: Any) -> dict[bytes, bytes | N
 
 
 async def test_it_says_what_would_change_and_changes_nothing() -> None:
-    world = World(registry=REGISTRY)
+    world = ContractHarness(registry=REGISTRY)
     before = dict(world.state.values)
     changes = await tried(world, NORTH, issuing())
     assert world.state.values == before
@@ -34,7 +34,7 @@ async def test_it_says_what_would_change_and_changes_nothing() -> None:
 
 
 async def test_it_refuses_as_the_ledger_would_and_with_its_code() -> None:
-    world = World(registry=REGISTRY)
+    world = ContractHarness(registry=REGISTRY)
     world.ok(NORTH, issuing())
     claim = claiming(world, SOUTH)
     await tried(world, SOUTH, claim, slips.Release(SLIP))

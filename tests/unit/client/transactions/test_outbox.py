@@ -14,7 +14,7 @@ from consilium.contracts.people import teams
 from consilium.contracts.registry import operation
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import VALIDITY_MAX_MS, sign_transaction
-from tests.unit.client.acting import code_of, network
+from consilium.testkit.memory.network import code_of, network
 from tests.unit.client.faults import FAILOVER_CODES, fail_over, lose_response
 
 STEPS = ("before save", "after save", "after admission", "after commit", "after delivery")

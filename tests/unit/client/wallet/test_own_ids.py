@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consilium.client.wallet.own_ids import hidden_id, own_id, shared_id
-from tests.unit.node.harness import wallet_of
+from consilium.testkit.memory.chain import wallet_of
 
 ADA, BOB, EVE = (wallet_of(name) for name in ("ada", "bob", "eve"))
 

@@ -17,23 +17,23 @@ from consilium.contracts.people import identity
 from consilium.contracts.records import records
 from consilium.ledger import codec
 from consilium.ledger.execution import RESULT_BYTES_MAX, ReceiptLeaf
-from tests.unit.contracts import world as w
-from tests.unit.contracts.world import APP, DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, World
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import APP, DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, ContractHarness
 
 PETRAS, PAULS = w.compartment_of(PETRA), w.compartment_of(PAUL)
 R0, R1, OTHER = w.record_id("r0"), w.record_id("r1"), w.record_id("other")
 
 
 @pytest.fixture
-def world() -> World:
+def world() -> ContractHarness:
     """Petra has two records, Paul one; nobody may read yet."""
-    world = World().populate()
+    world = ContractHarness().populate()
     world.ok(NORTH, *(w.anchoring(f"r{i}", PETRA, position=i, count=2) for i in range(2)))
     world.ok(SOUTH, w.anchoring("other", PAUL))
     return world
 
 
-def test_without_consent_the_verdict_is_deny_and_stands(world: World) -> None:
+def test_without_consent_the_verdict_is_deny_and_stands(world: ContractHarness) -> None:
     decision = world.ask(SOUTH, records_=[R0, R1])
     (verdict,) = decision.verdicts
     assert verdict == access.Verdict(PETRA.id, PETRAS, [], 0, [R0, R1], False, "no-basis", None, [], 0)
@@ -42,7 +42,7 @@ def test_without_consent_the_verdict_is_deny_and_stands(world: World) -> None:
     assert (event.kind, event.subjects) == ("access.decided", [PETRA.id, SOUTH.id])
 
 
-def test_the_journey_of_the_issue(world: World) -> None:
+def test_the_journey_of_the_issue(world: ContractHarness) -> None:
     assert not world.ask(SOUTH, records_=[R0]).verdicts[0].allow
     world.ok(PETRA, w.granting("c", SOUTH))
     (verdict,) = world.ask(SOUTH, records_=[R0]).verdicts
@@ -52,7 +52,7 @@ def test_the_journey_of_the_issue(world: World) -> None:
     assert not world.ask(SOUTH, records_=[R0]).verdicts[0].allow
 
 
-def test_the_decision_is_in_state_and_is_the_result(world: World) -> None:
+def test_the_decision_is_in_state_and_is_the_result(world: ContractHarness) -> None:
     transaction = world.sign(SOUTH, w.asking(records_=[R0]), w.asking(compartments=[PAULS]))
     outcome = world.block([transaction])
     leaf = codec.decode(outcome.leaves[0], ReceiptLeaf, 1 << 20)
@@ -64,7 +64,7 @@ def test_the_decision_is_in_state_and_is_the_result(world: World) -> None:
     assert decision.ephemeral == w.some("ephemeral", 32)
 
 
-def test_a_denial_fails_nobody_elses_verdict(world: World) -> None:
+def test_a_denial_fails_nobody_elses_verdict(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", SOUTH))
     decision = world.ask(SOUTH, records_=[OTHER, R0, w.record_id("none"), R1, R0])
     assert [(v.patient, v.compartment, v.records, v.allow, v.basis) for v in decision.verdicts] == [
@@ -83,7 +83,7 @@ def test_a_denial_fails_nobody_elses_verdict(world: World) -> None:
     assert (line.compartment, line.records, line.allow, line.basis) == (PETRAS, 2, True, "consent")
 
 
-def test_whole_compartments(world: World) -> None:
+def test_whole_compartments(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", SOUTH))
     decision = world.ask(SOUTH, compartments=[PETRAS, w.some("none"), PETRAS])
     assert [(v.compartment, v.records, v.allow, v.basis) for v in decision.verdicts] == [
@@ -92,7 +92,7 @@ def test_whole_compartments(world: World) -> None:
     ]
 
 
-def test_records_of_an_unfinished_bundle_are_unknown(world: World) -> None:
+def test_records_of_an_unfinished_bundle_are_unknown(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", SOUTH))
     world.ok(NORTH, w.anchoring("early", PETRA, bundle="b2", position=0, count=2))
     assert world.ask(SOUTH, records_=[w.record_id("early")]).verdicts[0].basis == "unknown"
@@ -100,7 +100,7 @@ def test_records_of_an_unfinished_bundle_are_unknown(world: World) -> None:
     assert world.ask(SOUTH, records_=[w.record_id("early")]).verdicts[0].allow
 
 
-def test_a_practitioner_reads_with_the_employers_consent_and_not_the_reverse(world: World) -> None:
+def test_a_practitioner_reads_with_the_employers_consent_and_not_the_reverse(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", SOUTH))
     decision = world.ask(DORA, records_=[R0])
     assert decision.verdicts[0].allow
@@ -116,19 +116,19 @@ def test_a_practitioner_reads_with_the_employers_consent_and_not_the_reverse(wor
     ("granted", "asked", "allow"),
     [("TREAT", "ETREAT", True), ("ETREAT", "TREAT", False), ("TREAT", "HRESCH", False)],
 )
-def test_purposes(world: World, granted: str, asked: str, allow: bool) -> None:
+def test_purposes(world: ContractHarness, granted: str, asked: str, allow: bool) -> None:
     world.ok(PETRA, w.granting("c", SOUTH, purposes=[granted]))
     assert world.ask(SOUTH, records_=[R0], purpose=asked).verdicts[0].allow is allow
 
 
-def test_a_denial_by_the_patient_wins(world: World) -> None:
+def test_a_denial_by_the_patient_wins(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("all", SOUTH), w.granting("not her", DORA, effect="deny"))
     (verdict,) = world.ask(DORA, records_=[R0]).verdicts
     assert (verdict.allow, verdict.basis, verdict.ground) == (False, "denied", w.some("consent/not her"))
     assert world.ask(SOUTH, records_=[R0]).verdicts[0].allow
 
 
-def test_the_consents_end_closes_the_window(world: World) -> None:
+def test_the_consents_end_closes_the_window(world: ContractHarness) -> None:
     end = world.time_ms + 60_000
     world.ok(PETRA, w.granting("c", SOUTH, not_after=end))
     assert world.ask(SOUTH, records_=[R0]).verdicts[0].valid_until == end
@@ -136,7 +136,7 @@ def test_the_consents_end_closes_the_window(world: World) -> None:
     assert not world.ask(SOUTH, records_=[R0]).verdicts[0].allow
 
 
-def test_what_is_refused(world: World) -> None:
+def test_what_is_refused(world: ContractHarness) -> None:
     assert world.refused(SOUTH, w.asking(records_=[R0], purpose="treat")) == "consent.unknown_purpose"
     assert world.refused(SOUTH, w.asking()) == "access.nothing_named"
     assert world.refused(SOUTH, w.asking(records_=[R0], compartments=[PETRAS])) == "access.nothing_named"
@@ -147,7 +147,7 @@ def test_what_is_refused(world: World) -> None:
     assert world.refused(SOUTH, body) == "codec.malformed"
 
 
-def test_a_suspended_patient_is_read_by_nobody(world: World) -> None:
+def test_a_suspended_patient_is_read_by_nobody(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", SOUTH))
     decision = world.ask(SOUTH, records_=[R0])
     petra = identity.IDENTITIES.get(world.state, PETRA.id)
@@ -159,7 +159,7 @@ def test_a_suspended_patient_is_read_by_nobody(world: World) -> None:
     assert access.still_stands(world.state, decision, verdict, world.time_ms) == "access.not_allowed"
 
 
-def test_revocations_run_before_requests_of_the_same_block(world: World) -> None:
+def test_revocations_run_before_requests_of_the_same_block(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", SOUTH))
     request = world.sign(SOUTH, w.asking(records_=[R0]))
     revocation = world.sign(PETRA, w.revoking("c"))
@@ -169,7 +169,7 @@ def test_revocations_run_before_requests_of_the_same_block(world: World) -> None
     assert not access.DECISIONS.decode(leaf.results[0]).verdicts[0].allow
 
 
-def test_a_denial_of_the_same_block_counts_too(world: World) -> None:
+def test_a_denial_of_the_same_block_counts_too(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", SOUTH))
     request = world.sign(SOUTH, w.asking(records_=[R0]))
     outcome = world.block([request, world.sign(PETRA, w.granting("d", SOUTH, effect="deny"))])
@@ -177,7 +177,7 @@ def test_a_denial_of_the_same_block_counts_too(world: World) -> None:
     assert access.DECISIONS.decode(leaf.results[0]).verdicts[0].basis == "denied"
 
 
-def test_a_record_of_several_classes_takes_a_permit_for_each(world: World) -> None:
+def test_a_record_of_several_classes_takes_a_permit_for_each(world: ContractHarness) -> None:
     psychiatry, hiv = w.compartment_of(PETRA, PSYCHIATRY), w.compartment_of(PETRA, HIV)
     both = w.record_id("both")
     world.ok(NORTH, w.anchoring("both", PETRA, bundle="s", classes=(PSYCHIATRY, HIV)))
@@ -201,7 +201,7 @@ def test_a_record_of_several_classes_takes_a_permit_for_each(world: World) -> No
     assert access.still_stands(world.state, decision, verdict, world.time_ms) == "access.not_allowed"
 
 
-def test_a_decision_that_no_result_holds_is_refused_and_not_a_fault(world: World) -> None:
+def test_a_decision_that_no_result_holds_is_refused_and_not_a_fault(world: ContractHarness) -> None:
     patients = _many_patients(world, access.COMPARTMENTS_PER_REQUEST_MAX)
     further = [w.some(f"further/{i}") for i in range(32)]
     for patient in patients:
@@ -212,7 +212,7 @@ def test_a_decision_that_no_result_holds_is_refused_and_not_a_fault(world: World
     assert world.refused(SOUTH, w.asking(records_=named)) == "access.too_many_compartments"
 
 
-def _many_patients(world: World, count: int) -> list[w.Actor]:
+def _many_patients(world: ContractHarness, count: int) -> list[w.Actor]:
     """Patients with a compartment and two records each, written to state as their operations would."""
     patients = [w.actor(f"many/{i}") for i in range(count)]
     template = identity.IDENTITIES.get(world.state, PETRA.id)
@@ -230,7 +230,7 @@ def _many_patients(world: World, count: int) -> list[w.Actor]:
     return patients
 
 
-def test_the_largest_decision_fits_a_result_and_its_events(world: World) -> None:
+def test_the_largest_decision_fits_a_result_and_its_events(world: ContractHarness) -> None:
     patients = _many_patients(world, access.COMPARTMENTS_PER_REQUEST_MAX)
     named = [w.record_id(f"{patient.name}/{i}") for i in range(2) for patient in patients]
     decision = world.ask(SOUTH, records_=named, purpose="PRECLINTRCH")
@@ -258,7 +258,7 @@ def test_the_largest_decision_fits_a_result_and_its_events(world: World) -> None
     assert len(codec.encode(worst)) <= RESULT_BYTES_MAX
 
 
-def test_records_of_too_many_compartments(world: World) -> None:
+def test_records_of_too_many_compartments(world: ContractHarness) -> None:
     patients = _many_patients(world, access.COMPARTMENTS_PER_REQUEST_MAX + 1)
     named = [w.record_id(f"{patient.name}/0") for patient in patients]
     assert world.refused(SOUTH, w.asking(records_=named)) == "access.too_many_compartments"
@@ -269,13 +269,13 @@ def test_records_of_too_many_compartments(world: World) -> None:
 
 
 @pytest.fixture
-def allowed(world: World) -> tuple[World, access.Decision, access.Verdict]:
+def allowed(world: ContractHarness) -> tuple[ContractHarness, access.Decision, access.Verdict]:
     world.ok(PETRA, w.granting("c", SOUTH), w.granting("also", SOUTH, not_after=world.time_ms + w.DAY_MS))
     decision = world.ask(DORA, records_=[R0])
     return world, decision, decision.verdicts[0]
 
 
-Allowed = tuple[World, access.Decision, access.Verdict]
+Allowed = tuple[ContractHarness, access.Decision, access.Verdict]
 
 
 def test_an_allow_stands_within_its_window(allowed: Allowed) -> None:

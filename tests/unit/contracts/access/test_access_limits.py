@@ -11,16 +11,17 @@ from consilium.contracts.access.consent import (
 )
 from consilium.contracts.kernel.classes import CLASSES
 from consilium.contracts.people import teams
-from tests.unit.contracts import care, world as w
-from tests.unit.contracts.world import DORA, PAUL, PETRA, SOUTH, Actor, World, some
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DORA, PAUL, PETRA, SOUTH, Actor, ContractHarness, some
+from tests.unit.contracts import care
 
 TEAMS = [some(f"team/{number}") for number in range(teams.TEAMS_PER_MEMBER_MAX)]
 
 
 @pytest.fixture
-def world() -> World:
+def world() -> ContractHarness:
     """Dora is in as many teams as one may be."""
-    world = World().populate()
+    world = ContractHarness().populate()
     for team in TEAMS:
         world.ok(SOUTH, care.forming(team=team), teams.AdmitMember(team, DORA.id))
     return world
@@ -35,7 +36,7 @@ def consent_to(
     return GrantConsent(some(f"consent/{label}"), patient.id, [rule], obligations)
 
 
-def test_more_conditions_than_a_verdict_has_room_for_are_refused_by_name(world: World) -> None:
+def test_more_conditions_than_a_verdict_has_room_for_are_refused_by_name(world: ContractHarness) -> None:
     fill = decision.OBLIGATIONS_MAX // CONSENTS_PER_GRANTEE_MAX
     for team in TEAMS[:fill]:
         grants = [consent_to(team, i, conditional=True) for i in range(CONSENTS_PER_GRANTEE_MAX)]
@@ -47,7 +48,9 @@ def test_more_conditions_than_a_verdict_has_room_for_are_refused_by_name(world: 
     assert world.refused(DORA, asked) == "access.too_many_conditions"
 
 
-def test_a_request_weighs_a_bounded_number_of_consents(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_request_weighs_a_bounded_number_of_consents(
+    world: ContractHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     for patient in (PETRA, PAUL):
         world.ok(patient, *(consent_to(TEAMS[0], i, patient=patient) for i in range(10)))
     monkeypatch.setattr(decision, "CONSENTS_WEIGHED_MAX", 10 * len(CLASSES))
@@ -57,7 +60,9 @@ def test_a_request_weighs_a_bounded_number_of_consents(world: World, monkeypatch
     assert world.refused(DORA, w.asking(compartments=both)) == "access.too_many_consents"
 
 
-def test_the_bound_is_of_all_requests_of_a_transaction(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_bound_is_of_all_requests_of_a_transaction(
+    world: ContractHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     world.ok(PETRA, *(consent_to(TEAMS[0], number) for number in range(10)))
     monkeypatch.setattr(decision, "CONSENTS_WEIGHED_MAX", 30)
     asked = w.asking(compartments=[w.compartment_of(PETRA)])
@@ -67,7 +72,7 @@ def test_the_bound_is_of_all_requests_of_a_transaction(world: World, monkeypatch
 
 
 def test_what_is_asked_of_one_compartment_twice_is_weighed_once(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    world: ContractHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(decision, "CONSENTS_WEIGHED_MAX", 3)
     world.ok(PETRA, consent_to(TEAMS[0], 0))

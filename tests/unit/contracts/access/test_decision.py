@@ -28,10 +28,10 @@ from consilium.contracts.kernel.conditions import (
     RecordFacts,
 )
 from consilium.contracts.people import identity
-from tests.unit.contracts import world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DORA, NORTH, PAUL, PETRA, SOUTH, WEST, ContractHarness
 from tests.unit.contracts.records.test_records import _SHARED
 from tests.unit.contracts.twin import TABLE, Emergency, Grant, Mandate, Rule, Treatment, Twin
-from tests.unit.contracts.world import DORA, NORTH, PAUL, PETRA, SOUTH, WEST, World
 
 NOW = 1_000
 GENERAL, SENSITIVE = b"A" * 16, b"B" * 16
@@ -390,7 +390,7 @@ def _grant(world, twin, number, patient, grantee, purposes, everything, effect, 
     twin.grants.append(Grant(body.consent, patient, (rule,)))
 
 
-def _compare(world: World, twin: Twin, reader: str, purpose: str) -> None:
+def _compare(world: ContractHarness, twin: Twin, reader: str, purpose: str) -> None:
     patients = ("petra", "paul")
     named = [w.compartment_of(NAMES[patient]) for patient in patients]
     if reader in twin.suspended:

@@ -11,16 +11,17 @@ from consilium.contracts.access import (
 )
 from consilium.contracts.kernel.classes import HIV
 from consilium.contracts.people import identity
-from tests.unit.contracts import care, world as w
-from tests.unit.contracts.world import DAN, DORA, NORTH, PETRA, SOUTH, World
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DAN, DORA, NORTH, PETRA, SOUTH, ContractHarness
+from tests.unit.contracts import care
 
 PLACE = w.compartment_of(PETRA)
 END = w.START_MS + 30 * w.DAY_MS
 
 
 @pytest.fixture
-def world() -> World:
-    world = World().populate()
+def world() -> ContractHarness:
+    world = ContractHarness().populate()
     lent = w.granting("c", SOUTH, purposes=["TREAT", "HPAYMT"], compartments=[PLACE], transferable=True)
     world.ok(PETRA, lent)
     return world
@@ -30,7 +31,7 @@ def part(**changes: object) -> object:
     return care.passing_on(**{"compartments": [PLACE], **changes})  # type: ignore[arg-type]
 
 
-def test_a_part_is_passed_on_and_opens(world: World) -> None:
+def test_a_part_is_passed_on_and_opens(world: ContractHarness) -> None:
     assert not world.ask(DAN, compartments=[PLACE]).verdicts[0].allow
     world.ok(SOUTH, part(purposes=["ETREAT"]))  # type: ignore[arg-type]
     verdict = world.ask(DAN, compartments=[PLACE], purpose="BTG").verdicts[0]
@@ -48,29 +49,29 @@ def test_a_part_is_passed_on_and_opens(world: World) -> None:
         ({"not_after": END + 1}, "delegation.longer"),
     ],
 )
-def test_never_wider_never_longer(world: World, changes: dict[str, object], code: str) -> None:
+def test_never_wider_never_longer(world: ContractHarness, changes: dict[str, object], code: str) -> None:
     assert world.refused(SOUTH, part(**changes)) == code  # type: ignore[arg-type]
 
 
-def test_not_before_the_parent_begins(world: World) -> None:
+def test_not_before_the_parent_begins(world: ContractHarness) -> None:
     later = w.granting("l", SOUTH, not_before=world.time_ms + 60_000, transferable=True)
     world.ok(PETRA, later)
     body = care.passing_on("l", not_before=world.time_ms)
     assert world.refused(SOUTH, body) == "delegation.longer"
 
 
-def test_only_the_grantee_itself_passes_on(world: World) -> None:
+def test_only_the_grantee_itself_passes_on(world: ContractHarness) -> None:
     for who in (NORTH, DORA, DAN, PETRA):
         assert world.refused(who, part()) == "delegation.not_the_grantee"  # type: ignore[arg-type]
 
 
-def test_depth_one(world: World) -> None:
+def test_depth_one(world: ContractHarness) -> None:
     world.ok(SOUTH, part())  # type: ignore[arg-type]
     again = care.passing_on("passed", NORTH, label="again", compartments=[PLACE])
     assert world.refused(DAN, again) == "delegation.too_deep"
 
 
-def test_it_dies_with_its_parent_and_stays_dead_at_release(world: World) -> None:
+def test_it_dies_with_its_parent_and_stays_dead_at_release(world: ContractHarness) -> None:
     world.ok(SOUTH, part())  # type: ignore[arg-type]
     decision = world.ask(DAN, compartments=[PLACE])
     assert decision.verdicts[0].allow
@@ -81,7 +82,7 @@ def test_it_dies_with_its_parent_and_stays_dead_at_release(world: World) -> None
     assert world.refused(SOUTH, part(label="new")) == "delegation.parent_ended"  # type: ignore[arg-type]
 
 
-def test_it_sleeps_while_who_passed_it_on_is_suspended(world: World) -> None:
+def test_it_sleeps_while_who_passed_it_on_is_suspended(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("d", DORA, transferable=True))
     world.ok(DORA, care.passing_on("d"))
     assert world.ask(DAN, compartments=[PLACE]).verdicts[0].allow
@@ -92,14 +93,14 @@ def test_it_sleeps_while_who_passed_it_on_is_suspended(world: World) -> None:
 
 
 @pytest.mark.parametrize("by", [PETRA, SOUTH])
-def test_the_patient_and_who_passed_it_on_revoke_it(world: World, by: w.Actor) -> None:
+def test_the_patient_and_who_passed_it_on_revoke_it(world: ContractHarness, by: w.Actor) -> None:
     world.ok(SOUTH, part())  # type: ignore[arg-type]
     assert world.refused(DAN, w.revoking("passed")) == "consent.not_the_patient"
     world.ok(by, w.revoking("passed"))
     assert not world.ask(DAN, compartments=[PLACE]).verdicts[0].allow
 
 
-def test_what_may_not_be_passed_on(world: World) -> None:
+def test_what_may_not_be_passed_on(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("fixed", SOUTH))
     world.ok(PETRA, w.granting("no", SOUTH, effect="deny", transferable=True))
     nested = msgspec.structs.replace(
@@ -113,7 +114,7 @@ def test_what_may_not_be_passed_on(world: World) -> None:
     assert world.refused(SOUTH, care.passing_on("none")) == "consent.unknown"
 
 
-def test_hidden_conditions_hold_for_what_is_passed_on(world: World) -> None:
+def test_hidden_conditions_hold_for_what_is_passed_on(world: ContractHarness) -> None:
     hidden = msgspec.structs.replace(
         w.granting("h", SOUTH, transferable=True),
         provisions=[w.provision(SOUTH, conditional=True)],
@@ -128,7 +129,7 @@ def test_hidden_conditions_hold_for_what_is_passed_on(world: World) -> None:
     assert owed == {b"o" * 32: [w.some("consent/h")]}
 
 
-def test_what_died_with_its_parent_takes_nobodys_place(world: World) -> None:
+def test_what_died_with_its_parent_takes_nobodys_place(world: ContractHarness) -> None:
     """Whoever may pass on must not be able to keep the patient from saying anything about the same actor."""
     for number in range(consent.CONSENTS_OF_OTHERS_MAX):
         world.ok(SOUTH, part(label=f"passed {number}"))  # type: ignore[arg-type]

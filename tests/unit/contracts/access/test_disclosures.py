@@ -36,17 +36,18 @@ from consilium.ledger import codec
 from consilium.ledger.execution import Event
 from consilium.ledger.state import MemoryState
 from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX
-from tests.unit.contracts import care, summarising, world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import APP, DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, ContractHarness
+from tests.unit.contracts import care, summarising
 from tests.unit.contracts.records.test_records import beginning
-from tests.unit.contracts.world import APP, DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, World
 
 PLACE = w.compartment_of(PETRA)
 R0, R1 = w.record_id("r0"), w.record_id("r1")
 
 
-def _with_consent() -> World:
+def _with_consent() -> ContractHarness:
     """Petra has two records, which South may read."""
-    world = World().populate()
+    world = ContractHarness().populate()
     world.ok(NORTH, *(w.anchoring(f"r{i}", PETRA, position=i, count=2) for i in range(2)))
     world.ok(PETRA, w.granting("c", SOUTH))
     return world
@@ -55,8 +56,8 @@ def _with_consent() -> World:
 WITH_CONSENT = _with_consent()
 
 
-def copied(world: World) -> World:
-    made = World()
+def copied(world: ContractHarness) -> ContractHarness:
+    made = ContractHarness()
     made.state = MemoryState(dict(world.state.values))
     made.time_ms, made.height, made.counter = world.time_ms, world.height, world.counter
     return made
@@ -68,7 +69,7 @@ PLACES = st.sampled_from(
 
 
 @pytest.fixture
-def world() -> World:
+def world() -> ContractHarness:
     """Petra has two records, which South may read."""
     return copied(WITH_CONSENT)
 
@@ -76,7 +77,7 @@ def world() -> World:
 class Told:
     """Follows a world, and keeps the events of the accounting."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: ContractHarness) -> None:
         self.world = world
         self.lines: list[Line] = []
 
@@ -126,7 +127,7 @@ def attest(*releases: AttestedRelease) -> AttestReleases:
 # --- the chain of lines ---------------------------------------------------------------------------------------------
 
 
-def test_every_verdict_release_and_consultation_is_a_numbered_line(world: World) -> None:
+def test_every_verdict_release_and_consultation_is_a_numbered_line(world: ContractHarness) -> None:
     told = Told(world)
     transaction, decision = told.ask(SOUTH, w.asking(records_=[R0, R1]))
     told.ok(NORTH, attest(releasing(transaction, decision)))
@@ -151,7 +152,7 @@ def test_every_verdict_release_and_consultation_is_a_numbered_line(world: World)
     assert told.committed(PAUL) == (0, accounting.EMPTY_HEAD)
 
 
-def test_patients_have_chains_of_their_own(world: World) -> None:
+def test_patients_have_chains_of_their_own(world: ContractHarness) -> None:
     told = Told(world)
     told.ask(SOUTH, w.asking(compartments=[PLACE, w.compartment_of(PAUL), w.some("none")]))
     told.ask(SOUTH, w.asking(compartments=[w.compartment_of(PAUL)]))
@@ -160,7 +161,7 @@ def test_patients_have_chains_of_their_own(world: World) -> None:
         assert told.head(one) == told.committed(one)
 
 
-def test_several_requests_in_one_transaction_and_in_one_block(world: World) -> None:
+def test_several_requests_in_one_transaction_and_in_one_block(world: ContractHarness) -> None:
     told = Told(world)
     one = world.sign(SOUTH, w.asking(compartments=[PLACE]), w.asking(records_=[R0]))
     other = world.sign(DAN, w.asking(records_=[R1]))
@@ -170,14 +171,14 @@ def test_several_requests_in_one_transaction_and_in_one_block(world: World) -> N
     assert told.head(PETRA) == told.committed(PETRA)
 
 
-def test_a_refused_transaction_leaves_no_line(world: World) -> None:
+def test_a_refused_transaction_leaves_no_line(world: ContractHarness) -> None:
     before = accounting.head_of(world.state, PETRA.id)
     assert world.refused(SOUTH, w.asking(records_=[R0]), w.asking()) == "access.nothing_named"
     assert accounting.head_of(world.state, PETRA.id) == before
 
 
 @pytest.mark.parametrize("change", ["drop", "swap", "edit", "add", "renumber"])
-def test_what_is_missing_changed_or_exchanged_leads_elsewhere(world: World, change: str) -> None:
+def test_what_is_missing_changed_or_exchanged_leads_elsewhere(world: ContractHarness, change: str) -> None:
     told = Told(world)
     for _ in range(3):
         told.ask(SOUTH, w.asking(records_=[R0]))
@@ -233,14 +234,14 @@ def test_whatever_happens_the_events_lead_to_the_head(steps: list[tuple[Any, ...
         assert told.head(patient) == told.committed(patient)
 
 
-def test_other_events_make_no_lines(world: World) -> None:
+def test_other_events_make_no_lines(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("d", DORA))
     (event,) = world.events
     with pytest.raises(Exception, match=r"codec\.malformed"):
         accounting.lines_of(event)
 
 
-def test_who_asked_through_what_and_by_hand_or_not(world: World) -> None:
+def test_who_asked_through_what_and_by_hand_or_not(world: ContractHarness) -> None:
     told = Told(world)
     body = msgspec.structs.replace(w.asking(records_=[R0]), application=APP.id, automated=True)
     _, decision = told.ask(DORA, body)
@@ -251,7 +252,7 @@ def test_who_asked_through_what_and_by_hand_or_not(world: World) -> None:
     assert (line.content.reader, line.content.institution) == (DORA.id, SOUTH.id)
 
 
-def test_an_application_that_is_not_the_readers_institutions_is_refused(world: World) -> None:
+def test_an_application_that_is_not_the_readers_institutions_is_refused(world: ContractHarness) -> None:
     body = msgspec.structs.replace(w.asking(records_=[R0]), application=APP.id)
     assert world.refused(DAN, body) == "access.bad_application"
     for other in (DORA.id, SOUTH.id, w.some("nobody")):
@@ -265,7 +266,7 @@ def test_an_application_that_is_not_the_readers_institutions_is_refused(world: W
     assert world.refused(PETRA, patients) == "access.bad_application"
 
 
-def test_an_emergency_summary_that_was_opened_without_a_quorum_is_a_line_too(world: World) -> None:
+def test_an_emergency_summary_that_was_opened_without_a_quorum_is_a_line_too(world: ContractHarness) -> None:
     summarising.switch_on(world)
     world.ok(SOUTH, summarising.setting_key(world))
     world.ok(PETRA, summarising.placing(world))
@@ -285,7 +286,7 @@ def test_an_emergency_summary_that_was_opened_without_a_quorum_is_a_line_too(wor
 # --- attesting ------------------------------------------------------------------------------------------------------
 
 
-def test_a_custodian_attests_and_says_it_again_without_effect(world: World) -> None:
+def test_a_custodian_attests_and_says_it_again_without_effect(world: ContractHarness) -> None:
     told = Told(world)
     transaction, decision = told.ask(SOUTH, w.asking(records_=[R0, R1]))
     told.ok(NORTH, attest(releasing(transaction, decision, 1)))
@@ -301,7 +302,7 @@ def test_a_custodian_attests_and_says_it_again_without_effect(world: World) -> N
     assert told.head(PETRA) == told.committed(PETRA)
 
 
-def test_each_custodian_of_a_sensitive_compartment_attests_its_own(world: World) -> None:
+def test_each_custodian_of_a_sensitive_compartment_attests_its_own(world: ContractHarness) -> None:
     secret = w.compartment_of(PETRA, PSYCHIATRY)
     told = Told(world)
     transaction, decision = told.ask(SOUTH, w.asking(compartments=[secret]))
@@ -312,7 +313,7 @@ def test_each_custodian_of_a_sensitive_compartment_attests_its_own(world: World)
     assert world.refused(WEST, attest(releasing(transaction, decision))) == "disclosure.not_the_custodian"
 
 
-def test_what_may_not_be_attested(world: World) -> None:
+def test_what_may_not_be_attested(world: ContractHarness) -> None:
     told = Told(world)
     transaction, decision = told.ask(SOUTH, w.asking(records_=[R0, R1]))
     end = decision.verdicts[0].valid_until
@@ -337,7 +338,7 @@ def test_what_may_not_be_attested(world: World) -> None:
     assert world.refused(NORTH, attest(releasing(unknown, nothing, 1))) == "disclosure.not_allowed"
 
 
-def test_a_custodian_of_an_earlier_epoch_attests_what_it_still_releases(world: World) -> None:
+def test_a_custodian_of_an_earlier_epoch_attests_what_it_still_releases(world: ContractHarness) -> None:
     body = beginning(PETRA)
     world.ok(PETRA, msgspec.structs.replace(body, custodians=[SOUTH.id]))
     told = Told(world)
@@ -350,7 +351,7 @@ def test_a_custodian_of_an_earlier_epoch_attests_what_it_still_releases(world: W
     )
 
 
-def test_a_full_attestation_is_one_small_operation(world: World) -> None:
+def test_a_full_attestation_is_one_small_operation(world: ContractHarness) -> None:
     one = AttestedRelease(bytes(32), 255, 119, 65_535, 65_536, 2**62)
     full = attest(*[one] * disclosures.ATTESTATIONS_MAX)
     raw = codec.encode(full)
@@ -374,7 +375,7 @@ def problem(told: Told, found: Consultation, after_ms: int = 0) -> str | None:
     return disclosures.consultation_problem(told.world.state, found, told.world.time_ms + after_ms)
 
 
-def test_only_the_patient_a_representative_or_an_auditor_sees_it(world: World) -> None:
+def test_only_the_patient_a_representative_or_an_auditor_sees_it(world: ContractHarness) -> None:
     told = Told(world)
     for stranger in (NORTH, SOUTH, WEST, DORA, DAN, PAUL):
         _, found = consult(told, stranger)
@@ -391,7 +392,7 @@ def test_only_the_patient_a_representative_or_an_auditor_sees_it(world: World) -
     assert told.head(PETRA) == told.committed(PETRA)
 
 
-def test_a_representative_while_the_lease_runs(world: World) -> None:
+def test_a_representative_while_the_lease_runs(world: ContractHarness) -> None:
     told = Told(world)
     care.with_guardians(world, PAUL)
     _, found = consult(told, PAUL)
@@ -404,7 +405,7 @@ def test_a_representative_while_the_lease_runs(world: World) -> None:
     assert not consult(told, PAUL)[1].allow
 
 
-def test_an_auditor_with_a_credential_that_stands(world: World) -> None:
+def test_an_auditor_with_a_credential_that_stands(world: ContractHarness) -> None:
     told = Told(world)
     world.ok(WEST, care.licensing(world, DAN, "audit", "auditor"), care.licensing(world, DAN))
     audit, licence = w.some("credential/audit"), w.some("credential/licence")
@@ -419,7 +420,7 @@ def test_an_auditor_with_a_credential_that_stands(world: World) -> None:
     assert not consult(told, DAN, audit)[1].allow
 
 
-def test_a_consultation_is_answered_for_minutes_and_to_a_key_that_stands(world: World) -> None:
+def test_a_consultation_is_answered_for_minutes_and_to_a_key_that_stands(world: ContractHarness) -> None:
     told = Told(world)
     _, found = consult(told, PETRA)
     last = disclosures.CONSULTATION_WINDOW_MS

@@ -17,25 +17,26 @@ from consilium.contracts.people import (
     preferences,
 )
 from consilium.ledger import codec
-from tests.unit.contracts import care, world as w
-from tests.unit.contracts.world import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, World
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, ContractHarness
+from tests.unit.contracts import care
 
 PLACE = w.compartment_of(PETRA)
 SENSITIVE = w.compartment_of(PETRA, PSYCHIATRY)
 
 
 @pytest.fixture
-def world() -> World:
-    return care.with_licence(World().populate())
+def world() -> ContractHarness:
+    return care.with_licence(ContractHarness().populate())
 
 
 def ask(
-    world: World, purpose: str = "BTG", compartment: bytes = PLACE, who: w.Actor = DORA
+    world: ContractHarness, purpose: str = "BTG", compartment: bytes = PLACE, who: w.Actor = DORA
 ) -> access.Verdict:
     return world.ask(who, compartments=[compartment], purpose=purpose).verdicts[0]
 
 
-def test_the_glass_opens_for_emergencies_and_nothing_else(world: World) -> None:
+def test_the_glass_opens_for_emergencies_and_nothing_else(world: ContractHarness) -> None:
     assert ask(world).basis == "no-basis"
     world.ok(DORA, care.declaring(world))
     for purpose in ("ETREAT", "BTG", "ERTREAT"):
@@ -49,14 +50,14 @@ def test_the_glass_opens_for_emergencies_and_nothing_else(world: World) -> None:
     assert not ask(world, who=SOUTH).allow
 
 
-def test_it_opens_sensitive_classes_against_a_denial(world: World) -> None:
+def test_it_opens_sensitive_classes_against_a_denial(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("no", None, purposes=None, effect="deny"))
     assert ask(world, compartment=SENSITIVE).basis == "denied"
     world.ok(DORA, care.declaring(world))
     assert ask(world, compartment=SENSITIVE).basis == "break-glass"
 
 
-def test_it_ends_by_itself_and_is_closed_early(world: World) -> None:
+def test_it_ends_by_itself_and_is_closed_early(world: ContractHarness) -> None:
     world.ok(DORA, care.declaring(world))
     verdict = ask(world)
     assert verdict.valid_until == world.time_ms + access.RELEASE_WINDOW_MS
@@ -72,7 +73,7 @@ def test_it_ends_by_itself_and_is_closed_early(world: World) -> None:
     assert world.refused(SOUTH, emergency.Close(care.glass("second"))) == "emergency.over"
 
 
-def test_the_patients_emergency_denial_comes_first(world: World) -> None:
+def test_the_patients_emergency_denial_comes_first(world: ContractHarness) -> None:
     world.ok(DORA, care.declaring(world))
     world.ok(PETRA, w.granting("c", SOUTH))
     world.ok(PETRA, preferences.Preferences(emergency_deny=True, opt_out=False))
@@ -82,7 +83,7 @@ def test_the_patients_emergency_denial_comes_first(world: World) -> None:
     assert ask(world).basis == "break-glass"
 
 
-def test_the_licence_is_from_another_than_the_employer(world: World) -> None:
+def test_the_licence_is_from_another_than_the_employer(world: ContractHarness) -> None:
     body = care.declaring(
         world,
         "dan",
@@ -98,14 +99,14 @@ def test_the_licence_is_from_another_than_the_employer(world: World) -> None:
     assert world.refused(WEST, care.licensing(world, nurse, "n")) == "credential.own_employee"
 
 
-def test_another_persons_or_kind_of_credential_opens_nothing(world: World) -> None:
+def test_another_persons_or_kind_of_credential_opens_nothing(world: ContractHarness) -> None:
     world.ok(WEST, care.licensing(world, DAN, "dan's"), care.licensing(world, DORA, "program", "part2"))
     for credential in ("dan's", "program", "none"):
         body = care.declaring(world, credential=credential)
         assert world.refused(DORA, body) == "credential.unknown"
 
 
-def test_a_revoked_licence_stops_what_was_decided(world: World) -> None:
+def test_a_revoked_licence_stops_what_was_decided(world: ContractHarness) -> None:
     world.ok(DORA, care.declaring(world))
     decision = world.ask(DORA, compartments=[PLACE], purpose="BTG")
     assert access.still_stands(world.state, decision, decision.verdicts[0], world.time_ms) is None
@@ -116,7 +117,7 @@ def test_a_revoked_licence_stops_what_was_decided(world: World) -> None:
     assert world.refused(DORA, care.declaring(world, "again")) == "credential.revoked"
 
 
-def test_an_expired_licence_and_a_suspended_issuer(world: World) -> None:
+def test_an_expired_licence_and_a_suspended_issuer(world: ContractHarness) -> None:
     short = msgspec.structs.replace(care.licensing(world, DORA, "short"), not_after=world.time_ms + 5_000)
     world.ok(WEST, short)
     world.time_ms += 10_000
@@ -129,7 +130,7 @@ def test_an_expired_licence_and_a_suspended_issuer(world: World) -> None:
     assert world.refused(DORA, care.declaring(world)) == "credential.issuer_not_accredited"
 
 
-def test_the_second_person_is_another_practitioner_and_signed_this(world: World) -> None:
+def test_the_second_person_is_another_practitioner_and_signed_this(world: ContractHarness) -> None:
     assert world.refused(DORA, care.declaring(world, second=None)) == "attestation.missing"
     for second in (DORA, NORTH, PETRA):
         body = care.declaring(world, second=second)
@@ -141,7 +142,7 @@ def test_the_second_person_is_another_practitioner_and_signed_this(world: World)
     assert world.refused(DAN, care.declaring(world)) in ("attestation.bad_signature", "credential.unknown")
 
 
-def test_an_employer_with_sessions_for_both_breaks_no_glass(world: World) -> None:
+def test_an_employer_with_sessions_for_both_breaks_no_glass(world: ContractHarness) -> None:
     """Session keys are the employer's word: it opens them for all of its staff, at any time."""
     colleague = w.actor("colleague")
     world.ok(SOUTH, world.enrolment(colleague, SOUTH, "practitioner"))
@@ -171,7 +172,7 @@ def test_an_employer_with_sessions_for_both_breaks_no_glass(world: World) -> Non
     assert codec.decode(leaf.results[0], access.Decision, 1 << 16).verdicts[0].basis == "break-glass"
 
 
-def test_no_session_key_is_bound_to_a_licence(world: World) -> None:
+def test_no_session_key_is_bound_to_a_licence(world: ContractHarness) -> None:
     shift = w.actor("a shift")
     world.ok(SOUTH, care.beginning_session(world, shift))
     assert world.refused(WEST, care.licensing(world, DORA, "s", holder=shift)) == "credential.bad_holder"
@@ -185,7 +186,7 @@ def test_no_session_key_is_bound_to_a_licence(world: World) -> None:
     assert world.refused(DORA, care.declaring(world, credential="plain")) == "credential.key_not_bound"
 
 
-def test_the_issuer_employs_neither_of_the_two(world: World) -> None:
+def test_the_issuer_employs_neither_of_the_two(world: ContractHarness) -> None:
     """North employs Dan: what it says of Dora is not the word of somebody outside."""
     known = identity.IDENTITIES.get(world.state, NORTH.id)
     assert known is not None
@@ -197,7 +198,7 @@ def test_the_issuer_employs_neither_of_the_two(world: World) -> None:
     assert world.refused(DORA, body) == "credential.issuer_not_independent"
 
 
-def test_the_second_has_a_licence_that_stands(world: World) -> None:
+def test_the_second_has_a_licence_that_stands(world: ContractHarness) -> None:
     assert world.refused(DORA, care.declaring(world, second_credential="licence")) == "credential.unknown"
     missing = msgspec.structs.replace(care.declaring(world, second=None), second_credential=None)
     signed = w.attested(world, DORA, missing, "second", DAN)
@@ -206,7 +207,7 @@ def test_the_second_has_a_licence_that_stands(world: World) -> None:
     assert world.refused(DORA, care.declaring(world)) == "credential.revoked"
 
 
-def test_who_owes_reviews_is_found_from_one_entry(world: World) -> None:
+def test_who_owes_reviews_is_found_from_one_entry(world: ContractHarness) -> None:
     assert emergency.institutions_owing(world.state) == []
     for label in ("a", "b"):
         world.ok(DORA, care.declaring(world, label))
@@ -217,7 +218,7 @@ def test_who_owes_reviews_is_found_from_one_entry(world: World) -> None:
     assert emergency.institutions_owing(world.state) == []
 
 
-def test_a_network_may_do_without_a_second_person(world: World) -> None:
+def test_a_network_may_do_without_a_second_person(world: ContractHarness) -> None:
     lax = msgspec.structs.replace(settings.DEFAULTS, second_person=False)
     world.state.values[settings.SETTINGS.key()] = codec.encode(lax)
     world.ok(DORA, care.declaring(world, second=None))
@@ -225,7 +226,7 @@ def test_a_network_may_do_without_a_second_person(world: World) -> None:
     assert world.refused(DORA, care.declaring(world, "b", second=DORA)) == "attestation.not_independent"
 
 
-def test_the_patient_is_told_and_of_what_is_sensitive_no_proxy(world: World) -> None:
+def test_the_patient_is_told_and_of_what_is_sensitive_no_proxy(world: ContractHarness) -> None:
     care.with_guardians(world, PAUL)
     world.ok(DORA, care.declaring(world))
     (told,) = world.events
@@ -241,7 +242,7 @@ def test_the_patient_is_told_and_of_what_is_sensitive_no_proxy(world: World) -> 
     assert notice.subjects == [PETRA.id]
 
 
-def test_reviews_are_owed_counted_and_done_by_others(world: World) -> None:
+def test_reviews_are_owed_counted_and_done_by_others(world: ContractHarness) -> None:
     world.ok(DORA, care.declaring(world))
     due = world.time_ms + settings.DEFAULTS.review_ms
     owed = emergency.REVIEWS.get(world.state, SOUTH.id)
@@ -259,7 +260,7 @@ def test_reviews_are_owed_counted_and_done_by_others(world: World) -> None:
     assert world.refused(WEST, review) == "emergency.reviewed_already"
 
 
-def test_an_overdue_review_is_visible_and_may_come_late(world: World) -> None:
+def test_an_overdue_review_is_visible_and_may_come_late(world: ContractHarness) -> None:
     world.ok(DORA, care.declaring(world))
     report = emergency.ReportOverdue(care.glass())
     assert world.refused(PETRA, report) == "emergency.not_overdue"
@@ -275,7 +276,7 @@ def test_an_overdue_review_is_visible_and_may_come_late(world: World) -> None:
     assert world.refused(PETRA, report) == "emergency.not_overdue"
 
 
-def test_too_many_of_one_clinician_raise_an_alarm(world: World) -> None:
+def test_too_many_of_one_clinician_raise_an_alarm(world: ContractHarness) -> None:
     kinds = []
     for number in range(5):
         world.ok(DORA, care.declaring(world, str(number), patient=(PETRA, PAUL)[number % 2]))
@@ -287,7 +288,7 @@ def test_too_many_of_one_clinician_raise_an_alarm(world: World) -> None:
     assert [event.kind for event in world.events] == ["emergency.declared"]
 
 
-def test_a_hospital_that_never_reviews_may_still_save_lives(world: World) -> None:
+def test_a_hospital_that_never_reviews_may_still_save_lives(world: ContractHarness) -> None:
     full = emergency.Reviews([emergency.OpenReview(bytes(16), 1)] * emergency.OPEN_REVIEWS_MAX, 0, 0)
     world.state.values[emergency.REVIEWS.key(SOUTH.id)] = codec.encode(full)
     world.ok(DORA, care.declaring(world))
@@ -297,7 +298,7 @@ def test_a_hospital_that_never_reviews_may_still_save_lives(world: World) -> Non
     assert owed.open[-1].glass == care.glass()
 
 
-def test_few_emergencies_at_a_time(world: World) -> None:
+def test_few_emergencies_at_a_time(world: ContractHarness) -> None:
     for number in range(emergency.GLASSES_PER_PAIR_MAX):
         world.ok(DORA, care.declaring(world, str(number)))
     assert world.refused(DORA, care.declaring(world, "more")) == "emergency.too_many"

@@ -15,20 +15,21 @@ from consilium.contracts.people import (
     preferences,
     teams,
 )
-from tests.unit.contracts import care, world as w
-from tests.unit.contracts.world import DORA, NOBODY, PAUL, PETRA, SOUTH, WEST, World
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DORA, NOBODY, PAUL, PETRA, SOUTH, WEST, ContractHarness
+from tests.unit.contracts import care
 
 
 @pytest.fixture
-def world() -> World:
-    return care.with_licence(World().populate())
+def world() -> ContractHarness:
+    return care.with_licence(ContractHarness().populate())
 
 
-def facts(world: World, who: w.Actor = DORA) -> Facts:
+def facts(world: ContractHarness, who: w.Actor = DORA) -> Facts:
     return gather(world.state, who.id, PETRA.id, world.time_ms)
 
 
-def test_a_reader_is_known_under_several_names(world: World) -> None:
+def test_a_reader_is_known_under_several_names(world: ContractHarness) -> None:
     world.ok(SOUTH, care.forming(), teams.AdmitMember(care.TEAM, DORA.id))
     assert facts(world).parties == (DORA.id, SOUTH.id, care.TEAM, EVERYBODY)
     assert facts(world, SOUTH).parties == (SOUTH.id, EVERYBODY)
@@ -37,7 +38,7 @@ def test_a_reader_is_known_under_several_names(world: World) -> None:
     assert facts(world, PETRA).parties == ()
 
 
-def test_consents_are_gathered_once_each_and_only_while_they_stand(world: World) -> None:
+def test_consents_are_gathered_once_each_and_only_while_they_stand(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("a", DORA), w.granting("b", SOUTH, transferable=True), w.granting("c", None))
     world.ok(SOUTH, care.passing_on("b", DORA))
     names = [w.some(f"consent/{name}") for name in ("a", "passed", "b", "c")]
@@ -46,7 +47,7 @@ def test_consents_are_gathered_once_each_and_only_while_they_stand(world: World)
     assert [identifier for identifier, _ in facts(world).consents] == [names[0], names[3]]
 
 
-def test_the_rest_that_may_matter(world: World) -> None:
+def test_the_rest_that_may_matter(world: ContractHarness) -> None:
     world.ok(SOUTH, care.attesting(world))
     world.ok(WEST, care.mandating(world))
     world.ok(DORA, care.declaring(world))
@@ -59,7 +60,7 @@ def test_the_rest_that_may_matter(world: World) -> None:
     assert facts(world).glasses == ()
 
 
-def test_who_does_not_stand(world: World) -> None:
+def test_who_does_not_stand(world: ContractHarness) -> None:
     assert facts(world).standing
     assert not gather(world.state, DORA.id, NOBODY.id, 0).standing
     assert gather(world.state, NOBODY.id, PETRA.id, 0) == Facts(PETRA.id, NOBODY.id, False)
@@ -67,7 +68,7 @@ def test_who_does_not_stand(world: World) -> None:
     assert not facts(world).standing
 
 
-def test_patients_and_guardians(world: World) -> None:
+def test_patients_and_guardians(world: ContractHarness) -> None:
     assert facts(world, PETRA).is_patient
     assert facts(world, PAUL).lease_ms is None
     care.with_guardians(world, PAUL)

@@ -9,24 +9,27 @@ from consilium.contracts.access import (
     mandates,
 )
 from consilium.contracts.network import ballot
-from tests.unit.contracts import care, world as w
-from tests.unit.contracts.world import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, World
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, ContractHarness
+from tests.unit.contracts import care
 
 PLACE = w.compartment_of(PETRA)
 
 
 @pytest.fixture
-def world() -> World:
-    world = World().populate()
+def world() -> ContractHarness:
+    world = ContractHarness().populate()
     world.ok(PETRA, w.granting("no", None, purposes=None, effect="deny"))
     return world
 
 
-def ask(world: World, who: w.Actor = SOUTH, purpose: str = "HLEGAL", place: bytes = PLACE) -> access.Verdict:
+def ask(
+    world: ContractHarness, who: w.Actor = SOUTH, purpose: str = "HLEGAL", place: bytes = PLACE
+) -> access.Verdict:
     return world.ask(who, compartments=[place], purpose=purpose).verdicts[0]
 
 
-def test_a_mandate_opens_to_its_reader_for_its_purpose(world: World) -> None:
+def test_a_mandate_opens_to_its_reader_for_its_purpose(world: ContractHarness) -> None:
     world.ok(WEST, care.mandating(world))
     assert world.events[0].subjects == [PETRA.id, WEST.id, SOUTH.id, NORTH.id]
     for who in (SOUTH, DORA):
@@ -38,13 +41,13 @@ def test_a_mandate_opens_to_its_reader_for_its_purpose(world: World) -> None:
     assert not ask(world, place=w.compartment_of(PAUL)).allow
 
 
-def test_a_mandate_may_name_compartments(world: World) -> None:
+def test_a_mandate_may_name_compartments(world: ContractHarness) -> None:
     world.ok(WEST, care.mandating(world, compartments=[w.compartment_of(PETRA, 1)]))
     assert not ask(world).allow
     assert ask(world, place=w.compartment_of(PETRA, 1)).allow
 
 
-def test_it_ends_and_is_withdrawn(world: World) -> None:
+def test_it_ends_and_is_withdrawn(world: ContractHarness) -> None:
     world.ok(WEST, care.mandating(world, lasts_ms=60_000))
     assert ask(world).valid_until == world.time_ms + 58_000
     world.time_ms += 60_000
@@ -58,7 +61,7 @@ def test_it_ends_and_is_withdrawn(world: World) -> None:
     assert world.refused(WEST, withdrawal) == "mandate.withdrawn_already"
 
 
-def test_it_is_worth_as_much_as_its_issuer(world: World) -> None:
+def test_it_is_worth_as_much_as_its_issuer(world: ContractHarness) -> None:
     """A suspended authority could not even withdraw what it ordered, and nobody else may."""
     world.ok(WEST, care.mandating(world))
     asked = world.ask(SOUTH, compartments=[PLACE], purpose="HLEGAL")
@@ -73,7 +76,7 @@ def test_it_is_worth_as_much_as_its_issuer(world: World) -> None:
     assert not ask(world).allow
 
 
-def test_who_countersigns_is_neither_issuer_nor_reader_nor_a_person(world: World) -> None:
+def test_who_countersigns_is_neither_issuer_nor_reader_nor_a_person(world: ContractHarness) -> None:
     assert world.refused(WEST, care.mandating(world, countersigner=None)) == "attestation.missing"
     for signer in (WEST, SOUTH, DAN, PAUL):
         body = care.mandating(world, countersigner=signer)
@@ -83,12 +86,12 @@ def test_who_countersigns_is_neither_issuer_nor_reader_nor_a_person(world: World
     assert world.refused(WEST, body) == "attestation.not_independent"
 
 
-def test_only_an_authority_issues(world: World) -> None:
+def test_only_an_authority_issues(world: ContractHarness) -> None:
     for who in (NORTH, SOUTH, DORA):
         assert world.refused(who, care.mandating(world)) == "identity.role_missing"
 
 
-def test_what_is_refused(world: World) -> None:
+def test_what_is_refused(world: ContractHarness) -> None:
     assert world.refused(WEST, care.mandating(world, purposes=["X"])) == "consent.unknown_purpose"
     foreign = care.mandating(world, compartments=[w.compartment_of(PAUL)])
     assert world.refused(WEST, foreign) == "consent.foreign_compartment"

@@ -12,24 +12,25 @@ from consilium.contracts.access import (
 from consilium.contracts.kernel import settings
 from consilium.contracts.people import preferences
 from consilium.ledger import codec
-from tests.unit.contracts import summarising as s, world as w
-from tests.unit.contracts.world import DAN, DORA, NORTH, PETRA, SOUTH, WEST, World
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DAN, DORA, NORTH, PETRA, SOUTH, WEST, ContractHarness
+from tests.unit.contracts import summarising as s
 
 
 @pytest.fixture
-def world() -> World:
-    made = s.switch_on(World().populate())
+def world() -> ContractHarness:
+    made = s.switch_on(ContractHarness().populate())
     made.ok(SOUTH, s.setting_key(made))
     made.ok(PETRA, s.placing(made))
     return made
 
 
-def told(world: World) -> summaries.SummaryOpened:
+def told(world: ContractHarness) -> summaries.SummaryOpened:
     (event,) = [one for one in world.events if one.kind == "summary.opened"]
     return codec.decode(event.data, summaries.SummaryOpened, 512)
 
 
-def test_an_opening_is_told_and_owed_a_review(world: World) -> None:
+def test_an_opening_is_told_and_owed_a_review(world: ContractHarness) -> None:
     body = s.reporting(world)
     world.ok(SOUTH, body)
     opened = told(world)
@@ -46,7 +47,7 @@ def test_an_opening_is_told_and_owed_a_review(world: World) -> None:
     assert emergency.institutions_owing(world.state) == []
 
 
-def test_entries_come_in_their_order_and_none_is_left_out(world: World) -> None:
+def test_entries_come_in_their_order_and_none_is_left_out(world: ContractHarness) -> None:
     first = s.opening(world)
     second = s.opening(world, sequence=2, previous=first.hash)
     third = s.opening(world, sequence=3, previous=second.hash)
@@ -63,7 +64,7 @@ def test_entries_come_in_their_order_and_none_is_left_out(world: World) -> None:
     assert kept == summaries.Openings(3, third.hash, 0)
 
 
-def test_what_was_done_wrong_is_reported_all_the_same(world: World) -> None:
+def test_what_was_done_wrong_is_reported_all_the_same(world: ContractHarness) -> None:
     entries = [s.opening(world, second=DORA)]
     entries.append(s.opening(world, sequence=2, previous=entries[-1].hash, second=DAN))
     forged = s.opening(world, sequence=3, previous=entries[-1].hash)
@@ -78,7 +79,7 @@ def test_what_was_done_wrong_is_reported_all_the_same(world: World) -> None:
         assert not told(world).is_sound
 
 
-def test_a_late_report_is_counted(world: World) -> None:
+def test_a_late_report_is_counted(world: ContractHarness) -> None:
     entry = s.opening(world)
     world.time_ms += settings.DEFAULTS.summary_report_ms
     world.ok(SOUTH, s.reporting(world, entry=entry))
@@ -91,14 +92,14 @@ def test_a_late_report_is_counted(world: World) -> None:
     assert not told(world).is_late
 
 
-def test_times_stand_in_order(world: World) -> None:
+def test_times_stand_in_order(world: ContractHarness) -> None:
     entry = s.opening(world)
     for returned_ms in (entry.opened_ms - 1, world.time_ms + 60_000):
         body = s.reporting(world, entry=entry, returned_ms=returned_ms)
         assert world.refused(SOUTH, body) == "summary.bad_times"
 
 
-def test_only_the_institution_and_the_two_report(world: World) -> None:
+def test_only_the_institution_and_the_two_report(world: ContractHarness) -> None:
     for who in (PETRA, NORTH, DAN):
         assert world.refused(who, s.reporting(world)) == "summary.not_yours"
     assert world.refused(SOUTH, s.reporting(world, institution=NORTH)) == "summary.bad_entry"
@@ -108,7 +109,7 @@ def test_only_the_institution_and_the_two_report(world: World) -> None:
     assert world.refused(SOUTH, changed) == "summary.bad_entry"
 
 
-def test_the_patient_may_opt_out(world: World) -> None:
+def test_the_patient_may_opt_out(world: ContractHarness) -> None:
     chosen = preferences.Preferences(emergency_deny=False, opt_out=False, summary_opt_out=True)
     world.ok(PETRA, chosen)
     assert world.refused(NORTH, s.placing(world)) == "summary.opted_out"
@@ -119,14 +120,14 @@ def test_the_patient_may_opt_out(world: World) -> None:
     assert summaries.refusal_to_open(world.state, PETRA.id) is None
 
 
-def test_a_summary_is_withdrawn_by_either_side(world: World) -> None:
+def test_a_summary_is_withdrawn_by_either_side(world: ContractHarness) -> None:
     assert world.refused(WEST, s.WITHDRAWAL) == "records.not_yours"
     world.ok(SOUTH, s.WITHDRAWAL)
     assert summaries.SUMMARIES.get(world.state, PETRA.id, SOUTH.id) is None
     assert world.refused(PETRA, s.WITHDRAWAL) == "summary.unknown"
 
 
-def test_it_is_sealed_to_the_key_in_use(world: World) -> None:
+def test_it_is_sealed_to_the_key_in_use(world: ContractHarness) -> None:
     fresh = w.some("fresh key")
     world.ok(SOUTH, s.setting_key(world, key=fresh))
     assert world.refused(PETRA, s.placing(world)) == "summary.unknown_key"
@@ -134,7 +135,7 @@ def test_it_is_sealed_to_the_key_in_use(world: World) -> None:
     assert world.refused(SOUTH, s.setting_key(world, key=fresh)) == "summary.id_taken"
 
 
-def test_the_network_decides_whether_there_are_any(world: World) -> None:
+def test_the_network_decides_whether_there_are_any(world: ContractHarness) -> None:
     off = msgspec.structs.replace(settings.DEFAULTS, emergency_summaries=False)
     world.state.values[settings.SETTINGS.key()] = codec.encode(off)
     assert world.refused(PETRA, s.placing(world)) == "summary.switched_off"

@@ -13,27 +13,30 @@ from consilium.contracts.kernel import settings
 from consilium.contracts.kernel.classes import PSYCHIATRY
 from consilium.contracts.people import preferences
 from consilium.ledger import codec
-from tests.unit.contracts import care, world as w
-from tests.unit.contracts.world import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, World
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, ContractHarness
+from tests.unit.contracts import care
 
 PLACE = w.compartment_of(PETRA)
 
 
 @pytest.fixture
-def world() -> World:
-    return World().populate()
+def world() -> ContractHarness:
+    return ContractHarness().populate()
 
 
-def ask(world: World, who: w.Actor = DORA, purpose: str = "TREAT", place: bytes = PLACE) -> access.Verdict:
+def ask(
+    world: ContractHarness, who: w.Actor = DORA, purpose: str = "TREAT", place: bytes = PLACE
+) -> access.Verdict:
     return world.ask(who, compartments=[place], purpose=purpose).verdicts[0]
 
 
-def settle(world: World, **changes: object) -> None:
+def settle(world: ContractHarness, **changes: object) -> None:
     settled = msgspec.structs.replace(settings.DEFAULTS, **changes)
     world.state.values[settings.SETTINGS.key()] = codec.encode(settled)
 
 
-def test_the_policy_opens_the_general_class_while_the_encounter_lasts(world: World) -> None:
+def test_the_policy_opens_the_general_class_while_the_encounter_lasts(world: ContractHarness) -> None:
     assert ask(world).basis == "no-basis"
     world.ok(SOUTH, care.attesting(world))
     for who in (DORA, SOUTH):
@@ -46,7 +49,7 @@ def test_the_policy_opens_the_general_class_while_the_encounter_lasts(world: Wor
     assert not ask(world).allow
 
 
-def test_never_for_research_payment_or_what_is_sensitive(world: World) -> None:
+def test_never_for_research_payment_or_what_is_sensitive(world: ContractHarness) -> None:
     world.ok(SOUTH, care.attesting(world))
     for purpose in ("HRESCH", "CLINTRCH", "HMARKT", "HPAYMT"):
         assert not ask(world, purpose=purpose).allow
@@ -54,7 +57,7 @@ def test_never_for_research_payment_or_what_is_sensitive(world: World) -> None:
     assert not ask(world, place=w.compartment_of(PAUL)).allow
 
 
-def test_the_patient_opts_out_or_denies(world: World) -> None:
+def test_the_patient_opts_out_or_denies(world: ContractHarness) -> None:
     world.ok(SOUTH, care.attesting(world))
     decision = world.ask(DORA, compartments=[PLACE])
     world.ok(PETRA, preferences.Preferences(emergency_deny=False, opt_out=True))
@@ -67,7 +70,7 @@ def test_the_patient_opts_out_or_denies(world: World) -> None:
     assert ask(world).basis == "denied"
 
 
-def test_the_patient_ends_it_and_nobody_else_does(world: World) -> None:
+def test_the_patient_ends_it_and_nobody_else_does(world: ContractHarness) -> None:
     world.ok(SOUTH, care.attesting(world))
     for who in (NORTH, DORA, PAUL):
         assert world.refused(who, care.ending()) == "treatment.not_yours"
@@ -76,14 +79,14 @@ def test_the_patient_ends_it_and_nobody_else_does(world: World) -> None:
     assert treatment.relationships_between(world.state, PETRA.id, SOUTH.id) == []
 
 
-def test_it_ends_by_itself(world: World) -> None:
+def test_it_ends_by_itself(world: ContractHarness) -> None:
     world.ok(SOUTH, care.attesting(world, lasts_ms=60_000))
     assert ask(world).valid_until == world.time_ms + 58_000
     world.time_ms += 60_000
     assert not ask(world).allow
 
 
-def test_for_those_who_treat_only(world: World) -> None:
+def test_for_those_who_treat_only(world: ContractHarness) -> None:
     nurse = w.actor("nurse")
     world.ok(SOUTH, world.enrolment(nurse, SOUTH, "practitioner"))
     world.ok(SOUTH, care.attesting(world, practitioners=[DORA]))
@@ -93,11 +96,11 @@ def test_for_those_who_treat_only(world: World) -> None:
 
 
 @pytest.mark.parametrize("witness", [PETRA, NORTH, DAN])
-def test_a_witness_is_anybody_who_does_not_work_there(world: World, witness: w.Actor) -> None:
+def test_a_witness_is_anybody_who_does_not_work_there(world: ContractHarness, witness: w.Actor) -> None:
     world.ok(SOUTH, care.attesting(world, witness=witness))
 
 
-def test_no_institution_attests_by_itself(world: World) -> None:
+def test_no_institution_attests_by_itself(world: ContractHarness) -> None:
     assert world.refused(SOUTH, care.attesting(world, witness=None)) == "attestation.missing"
     # Paul is a patient whom South enrolled: it could have made him up, and signed with his key.
     for witness in (SOUTH, DORA, PAUL):
@@ -109,7 +112,7 @@ def test_no_institution_attests_by_itself(world: World) -> None:
     assert world.refused(SOUTH, forged) == "identity.key_not_authorised"
 
 
-def test_a_network_may_do_without_witnesses_or_policy(world: World) -> None:
+def test_a_network_may_do_without_witnesses_or_policy(world: ContractHarness) -> None:
     settle(world, witness_required=False)
     world.ok(SOUTH, care.attesting(world, witness=None))
     assert ask(world).allow
@@ -117,7 +120,7 @@ def test_a_network_may_do_without_witnesses_or_policy(world: World) -> None:
     assert not ask(world).allow
 
 
-def test_what_is_refused(world: World) -> None:
+def test_what_is_refused(world: ContractHarness) -> None:
     assert world.refused(DORA, care.attesting(world, institution=DORA)) == "identity.not_an_institution"
     assert world.refused(SOUTH, care.attesting(world, patient=DAN)) == "records.not_a_patient"
     assert world.refused(SOUTH, care.attesting(world, practitioners=[SOUTH])) == "treatment.not_employed"

@@ -31,10 +31,11 @@ from consilium.contracts.records import (
 )
 from consilium.ledger import codec
 from consilium.ledger.execution import ReceiptLeaf
-from tests.unit.contracts import care, summarising, world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import NORTH, PAUL, PETRA, SOUTH, WEST, ContractHarness, some
+from tests.unit.contracts import care, summarising
 from tests.unit.contracts.golden_erasure_cases import erasing, erasure as erasure_id, holding
 from tests.unit.contracts.records.test_records import beginning
-from tests.unit.contracts.world import NORTH, PAUL, PETRA, SOUTH, WEST, World, some
 
 FIRST = w.anchoring("r", PETRA, bundle="r")
 SECOND = w.anchoring("s", PETRA, bundle="s")
@@ -43,9 +44,9 @@ PLACE = w.compartment_of(PETRA)
 
 
 @pytest.fixture
-def world() -> World:
+def world() -> ContractHarness:
     """Petra has a record by North, one by South, and one of two classes by South; South may read."""
-    world = World().populate()
+    world = ContractHarness().populate()
     world.ok(NORTH, FIRST)
     world.ok(SOUTH, SECOND)
     world.ok(SOUTH, BOTH)
@@ -53,22 +54,22 @@ def world() -> World:
     return world
 
 
-def erase(world: World, who: w.Actor, body: forgetting.RequestErasure) -> ErasureVerdict:
+def erase(world: ContractHarness, who: w.Actor, body: forgetting.RequestErasure) -> ErasureVerdict:
     return codec.decode(world.ok(who, body).results[0], ErasureVerdict, 1 << 14)
 
 
-def attest(world: World, who: w.Actor, label: str = "e") -> Attested:
+def attest(world: ContractHarness, who: w.Actor, label: str = "e") -> Attested:
     leaf = world.ok(who, forgetting.AttestErasure(erasure_id(label)))
     return codec.decode(leaf.results[0], Attested, 1 << 10)
 
 
-def basis(world: World, record: bytes, who: w.Actor = SOUTH, purpose: str = "TREAT") -> str:
+def basis(world: ContractHarness, record: bytes, who: w.Actor = SOUTH, purpose: str = "TREAT") -> str:
     (verdict,) = world.ask(who, records_=[record], purpose=purpose).verdicts
     assert (verdict.valid_until > 0) == verdict.allow
     return verdict.basis
 
 
-def test_an_erased_record_is_denied_by_name_and_its_commitments_are_blank(world: World) -> None:
+def test_an_erased_record_is_denied_by_name_and_its_commitments_are_blank(world: ContractHarness) -> None:
     verdict = erase(world, PETRA, erasing(records=[FIRST.record]))
     assert (verdict.outcome, verdict.kept, verdict.holders) == ("carried-out", [], [NORTH.id])
     assert basis(world, FIRST.record) == "erased"
@@ -81,14 +82,14 @@ def test_an_erased_record_is_denied_by_name_and_its_commitments_are_blank(world:
     assert world.refused(NORTH, again) == "records.id_taken"
 
 
-def test_a_decision_of_before_releases_nothing_after(world: World) -> None:
+def test_a_decision_of_before_releases_nothing_after(world: ContractHarness) -> None:
     decision = world.ask(SOUTH, compartments=[PLACE])
     (verdict,) = decision.verdicts
     erase(world, PETRA, erasing())
     assert access.still_stands(world.state, decision, verdict, world.time_ms) == "erasure.erased"
 
 
-def test_the_event_tells_nodes_what_to_destroy(world: World) -> None:
+def test_the_event_tells_nodes_what_to_destroy(world: ContractHarness) -> None:
     erase(world, PETRA, erasing(records=[FIRST.record, BOTH.record]))
     (told,) = [event for event in world.events if event.kind == "erasure.carried_out"]
     data = codec.decode(told.data, forgetting.Erased, 1 << 14)
@@ -99,7 +100,7 @@ def test_the_event_tells_nodes_what_to_destroy(world: World) -> None:
     assert told.subjects == [PETRA.id, erasure_id()]
 
 
-def test_a_hold_refuses_with_its_basis_and_ends(world: World) -> None:
+def test_a_hold_refuses_with_its_basis_and_ends(world: ContractHarness) -> None:
     ends = world.time_ms + w.DAY_MS
     world.ok(NORTH, holding(not_after=ends))
     refused = erase(world, PETRA, erasing(records=[FIRST.record]))
@@ -119,20 +120,20 @@ def test_a_hold_refuses_with_its_basis_and_ends(world: World) -> None:
     assert erase(world, PETRA, erasing("late", records=[FIRST.record])).outcome == "carried-out"
 
 
-def test_a_hold_on_one_compartment_keeps_no_other(world: World) -> None:
+def test_a_hold_on_one_compartment_keeps_no_other(world: ContractHarness) -> None:
     world.ok(SOUTH, holding(compartment=w.compartment_of(PETRA, VIOLENCE)))
     named = erasing(records=[SECOND.record, BOTH.record])
     assert [one.record for one in erase(world, PETRA, named).kept] == [BOTH.record]
 
 
-def test_a_lifted_hold_keeps_nothing(world: World) -> None:
+def test_a_lifted_hold_keeps_nothing(world: ContractHarness) -> None:
     world.ok(NORTH, holding())
     world.ok(NORTH, retention.LiftHold(some("hold/h")))
     assert erase(world, PETRA, erasing(records=[FIRST.record])).outcome == "carried-out"
     assert world.refused(NORTH, retention.LiftHold(some("hold/h"))) == "retention.lifted_already"
 
 
-def test_a_compartment_is_erased_through_an_epoch_and_a_new_one_goes_on(world: World) -> None:
+def test_a_compartment_is_erased_through_an_epoch_and_a_new_one_goes_on(world: ContractHarness) -> None:
     world.ok(PETRA, beginning(PETRA))
     later = w.anchoring("later", PETRA, bundle="later", epoch=1)
     world.ok(NORTH, later)
@@ -149,7 +150,7 @@ def test_a_compartment_is_erased_through_an_epoch_and_a_new_one_goes_on(world: W
     assert basis(world, w.record_id("x")) == "consent"
 
 
-def test_a_record_of_several_classes_goes_with_any_of_them(world: World) -> None:
+def test_a_record_of_several_classes_goes_with_any_of_them(world: ContractHarness) -> None:
     verdict = erase(world, PETRA, erasing(compartment=w.compartment_of(PETRA, VIOLENCE), epoch=0))
     assert verdict.holders == sorted([NORTH.id, SOUTH.id])
     assert records.visible_record(world.state, BOTH.record) is None
@@ -162,7 +163,9 @@ def test_a_record_of_several_classes_goes_with_any_of_them(world: World) -> None
     assert records.visible_record(world.state, after.record) is not None
 
 
-def test_an_ended_epoch_of_a_further_class_takes_only_what_was_recorded_in_its_time(world: World) -> None:
+def test_an_ended_epoch_of_a_further_class_takes_only_what_was_recorded_in_its_time(
+    world: ContractHarness,
+) -> None:
     place = w.compartment_of(PETRA, VIOLENCE)
     points = [w.some_point("fresh/1"), w.some_point("fresh/2")]
     world.ok(PETRA, records.BeginEpoch(place, points, [NORTH.id, SOUTH.id]))
@@ -173,7 +176,7 @@ def test_an_ended_epoch_of_a_further_class_takes_only_what_was_recorded_in_its_t
     assert records.visible_record(world.state, after.record) is not None
 
 
-def test_an_erased_patient_is_opened_to_nobody_and_recorded_no_more(world: World) -> None:
+def test_an_erased_patient_is_opened_to_nobody_and_recorded_no_more(world: ContractHarness) -> None:
     verdict = erase(world, PETRA, erasing())
     assert (verdict.outcome, verdict.holders) == ("carried-out", sorted([NORTH.id, SOUTH.id]))
     for who, purpose in ((SOUTH, "TREAT"), (PETRA, "PATRQT"), (NORTH, "TREAT")):
@@ -190,7 +193,7 @@ def test_an_erased_patient_is_opened_to_nobody_and_recorded_no_more(world: World
     assert basis(world, w.record_id("unknown")) == "unknown"
 
 
-def test_who_must_keep_is_spared_and_asked_again_when_the_hold_has_ended(world: World) -> None:
+def test_who_must_keep_is_spared_and_asked_again_when_the_hold_has_ended(world: ContractHarness) -> None:
     world.ok(NORTH, holding())
     verdict = erase(world, PETRA, erasing())
     assert (verdict.outcome, [one.holder for one in verdict.kept]) == ("partly", [NORTH.id])
@@ -208,7 +211,7 @@ def test_who_must_keep_is_spared_and_asked_again_when_the_hold_has_ended(world: 
     assert [stone.erasure for stone in found.stones] == [erasure_id("rest")]
 
 
-def test_a_later_hold_brings_nothing_back(world: World) -> None:
+def test_a_later_hold_brings_nothing_back(world: ContractHarness) -> None:
     erase(world, PETRA, erasing(compartment=PLACE, epoch=0))
     world.ok(PETRA, beginning(PETRA))
     world.ok(NORTH, holding())
@@ -219,7 +222,7 @@ def test_a_later_hold_brings_nothing_back(world: World) -> None:
     assert len(found.stones) == 2
 
 
-def test_an_authoritys_hold_refuses_everything(world: World) -> None:
+def test_an_authoritys_hold_refuses_everything(world: ContractHarness) -> None:
     world.ok(WEST, holding(everything=True, basis="court-order"))
     for label, body in (("a", erasing("a")), ("b", erasing("b", compartment=PLACE, epoch=0))):
         verdict = erase(world, PETRA, body)
@@ -227,7 +230,7 @@ def test_an_authoritys_hold_refuses_everything(world: World) -> None:
     assert basis(world, FIRST.record) == "consent"
 
 
-def test_an_author_orders_what_it_authored_and_the_patient_may_contest(world: World) -> None:
+def test_an_author_orders_what_it_authored_and_the_patient_may_contest(world: ContractHarness) -> None:
     verdict = erase(world, NORTH, erasing(records=[FIRST.record], basis="recorded-in-error"))
     assert (verdict.outcome, verdict.due_ms) == ("pending", world.time_ms + CONTEST_MS)
     assert world.events[0].subjects == [PETRA.id, erasure_id(), NORTH.id]
@@ -240,7 +243,7 @@ def test_an_author_orders_what_it_authored_and_the_patient_may_contest(world: Wo
     assert world.refused(NORTH, carry) == "erasure.not_pending"
 
 
-def test_what_nobody_contested_is_carried_out_by_who_ordered_it(world: World) -> None:
+def test_what_nobody_contested_is_carried_out_by_who_ordered_it(world: ContractHarness) -> None:
     erase(world, NORTH, erasing(records=[FIRST.record], basis="recorded-in-error"))
     world.time_ms += CONTEST_MS
     carry = forgetting.CarryOutErasure(erasure_id())
@@ -249,7 +252,7 @@ def test_what_nobody_contested_is_carried_out_by_who_ordered_it(world: World) ->
     assert basis(world, FIRST.record) == "erased"
 
 
-def test_a_hold_placed_while_it_could_be_contested_counts(world: World) -> None:
+def test_a_hold_placed_while_it_could_be_contested_counts(world: ContractHarness) -> None:
     erase(world, NORTH, erasing(records=[FIRST.record]))
     world.ok(WEST, holding(everything=True))
     world.time_ms += CONTEST_MS
@@ -257,7 +260,7 @@ def test_a_hold_placed_while_it_could_be_contested_counts(world: World) -> None:
     assert codec.decode(leaf.results[0], ErasureVerdict, 1 << 14).outcome == "refused"
 
 
-def test_an_order_of_what_went_meanwhile_leaves_nobody_to_attest(world: World) -> None:
+def test_an_order_of_what_went_meanwhile_leaves_nobody_to_attest(world: ContractHarness) -> None:
     erase(world, NORTH, erasing(records=[FIRST.record]))
     erase(world, PETRA, erasing("own", records=[FIRST.record]))
     world.time_ms += CONTEST_MS
@@ -279,11 +282,11 @@ def test_an_order_of_what_went_meanwhile_leaves_nobody_to_attest(world: World) -
         (PAUL, erasing()),
     ],
 )
-def test_nobody_else_orders(world: World, who: w.Actor, body: forgetting.RequestErasure) -> None:
+def test_nobody_else_orders(world: ContractHarness, who: w.Actor, body: forgetting.RequestErasure) -> None:
     assert world.refused(who, body) == "erasure.not_yours"
 
 
-def test_a_guardian_orders_what_is_general(world: World) -> None:
+def test_a_guardian_orders_what_is_general(world: ContractHarness) -> None:
     care.with_guardians(world, PAUL)
     assert world.refused(PAUL, erasing()) == "erasure.not_yours"
     assert world.refused(PAUL, erasing(records=[BOTH.record])) == "erasure.not_yours"
@@ -304,11 +307,11 @@ def test_a_guardian_orders_what_is_general(world: World) -> None:
         (erasing(records=[some("nothing")]), "erasure.unknown_record"),
     ],
 )
-def test_scopes_that_mean_nothing(world: World, body: forgetting.RequestErasure, code: str) -> None:
+def test_scopes_that_mean_nothing(world: ContractHarness, body: forgetting.RequestErasure, code: str) -> None:
     assert world.refused(PETRA, body) == code
 
 
-def test_every_holder_attests_and_the_missing_are_named(world: World) -> None:
+def test_every_holder_attests_and_the_missing_are_named(world: ContractHarness) -> None:
     erase(world, PETRA, erasing())
     assert world.refused(WEST, forgetting.AttestErasure(erasure_id())) == "erasure.not_a_holder"
     first = attest(world, SOUTH)
@@ -323,7 +326,7 @@ def test_every_holder_attests_and_the_missing_are_named(world: World) -> None:
     assert known.complete
 
 
-def test_anchors_and_requests_of_the_same_block_come_too_late(world: World) -> None:
+def test_anchors_and_requests_of_the_same_block_come_too_late(world: ContractHarness) -> None:
     late = w.anchoring("late", PETRA, bundle="late")
     block = [world.sign(NORTH, late), world.sign(SOUTH, w.asking(records_=[FIRST.record]))]
     outcome = world.block([*block, world.sign(PETRA, erasing())])
@@ -335,7 +338,7 @@ def test_anchors_and_requests_of_the_same_block_come_too_late(world: World) -> N
 
 
 def test_more_epochs_than_the_erasures_of_one_transaction_look_at(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    world: ContractHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(erasure, "EPOCHS_PER_TRANSACTION_MAX", 2)
     first, second, third = (
@@ -346,24 +349,28 @@ def test_more_epochs_than_the_erasures_of_one_transaction_look_at(
     world.ok(PETRA, third)
 
 
-def test_more_epochs_than_one_erasure_looks_at(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_more_epochs_than_one_erasure_looks_at(
+    world: ContractHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(erasure, "EPOCHS_PER_ERASURE_MAX", len(CLASSES) - 1)
     assert world.refused(PETRA, erasing()) == "erasure.too_large"
     assert erase(world, PETRA, erasing(compartment=PLACE, epoch=0)).outcome == "carried-out"
 
 
-def test_more_holders_than_one_erasure_names(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_more_holders_than_one_erasure_names(world: ContractHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(erasure, "HOLDERS_MAX", 1)
     assert world.refused(PETRA, erasing()) == "erasure.too_many_holders"
 
 
-def test_an_epoch_with_too_many_keepers_takes_no_more(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_epoch_with_too_many_keepers_takes_no_more(
+    world: ContractHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(keepers, "KEEPERS_MAX", 1)
     world.ok(SOUTH, w.anchoring("y", PAUL, bundle="y"))
     assert world.refused(NORTH, w.anchoring("z", PAUL, bundle="z")) == "records.too_many_keepers"
 
 
-def test_holds_are_bounded(world: World) -> None:
+def test_holds_are_bounded(world: ContractHarness) -> None:
     for number in range(retention.HOLDS_PER_HOLDER_MAX):
         world.ok(NORTH, holding(str(number)))
     assert world.refused(NORTH, holding("more")) == "retention.too_many_holds"
@@ -374,7 +381,7 @@ def test_holds_are_bounded(world: World) -> None:
     assert world.refused(SOUTH, far) == "retention.bad_period"
 
 
-def test_who_keeps_an_emergency_summary_is_a_holder_too(world: World) -> None:
+def test_who_keeps_an_emergency_summary_is_a_holder_too(world: ContractHarness) -> None:
     summarising.switch_on(world)
     world.ok(SOUTH, summarising.setting_key(world))
     world.ok(PETRA, summarising.placing(world))

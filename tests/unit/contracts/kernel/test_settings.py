@@ -9,11 +9,11 @@ from consilium.contracts.kernel import settings
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import execute_genesis
 from consilium.ledger.state import MemoryState
-from tests.unit.contracts.world import World
+from consilium.testkit.contracts import ContractHarness
 
 
 def founded(*bodies: settings.Settings) -> MemoryState:
-    world, state = World(), MemoryState()
+    world, state = ContractHarness(), MemoryState()
     operations = [*world.genesis.operations, *(world.operation(body) for body in bodies)]
     genesis = msgspec.structs.replace(world.genesis, operations=operations)
     state.apply(execute_genesis(genesis, state, world.registry).changes)

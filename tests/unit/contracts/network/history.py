@@ -44,8 +44,8 @@ from consilium.node.consensus.decided_blocks import VerifiedDecision
 from consilium.node.consensus.executor import Executor
 from consilium.storage.chain import ChainStore, create_chain
 from consilium.storage.kv import MemoryKV
-from tests.unit.contracts import world as w
-from tests.unit.contracts.world import DORA, NOBODY, NORTH, PETRA, SOUTH, START_MS, WEST, Actor
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DORA, NOBODY, NORTH, PETRA, SOUTH, START_MS, WEST, Actor
 
 MINUTE_MS: Final = 60_000
 GARBAGE: Final = b"\xc1"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from consilium.contracts.network import ballot
 from consilium.contracts.people import identity
-from tests.unit.contracts import world as w
+from consilium.testkit import contracts as w
 from tests.unit.contracts.network.test_governance import NEW_NODE, A, B, C, Council
 
 NEWCOMER = w.actor("a newcomer")

@@ -10,40 +10,40 @@ from consilium.contracts.network.documents import Supply, Withdraw
 from consilium.contracts.registry import SHARED, Registry
 from consilium.ledger import codec
 from consilium.ledger.validators import Validator, ValidatorSet
-from tests.unit.contracts import world as w
-from tests.unit.contracts.world import DORA, NORTH, SOUTH, WEST, Actor, World
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DORA, NORTH, SOUTH, WEST, Actor, ContractHarness
 
 NAME = "prescription.de"
 
 
 @pytest.fixture
-def world() -> World:
+def world() -> ContractHarness:
     """Four validators, of which three are a quorum: north and south run one each, west runs two."""
-    found = World().populate()
+    found = ContractHarness().populate()
     run = {"north": NORTH, "south": SOUTH, "west": WEST, "west again": WEST}
     validators = [Validator(w.actor(f"validator of {name}").key.public, who.id) for name, who in run.items()]
     found.validators = ValidatorSet(sorted(validators, key=lambda one: one.key))
     return found
 
 
-def published(world: World, content: bytes, who: Actor = SOUTH) -> bytes:
+def published(world: ContractHarness, content: bytes, who: Actor = SOUTH) -> bytes:
     document = w.publishing(who, content, name=f"rules-{len(content)}")
     world.ok(who, Supply(document.document, 0, content), document)
     return document.document
 
 
-def want(world: World, document: bytes | None, *institutions: Actor, name: str = NAME) -> Counted:
+def want(world: ContractHarness, document: bytes | None, *institutions: Actor, name: str = NAME) -> Counted:
     """What the last of them is told."""
     leaves = [world.leaf(who, Adopt(name, document)) for who in institutions]
     assert {leaf.code for leaf in leaves} == {"ok"}
     return codec.decode(leaves[-1].results[0], Counted, 1_000)
 
 
-def in_force(world: World) -> dict[str, bytes]:
+def in_force(world: ContractHarness) -> dict[str, bytes]:
     return {one.name: one.document for one in adoption.in_force(world.state)}
 
 
-def test_a_quorum_puts_it_in_force_and_less_does_not(world: World) -> None:
+def test_a_quorum_puts_it_in_force_and_less_does_not(world: ContractHarness) -> None:
     first = published(world, b"1")
     assert want(world, first, NORTH, SOUTH, SOUTH) == Counted(NAME, first, 2, 3)
     assert in_force(world) == {}
@@ -53,7 +53,7 @@ def test_a_quorum_puts_it_in_force_and_less_does_not(world: World) -> None:
     assert adopted.since_ms == world.time_ms
 
 
-def test_it_stays_in_force_until_a_quorum_says_something_else(world: World) -> None:
+def test_it_stays_in_force_until_a_quorum_says_something_else(world: ContractHarness) -> None:
     first, second = published(world, b"1"), published(world, b"22")
     want(world, first, NORTH, SOUTH, WEST)
     want(world, second, NORTH)
@@ -67,20 +67,22 @@ def test_it_stays_in_force_until_a_quorum_says_something_else(world: World) -> N
     assert in_force(world) == {}
 
 
-def test_who_wants_none_where_nothing_is_in_force_takes_a_wish_back(world: World) -> None:
+def test_who_wants_none_where_nothing_is_in_force_takes_a_wish_back(world: ContractHarness) -> None:
     want(world, published(world, b"1"), NORTH)
     want(world, None, NORTH)
     assert adoption.wanted_by(world.state, NORTH.id) == []
 
 
-def test_names_are_apart_and_in_order(world: World) -> None:
+def test_names_are_apart_and_in_order(world: ContractHarness) -> None:
     first, second = published(world, b"1"), published(world, b"22")
     want(world, first, NORTH, SOUTH, WEST, name="b")
     want(world, second, NORTH, SOUTH, WEST, name="a")
     assert list(in_force(world).items()) == [("a", second), ("b", first)]
 
 
-def test_only_institutions_with_a_validator_decide_and_only_on_what_is_published(world: World) -> None:
+def test_only_institutions_with_a_validator_decide_and_only_on_what_is_published(
+    world: ContractHarness,
+) -> None:
     first = published(world, b"1")
     assert world.refused(DORA, Adopt(NAME, first)) == "governance.no_validator"
     assert world.refused(NORTH, Adopt(NAME, bytes(32))) == "documents.unknown"
@@ -88,7 +90,9 @@ def test_only_institutions_with_a_validator_decide_and_only_on_what_is_published
     assert world.refused(NORTH, Adopt(NAME, first)) == "documents.withdrawn"
 
 
-def test_an_institution_wants_so_many_at_a_time(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_institution_wants_so_many_at_a_time(
+    world: ContractHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(adoption, "WANTED_MAX", 1)
     first = published(world, b"1")
     want(world, first, NORTH)
@@ -98,7 +102,7 @@ def test_an_institution_wants_so_many_at_a_time(world: World, monkeypatch: pytes
     want(world, first, NORTH, name="other")
 
 
-def test_the_network_holds_to_so_many(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_network_holds_to_so_many(world: ContractHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(adoption, "ADOPTED_MAX", 1)
     first = published(world, b"1")
     want(world, first, NORTH, SOUTH, WEST)

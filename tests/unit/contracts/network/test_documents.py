@@ -15,8 +15,8 @@ from consilium.contracts.registry import SHARED, Registry
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX
-from tests.unit.contracts import world as w
-from tests.unit.contracts.world import DORA, NORTH, SOUTH, Actor, World
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DORA, NORTH, SOUTH, Actor, ContractHarness
 
 LONGEST = bytes(range(250)) * PIECE_BYTES
 
@@ -25,13 +25,13 @@ def pieces_of(published: documents.Publish, content: bytes) -> list[codec.Wire]:
     return [Supply(published.document, number, one) for number, one in enumerate(documents.cut(content))]
 
 
-def publish(world: World, who: Actor, content: bytes, **named: Any) -> str:
+def publish(world: ContractHarness, who: Actor, content: bytes, **named: Any) -> str:
     """In one transaction, which is refused as a whole; returns its code."""
     published = w.publishing(who, content, **named)
     return world.leaf(who, *pieces_of(published, content), published).code
 
 
-def read(world: World, document: bytes) -> bytes:
+def read(world: ContractHarness, document: bytes) -> bytes:
     """As a node that serves it."""
     about = documents.served(world.state, document)
     places = documents.places(about.publisher, document, about.size)
@@ -97,7 +97,7 @@ steps = st.lists(
 def test_it_keeps_what_dictionaries_would(
     todo: list[tuple[str, Actor, tuple[Actor, str, int, bytes]]],
 ) -> None:
-    world, twin = World(), Twin()
+    world, twin = ContractHarness(), Twin()
     for act, who, (whose, name, version, content) in todo:
         digest = w.publishing(whose, content, name, version).document
         named = whose.name, name, version, content
@@ -128,7 +128,7 @@ def test_it_keeps_what_dictionaries_would(
 
 
 def test_whoever_supplied_bytes_of_anothers_document_cannot_withdraw_it() -> None:
-    world = World()
+    world = ContractHarness()
     published = w.publishing(NORTH, b"one")
     world.ok(SOUTH, Supply(published.document, 0, b"one"))
     assert publish(world, NORTH, b"one") == "ok"
@@ -137,7 +137,7 @@ def test_whoever_supplied_bytes_of_anothers_document_cannot_withdraw_it() -> Non
 
 
 def test_the_longest_document_comes_in_as_many_pieces_as_a_transaction_takes_at_a_time() -> None:
-    world = World()
+    world = ContractHarness()
     published = w.publishing(NORTH, LONGEST)
     supplies = pieces_of(published, LONGEST)
     assert (len(LONGEST), len(supplies)) == (documents.DOCUMENT_BYTES_MAX, documents.PIECES_MAX)
@@ -155,7 +155,7 @@ def test_the_longest_document_comes_in_as_many_pieces_as_a_transaction_takes_at_
 
 
 def test_a_newer_version_names_the_older() -> None:
-    world = World()
+    world = ContractHarness()
     assert publish(world, NORTH, b"one") == "ok"
     assert publish(world, NORTH, b"two", version=20_260_101) == "ok"
     (newest,) = documents.newest_of(world.state, NORTH.id)
@@ -165,7 +165,7 @@ def test_a_newer_version_names_the_older() -> None:
 
 
 def test_what_is_published_cannot_be_changed_afterwards() -> None:
-    world = World()
+    world = ContractHarness()
     assert publish(world, NORTH, b"one") == "ok"
     digest = w.publishing(NORTH, b"one").document
     assert world.refused(NORTH, Supply(digest, 0, b"two")) == "documents.published_already"
@@ -176,7 +176,7 @@ def test_what_is_published_cannot_be_changed_afterwards() -> None:
 
 
 def test_nobody_publishes_in_anothers_place() -> None:
-    world = World()
+    world = ContractHarness()
     norths = w.publishing(NORTH, b"one")
     world.ok(SOUTH, Supply(norths.document, 0, b"one"))
     assert world.refused(SOUTH, norths) == "documents.other_bytes"
@@ -186,7 +186,7 @@ def test_nobody_publishes_in_anothers_place() -> None:
 
 def test_what_an_application_relies_on_is_not_withdrawn() -> None:
     """As `documents.keep` leaves it, which applications call."""
-    world = World()
+    world = ContractHarness()
     assert publish(world, NORTH, b"one") == "ok"
     document = w.publishing(NORTH, b"one").document
     world.state.values[documents.KEPT.key(document)] = codec.encode(documents.Kept(world.time_ms))
@@ -195,7 +195,7 @@ def test_what_an_application_relies_on_is_not_withdrawn() -> None:
 
 
 def test_institutions_alone_publish() -> None:
-    world = World().populate()
+    world = ContractHarness().populate()
     assert publish(world, DORA, b"one") == "identity.not_an_institution"
 
 
@@ -211,7 +211,7 @@ def test_institutions_alone_publish() -> None:
     ],
 )
 def test_names_and_types_are_few(changes: dict[str, Any]) -> None:
-    world = World()
+    world = ContractHarness()
     assert (
         world.refused(NORTH, msgspec.structs.replace(w.publishing(NORTH, b"one"), **changes))
         == "codec.malformed"
@@ -221,7 +221,7 @@ def test_names_and_types_are_few(changes: dict[str, Any]) -> None:
 def test_an_institution_holds_so_much(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(documents, "HELD_BYTES_MAX", PIECE_BYTES + 1)
     monkeypatch.setattr(documents, "NAMES_MAX", 2)
-    world = World()
+    world = ContractHarness()
     assert publish(world, NORTH, bytes(PIECE_BYTES)) == "ok"
     assert publish(world, NORTH, b"12", name="second") == "documents.too_many"
     assert publish(world, NORTH, b"1", name="second") == "ok"
@@ -232,7 +232,7 @@ def test_an_institution_holds_so_much(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_so_many_institutions_publish(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(documents, "PUBLISHERS_MAX", 1)
-    world = World()
+    world = ContractHarness()
     assert publish(world, NORTH, b"one") == "ok"
     assert publish(world, SOUTH, b"one") == "documents.too_many"
     assert publish(world, NORTH, b"one", name="second") == "ok"

@@ -31,8 +31,8 @@ from consilium.ledger.execution import OperationContext, Outcome, ReceiptLeaf
 from consilium.ledger.genesis import FOUNDER
 from consilium.ledger.state import Overlay
 from consilium.ledger.validators import Validator, ValidatorSet
-from tests.unit.contracts import world as w
-from tests.unit.contracts.world import Actor, World
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import Actor, ContractHarness
 
 FOUNDERS = [w.actor(f"founder {number}") for number in range(4)]
 A, B, C, D = FOUNDERS
@@ -46,7 +46,7 @@ SMALL_ORDER_KEYS = [
 ]
 
 
-class Council(World):
+class Council(ContractHarness):
     """Four institutions with a validator each; `validators` are those that vote at the next height."""
 
     def __init__(self, runs: Sequence[int] = (1, 1, 1, 1)) -> None:

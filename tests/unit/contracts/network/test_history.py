@@ -38,10 +38,10 @@ from consilium.node.sync.snapshot_server import make_manifest
 from consilium.storage.chain import ChainStore
 from consilium.storage.kv import MemoryKV, Write
 from consilium.storage.staging import Staging
+from consilium.testkit.contracts import NORTH, SOUTH, START_MS, actor
 from tests.copying import PROJECT, released
 from tests.unit.contracts.network import history as h
 from tests.unit.contracts.network.history import NOTES, History, Kept, noting
-from tests.unit.contracts.world import NORTH, SOUTH, START_MS, actor
 from tests.unit.storage.test_staging import Source, fetch_blocks, fetch_leaves, fetch_state
 
 GOLDEN = PROJECT / "tests" / "golden" / "history.json"

@@ -19,21 +19,22 @@ from consilium.contracts.network.quotas import (
 from consilium.contracts.people import identity
 from consilium.ledger.execution import ReceiptLeaf
 from consilium.ledger.state import Overlay
-from tests.unit.contracts import care, world as w
-from tests.unit.contracts.world import DAY_MS, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, World, some
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DAY_MS, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, ContractHarness, some
+from tests.unit.contracts import care
 
 SMALL = Quotas(member_bytes=16 * 1024, patient_bytes=4 * 1024)
 
 
 @pytest.fixture
-def world() -> World:
-    world = World().populate()
+def world() -> ContractHarness:
+    world = ContractHarness().populate()
     world.ok(NORTH, w.proposing("small", ChangeQuotas(SMALL)))
     world.time_ms += 60 * DAY_MS
     return world
 
 
-def used(world: World, who: w.Actor) -> int:
+def used(world: ContractHarness, who: w.Actor) -> int:
     quota, period = (
         (SMALL.patient_bytes, quotas.PATIENT_MS)
         if who in (PETRA, PAUL)
@@ -42,14 +43,14 @@ def used(world: World, who: w.Actor) -> int:
     return quotas.added_by(world.state, who.id, quota, period, world.time_ms)
 
 
-def size(world: World) -> int:
+def size(world: ContractHarness) -> int:
     """Of everything but the counts themselves."""
     return sum(
         len(key) + len(value) for key, value in world.state.values.items() if key[:1] != quotas.ADDED.prefix
     )
 
 
-def fill(world: World, who: w.Actor = SOUTH, at_most: int = 1_000) -> str:
+def fill(world: ContractHarness, who: w.Actor = SOUTH, at_most: int = 1_000) -> str:
     """Anchor until it is refused."""
     for number in range(at_most):
         leaf: ReceiptLeaf = world.leaf(
@@ -60,7 +61,7 @@ def fill(world: World, who: w.Actor = SOUTH, at_most: int = 1_000) -> str:
     raise AssertionError("nothing stops it")
 
 
-def test_what_is_added_is_counted_to_the_byte(world: World) -> None:
+def test_what_is_added_is_counted_to_the_byte(world: ContractHarness) -> None:
     before = size(world)
     world.ok(SOUTH, w.anchoring("r", PETRA))
     assert used(world, SOUTH) == size(world) - before > 100
@@ -71,7 +72,7 @@ def test_what_is_added_is_counted_to_the_byte(world: World) -> None:
     assert quotas.ADDED.get(world.state, SOUTH.id) == Added(counted, world.time_ms - w.STEP_MS)
 
 
-def test_a_member_that_fills_every_disk_is_stopped_by_name(world: World) -> None:
+def test_a_member_that_fills_every_disk_is_stopped_by_name(world: ContractHarness) -> None:
     assert fill(world) == "quota.member_full"
     assert used(world, SOUTH) <= SMALL.member_bytes
     # Another member is not concerned, and neither is this one tomorrow.
@@ -81,7 +82,7 @@ def test_a_member_that_fills_every_disk_is_stopped_by_name(world: World) -> None
     world.ok(SOUTH, w.anchoring("in the evening", PETRA, bundle="evening"))
 
 
-def test_staff_count_with_their_employer(world: World) -> None:
+def test_staff_count_with_their_employer(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", SOUTH, not_after=2**50))
     for who in (SOUTH, DORA):
         before = used(world, SOUTH)
@@ -90,7 +91,7 @@ def test_staff_count_with_their_employer(world: World) -> None:
     assert quotas.ADDED.get(world.state, DORA.id) is None
 
 
-def test_a_day_of_imports_stops_no_ward_and_no_revocation(world: World) -> None:
+def test_a_day_of_imports_stops_no_ward_and_no_revocation(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", SOUTH, not_after=2**50))
     world.ok(SOUTH, care.attesting(world))
     care.with_licence(world)
@@ -110,14 +111,14 @@ def test_a_day_of_imports_stops_no_ward_and_no_revocation(world: World) -> None:
     world.ok(SOUTH, identity.Suspend(DORA.id))
 
 
-def releasing(world: World, who: w.Actor, purpose: str = "TREAT") -> AttestReleases:
+def releasing(world: ContractHarness, who: w.Actor, purpose: str = "TREAT") -> AttestReleases:
     """What a custodian has to say of a release that somebody has asked for just now."""
     transaction = world.sign(who, w.asking(compartments=[w.compartment_of(PETRA)], purpose=purpose))
     world.block([transaction])
     return AttestReleases([AttestedRelease(transaction.id, 0, 0, 0, 1, world.time_ms)])
 
 
-def test_what_a_custodian_must_say_counts_with_who_asked(world: World) -> None:
+def test_what_a_custodian_must_say_counts_with_who_asked(world: ContractHarness) -> None:
     """Else a reader who asks again and again uses up the custodian's quota, and its wards ask for nothing any more."""
     world.ok(PETRA, w.granting("c", SOUTH, not_after=2**50))
     owed = releasing(world, SOUTH)
@@ -136,14 +137,14 @@ def test_what_a_custodian_must_say_counts_with_who_asked(world: World) -> None:
     world.ok(NORTH, owed)
 
 
-def test_what_is_said_to_a_patient_leaves_the_patient_its_quota(world: World) -> None:
+def test_what_is_said_to_a_patient_leaves_the_patient_its_quota(world: ContractHarness) -> None:
     owed = releasing(world, PETRA, "PATRQT")
     asked, said = used(world, PETRA), used(world, NORTH)
     world.ok(NORTH, owed)
     assert (used(world, PETRA), used(world, NORTH)) == (asked, said)
 
 
-def test_a_patient_has_a_quota_of_its_own(world: World) -> None:
+def test_a_patient_has_a_quota_of_its_own(world: ContractHarness) -> None:
     number, standing, code = 0, list[str](), "ok"
     while code == "ok":
         number += 1
@@ -160,7 +161,7 @@ def test_a_patient_has_a_quota_of_its_own(world: World) -> None:
     world.ok(PAUL, w.granting("pauls", SOUTH, patient=PAUL, not_after=2**50))
 
 
-def test_a_patient_who_reads_often_still_decides_who_else_reads(world: World) -> None:
+def test_a_patient_who_reads_often_still_decides_who_else_reads(world: ContractHarness) -> None:
     reading = w.asking(compartments=[w.compartment_of(PETRA)], purpose="PATRQT")
     code = "ok"
     while code == "ok":
@@ -172,7 +173,7 @@ def test_a_patient_who_reads_often_still_decides_who_else_reads(world: World) ->
     assert world.refused(PETRA, w.granting("d", NORTH, not_after=2**50), reading) == "quota.patient_full"
 
 
-def test_a_guest_leaves_the_patient_room_to_read(world: World) -> None:
+def test_a_guest_leaves_the_patient_room_to_read(world: ContractHarness) -> None:
     world.ok(PETRA, care.inviting(world, lasts_ms=30 * DAY_MS))
     reading = w.asking(compartments=[w.compartment_of(PETRA)], purpose="PATRQT")
     while (code := world.leaf(care.GUEST, reading).code) == "ok":
@@ -183,7 +184,7 @@ def test_a_guest_leaves_the_patient_room_to_read(world: World) -> None:
         world.ok(PETRA, reading)
 
 
-def test_nobody_grows_by_making_patients(world: World) -> None:
+def test_nobody_grows_by_making_patients(world: ContractHarness) -> None:
     made = 0
     while (
         leaf := world.leaf(NORTH, world.enrolment(w.actor(f"puppet {made}"), NORTH, "patient"))
@@ -193,7 +194,7 @@ def test_nobody_grows_by_making_patients(world: World) -> None:
     assert made == SMALL.member_bytes // (SMALL.patient_bytes + 300)
 
 
-def test_a_mixed_transaction_is_held_to_the_strictest(world: World) -> None:
+def test_a_mixed_transaction_is_held_to_the_strictest(world: ContractHarness) -> None:
     world.ok(SOUTH, care.attesting(world))
     assert fill(world) == "quota.member_full"
     asking = w.asking(compartments=[w.compartment_of(PETRA)])
@@ -204,7 +205,7 @@ def test_a_mixed_transaction_is_held_to_the_strictest(world: World) -> None:
     world.ok(SOUTH, care.ending(), asking)
 
 
-def test_the_counts_of_one_block_follow_from_each_other(world: World) -> None:
+def test_the_counts_of_one_block_follow_from_each_other(world: ContractHarness) -> None:
     transactions = [
         world.sign(SOUTH, w.anchoring(f"b{number}", PETRA, bundle=f"b{number}")) for number in range(100)
     ]
@@ -215,7 +216,7 @@ def test_the_counts_of_one_block_follow_from_each_other(world: World) -> None:
     assert used(world, SOUTH) <= SMALL.member_bytes
 
 
-def test_members_vote_on_quotas(world: World) -> None:
+def test_members_vote_on_quotas(world: ContractHarness) -> None:
     assert fill(world) == "quota.member_full"
     world.ok(NORTH, w.proposing("more", ChangeQuotas(Quotas(1024 * 1024, 64 * 1024))))
     assert [event.kind for event in world.events] == ["quotas.changed", "governance.proposed"]

@@ -17,8 +17,8 @@ from consilium.ledger.execution import OperationContext, ReceiptLeaf, execute
 from consilium.ledger.state import MemoryState, Overlay
 from consilium.ledger.transaction import Operation
 from consilium.ledger.validators import Validator, ValidatorSet
-from tests.unit.contracts import world as w
-from tests.unit.contracts.world import NORTH, PETRA, SOUTH, WEST, Actor, World
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import NORTH, PETRA, SOUTH, WEST, Actor, ContractHarness
 
 DAY_MS = w.DAY_MS
 KEYS = {who.name: w.actor(f"validator of {who.name}") for who in (NORTH, SOUTH, WEST)}
@@ -44,9 +44,9 @@ BOOK = Rulebook([*plugins.contracts(), noting(1), noting(2)])
 
 
 @pytest.fixture
-def world() -> World:
+def world() -> ContractHarness:
     """Three institutions, each with a validator, whose network was founded by the first release."""
-    found = World().populate()
+    found = ContractHarness().populate()
     found.validators = ValidatorSet(
         sorted(
             (Validator(KEYS[who.name].key.public, who.id) for who in (NORTH, SOUTH, WEST)),
@@ -57,7 +57,7 @@ def world() -> World:
 
 
 def switch(
-    world: World, name: str, version: int, from_ms: int, *, equipped: int = 3, approving: int = 3
+    world: ContractHarness, name: str, version: int, from_ms: int, *, equipped: int = 3, approving: int = 3
 ) -> None:
     for who in (NORTH, SOUTH, WEST)[:approving]:
         world.ok(who, SwitchRules(name, version, from_ms))
@@ -65,11 +65,11 @@ def switch(
         world.ok(who, Equipped(name, version, KEYS[who.name].key.public))
 
 
-def running(world: World, time_ms: int | None = None) -> dict[str, int]:
+def running(world: ContractHarness, time_ms: int | None = None) -> dict[str, int]:
     return {one.name: one.version for one in rules.in_force(world.state, time_ms or world.time_ms)}
 
 
-def code(world: World, who: Actor, operation: Operation, time_ms: int) -> str:
+def code(world: ContractHarness, who: Actor, operation: Operation, time_ms: int) -> str:
     """What a block would make of the operation whose parent has this state and time."""
     transaction = w.sign_operations(world, who, [operation], time_ms)
     outcome = execute(
@@ -85,7 +85,7 @@ def code(world: World, who: Actor, operation: Operation, time_ms: int) -> str:
     return codec.decode(outcome.leaves[0], ReceiptLeaf, 1 << 20).code
 
 
-def test_a_network_that_says_nothing_runs_what_the_first_release_ran(world: World) -> None:
+def test_a_network_that_says_nothing_runs_what_the_first_release_ran(world: ContractHarness) -> None:
     assert running(world) == {"recovery": 1, SHARED: 1}
     first = BOOK.at(world.state, world.time_ms)
     for name in ("rules.found", "rules.switch", "rules.equipped", "notes.keep"):
@@ -94,14 +94,14 @@ def test_a_network_that_says_nothing_runs_what_the_first_release_ran(world: Worl
         assert first.rank(Operation(name, b"")) == first.rank(Operation("no.such", b""))
 
 
-def test_the_first_vote_is_one_that_the_first_release_can_execute(world: World) -> None:
+def test_the_first_vote_is_one_that_the_first_release_can_execute(world: ContractHarness) -> None:
     world.ok(NORTH, ballot.Propose(rules.first_vote(0), ballot.ChangeSettings(DEFAULTS)))
     assert running(world) == {"recovery": 1, SHARED: 1}
     world.ok(SOUTH, ballot.Vote(rules.first_vote(0), True))
     assert running(world) == {"recovery": 1, SHARED: 2}
 
 
-def test_a_first_vote_that_failed_is_followed_by_another(world: World) -> None:
+def test_a_first_vote_that_failed_is_followed_by_another(world: ContractHarness) -> None:
     change = ballot.ChangeSettings(DEFAULTS)
     world.ok(NORTH, ballot.Propose(rules.first_vote(0), change))
     for who in (SOUTH, WEST):
@@ -112,7 +112,7 @@ def test_a_first_vote_that_failed_is_followed_by_another(world: World) -> None:
     assert running(world)[SHARED] == 2
 
 
-def test_an_application_is_switched_on_from_a_time_on(world: World) -> None:
+def test_an_application_is_switched_on_from_a_time_on(world: ContractHarness) -> None:
     from_ms = world.time_ms + DAY_MS
     switch(world, "notes", 1, from_ms)
     operation = Operation("notes.keep", codec.encode(Note(7)))
@@ -123,7 +123,9 @@ def test_an_application_is_switched_on_from_a_time_on(world: World) -> None:
 
 
 @pytest.mark.parametrize(("equipped", "approving"), [(1, 3), (3, 1), (0, 3)])
-def test_a_switch_lapses_without_both_majorities(world: World, equipped: int, approving: int) -> None:
+def test_a_switch_lapses_without_both_majorities(
+    world: ContractHarness, equipped: int, approving: int
+) -> None:
     from_ms = world.time_ms + DAY_MS
     switch(world, "notes", 1, from_ms, equipped=equipped, approving=approving)
     assert "notes" not in running(world, from_ms)
@@ -136,7 +138,7 @@ def test_a_switch_lapses_without_both_majorities(world: World, equipped: int, ap
     assert running(world, from_ms + DAY_MS)["notes"] == 1
 
 
-def test_an_application_gets_another_version_and_goes_and_its_state_stays(world: World) -> None:
+def test_an_application_gets_another_version_and_goes_and_its_state_stays(world: ContractHarness) -> None:
     start = world.time_ms
     switch(world, "notes", 1, start + DAY_MS)
     world.time_ms = start + DAY_MS
@@ -148,7 +150,7 @@ def test_an_application_gets_another_version_and_goes_and_its_state_stays(world:
     assert NOTES.get(world.state, NORTH.id) == Note(7)
 
 
-def test_who_may_say_what(world: World) -> None:
+def test_who_may_say_what(world: ContractHarness) -> None:
     from_ms = world.time_ms + DAY_MS
     assert world.refused(PETRA, SwitchRules("notes", 1, from_ms)) == "governance.no_validator"
     assert world.refused(NORTH, SwitchRules("notes", 1, world.time_ms)) == "rules.bad_time"
@@ -166,7 +168,7 @@ def test_who_may_say_what(world: World) -> None:
     assert world.refused(SOUTH, Equipped("notes", 1, key)) == "rules.equipped_already"
 
 
-def test_a_time_that_nobody_else_approved_can_be_corrected(world: World) -> None:
+def test_a_time_that_nobody_else_approved_can_be_corrected(world: ContractHarness) -> None:
     mistyped_ms, meant_ms = world.time_ms + 300 * DAY_MS, world.time_ms + 3 * DAY_MS
     world.ok(NORTH, SwitchRules("notes", 1, mistyped_ms))
     world.ok(SOUTH, Equipped("notes", 1, KEYS["south"].key.public))
@@ -177,7 +179,7 @@ def test_a_time_that_nobody_else_approved_can_be_corrected(world: World) -> None
     assert world.refused(NORTH, SwitchRules("notes", 1, mistyped_ms)) == "rules.other_time"
 
 
-def test_nobody_fills_the_list_alone(world: World) -> None:
+def test_nobody_fills_the_list_alone(world: ContractHarness) -> None:
     from_ms = world.time_ms + DAY_MS
     for number in range(rules.ALONE_MAX):
         world.ok(NORTH, SwitchRules(f"app{number}", 1, from_ms))
@@ -187,7 +189,7 @@ def test_nobody_fills_the_list_alone(world: World) -> None:
     world.ok(NORTH, SwitchRules("more", 1, from_ms))
 
 
-def test_an_agreed_end_is_taken_back(world: World) -> None:
+def test_an_agreed_end_is_taken_back(world: ContractHarness) -> None:
     off_ms = world.time_ms + DAY_MS
     switch(world, "recovery", 0, off_ms, equipped=0)
     assert world.refused(NORTH, SwitchRules("recovery", 1, off_ms)) == "rules.in_force_already"
@@ -196,7 +198,7 @@ def test_an_agreed_end_is_taken_back(world: World) -> None:
     assert running(world, off_ms + 1)["recovery"] == 1
 
 
-def test_the_list_stays_short(world: World) -> None:
+def test_the_list_stays_short(world: ContractHarness) -> None:
     for _ in range(30):
         world.time_ms += 2 * DAY_MS
         from_ms = world.time_ms + DAY_MS
@@ -209,7 +211,7 @@ def test_the_list_stays_short(world: World) -> None:
     assert len(known.past) <= rules.WAITING_MAX + len(rules.RELEASED)
 
 
-def test_a_program_that_lacks_what_is_in_force_does_not_run(world: World) -> None:
+def test_a_program_that_lacks_what_is_in_force_does_not_run(world: ContractHarness) -> None:
     from_ms = world.time_ms + DAY_MS
     switch(world, "notes", 1, from_ms)
     lacking = Rulebook(plugins.contracts())
@@ -218,13 +220,13 @@ def test_a_program_that_lacks_what_is_in_force_does_not_run(world: World) -> Non
         lacking.at(world.state, from_ms)
 
 
-def test_a_settings_vote_under_the_fixed_id_changes_no_setting(world: World) -> None:
+def test_a_settings_vote_under_the_fixed_id_changes_no_setting(world: ContractHarness) -> None:
     world.ok(NORTH, ballot.Propose(rules.first_vote(0), ballot.ChangeSettings(DEFAULTS)))
     world.ok(SOUTH, ballot.Vote(rules.first_vote(0), True))
     assert settings.current(world.state) == DEFAULTS
 
 
-def test_genesis_names_rules_in_order(world: World) -> None:
+def test_genesis_names_rules_in_order(world: ContractHarness) -> None:
     body = rules.founded([Rules(SHARED, 2), Rules("notes", 1)])
     context = OperationContext(Overlay(MemoryState()), 0, 1, bytes(32), bytes(16), bytes(32), bytes(32))
     plugins.registry().run(Operation("rules.found", codec.encode(body)), context)

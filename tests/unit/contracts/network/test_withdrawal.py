@@ -7,7 +7,7 @@ import pytest
 from consilium.contracts.network import ballot
 from consilium.contracts.network.ballot import PROPOSALS_OPEN_MAX, SuspendInstitution
 from consilium.contracts.registry import SHARED
-from tests.unit.contracts import world as w
+from consilium.testkit import contracts as w
 from tests.unit.contracts.network.test_governance import A, B, C, Council, D
 
 

@@ -5,22 +5,23 @@ from __future__ import annotations
 import pytest
 
 from consilium.contracts.people import credentials
-from tests.unit.contracts import care, world as w
-from tests.unit.contracts.world import APP, DORA, NOBODY, NORTH, PETRA, SOUTH, WEST, World
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import APP, DORA, NOBODY, NORTH, PETRA, SOUTH, WEST, ContractHarness
+from tests.unit.contracts import care
 
 LICENCE = w.some("credential/licence")
 
 
 @pytest.fixture
-def world() -> World:
-    return World().populate()
+def world() -> ContractHarness:
+    return ContractHarness().populate()
 
 
-def problem(world: World, who: w.Actor = DORA, kind: str = "licence") -> str | None:
+def problem(world: ContractHarness, who: w.Actor = DORA, kind: str = "licence") -> str | None:
     return credentials.problem_of(world.state, LICENCE, who.id, kind, world.time_ms)
 
 
-def test_a_credential_says_one_thing_of_one_subject(world: World) -> None:
+def test_a_credential_says_one_thing_of_one_subject(world: ContractHarness) -> None:
     assert problem(world) == "credential.unknown"
     world.ok(WEST, care.licensing(world))
     assert problem(world) is None
@@ -28,12 +29,12 @@ def test_a_credential_says_one_thing_of_one_subject(world: World) -> None:
     assert problem(world, kind="part2") == "credential.unknown"
 
 
-def test_an_institution_may_be_a_part_2_program(world: World) -> None:
+def test_an_institution_may_be_a_part_2_program(world: ContractHarness) -> None:
     world.ok(WEST, care.licensing(world, SOUTH, kind="part2"))
     assert problem(world, SOUTH, "part2") is None
 
 
-def test_only_the_issuer_takes_it_back_and_once(world: World) -> None:
+def test_only_the_issuer_takes_it_back_and_once(world: ContractHarness) -> None:
     world.ok(WEST, care.licensing(world))
     revocation = credentials.RevokeCredential(LICENCE)
     for who in (NORTH, SOUTH, DORA):
@@ -45,7 +46,7 @@ def test_only_the_issuer_takes_it_back_and_once(world: World) -> None:
     assert world.refused(WEST, unknown) == "credential.unknown"
 
 
-def test_what_is_refused(world: World) -> None:
+def test_what_is_refused(world: ContractHarness) -> None:
     for who in (NORTH, DORA, PETRA):
         assert world.refused(who, care.licensing(world)) == "identity.role_missing"
     for subject in (PETRA, APP):

@@ -13,10 +13,11 @@ from consilium.contracts.people import guests, identity, teams
 from consilium.contracts.records import tombstones
 from consilium.contracts.writing import writing
 from consilium.ledger import codec
-from tests.unit.contracts import care, world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, Actor, ContractHarness
+from tests.unit.contracts import care
 from tests.unit.contracts.care import GUEST
 from tests.unit.contracts.golden_erasure_cases import erasing
-from tests.unit.contracts.world import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, Actor, World
 
 PLACE = [w.compartment_of(PETRA)]
 ASKING = w.asking(compartments=PLACE, purpose="PATRQT")
@@ -24,12 +25,12 @@ DISMISS = guests.Dismiss(GUEST.id)
 
 
 @pytest.fixture
-def world() -> World:
-    return World().populate()
+def world() -> ContractHarness:
+    return ContractHarness().populate()
 
 
 @pytest.fixture
-def shared(world: World) -> World:
+def shared(world: ContractHarness) -> ContractHarness:
     """Petra shares the general class with a guest, in one transaction."""
     world.ok(PETRA, care.inviting(world), sharing())
     return world
@@ -41,20 +42,20 @@ def sharing(label: str = "g", who: Actor = GUEST, patient: Actor = PETRA) -> con
     )
 
 
-def reads(world: World, who: Actor = GUEST, patient: Actor = PETRA, code: int = 0) -> str:
+def reads(world: ContractHarness, who: Actor = GUEST, patient: Actor = PETRA, code: int = 0) -> str:
     """The ground of what the ledger says to this reader."""
     found = world.ask(who, compartments=[w.compartment_of(patient, code)], purpose="PATRQT").verdicts[0]
     return f"{'yes' if found.allow else 'no'}: {found.basis}"
 
 
-def test_a_guest_reads_what_was_shared_and_nothing_else(shared: World) -> None:
+def test_a_guest_reads_what_was_shared_and_nothing_else(shared: ContractHarness) -> None:
     assert reads(shared) == "yes: consent"
     assert reads(shared, code=HIV).startswith("no")
     assert reads(shared, patient=PAUL).startswith("no")
     assert not shared.ask(GUEST, compartments=PLACE, purpose="TREAT").verdicts[0].allow
 
 
-def test_each_reading_is_in_the_patients_log(shared: World) -> None:
+def test_each_reading_is_in_the_patients_log(shared: ContractHarness) -> None:
     leaf = shared.ok(GUEST, ASKING)
     assert leaf.code == "ok"
     (told,) = [one for one in shared.events if one.kind == "access.decided"]
@@ -63,7 +64,7 @@ def test_each_reading_is_in_the_patients_log(shared: World) -> None:
     assert (found.reader, found.institution) == (GUEST.id, None)
 
 
-def test_a_guest_reads_until_the_end_and_not_a_moment_longer(world: World) -> None:
+def test_a_guest_reads_until_the_end_and_not_a_moment_longer(world: ContractHarness) -> None:
     world.ok(PETRA, care.inviting(world, lasts_ms=3 * w.STEP_MS), sharing())
     leaf = world.ok(GUEST, ASKING)
     decision = access.DECISIONS.decode(leaf.results[0])
@@ -73,14 +74,14 @@ def test_a_guest_reads_until_the_end_and_not_a_moment_longer(world: World) -> No
     assert world.refused(GUEST, ASKING) == "identity.session_over"
 
 
-def test_a_link_lasts_ninety_days_at_most(world: World) -> None:
+def test_a_link_lasts_ninety_days_at_most(world: ContractHarness) -> None:
     longest = guests.GUEST_MS_MAX + w.STEP_MS
     assert world.refused(PETRA, care.inviting(world, lasts_ms=longest + 1)) == "guest.bad_period"
     assert world.refused(PETRA, care.inviting(world, lasts_ms=w.STEP_MS)) == "guest.bad_period"
     world.ok(PETRA, care.inviting(world, lasts_ms=longest))
 
 
-def test_only_a_patient_invites_and_only_for_themselves(world: World) -> None:
+def test_only_a_patient_invites_and_only_for_themselves(world: ContractHarness) -> None:
     for who in (NORTH, DORA, w.APP):
         assert world.refused(who, care.inviting(world, patient=who)) == "consent.not_the_patient"
     assert world.refused(PAUL, care.inviting(world)) == "identity.bad_proof"
@@ -94,19 +95,19 @@ def test_only_a_patient_invites_and_only_for_themselves(world: World) -> None:
     assert world.refused(PETRA, care.inviting(world, again)) == "guest.door_taken"
 
 
-def test_nothing_comes_to_a_guest_by_itself(world: World) -> None:
+def test_nothing_comes_to_a_guest_by_itself(world: ContractHarness) -> None:
     world.ok(PETRA, care.inviting(world))
     world.ok(PETRA, w.granting("all", None, purposes=["PATRQT"]))
     assert reads(world).startswith("no")
     assert reads(world, DORA).startswith("yes")
 
 
-def test_whom_the_patient_shuts_out_with_everybody_stays_out(shared: World) -> None:
+def test_whom_the_patient_shuts_out_with_everybody_stays_out(shared: ContractHarness) -> None:
     shared.ok(PETRA, w.granting("none", None, effect="deny", purposes=None))
     assert reads(shared).startswith("no")
 
 
-def test_a_guest_gets_no_second_key_and_no_shift(shared: World) -> None:
+def test_a_guest_gets_no_second_key_and_no_shift(shared: ContractHarness) -> None:
     second = w.actor("second")
     digest = identity.addition_digest(chain_id=shared.chain_id, identity=GUEST.id, key=second.key.public)
     adding = identity.AddKey(second.key.public, second.key.sign(digest))
@@ -116,14 +117,14 @@ def test_a_guest_gets_no_second_key_and_no_shift(shared: World) -> None:
     assert shared.refused(PETRA, shift) == "identity.not_the_sponsor"
 
 
-def test_a_guest_is_in_no_team_and_forms_none(shared: World) -> None:
+def test_a_guest_is_in_no_team_and_forms_none(shared: ContractHarness) -> None:
     shared.ok(SOUTH, care.forming())
     admitting = teams.AdmitMember(care.TEAM, GUEST.id)
     assert shared.refused(SOUTH, admitting) == "teams.not_a_practitioner"
     assert shared.refused(GUEST, care.forming(team=w.some("team/other"))) == "identity.not_an_institution"
 
 
-def test_a_guest_represents_nobody(shared: World) -> None:
+def test_a_guest_represents_nobody(shared: ContractHarness) -> None:
     for capacity in ("guardian", "delegate"):
         body = care.appointing(GUEST, capacity=capacity)
         assert shared.refused(PETRA, body) == "representation.bad_representative"
@@ -131,18 +132,18 @@ def test_a_guest_represents_nobody(shared: World) -> None:
     assert shared.refused(GUEST, DISMISS) == "guest.unknown"
 
 
-def test_a_guest_passes_nothing_on(world: World) -> None:
+def test_a_guest_passes_nothing_on(world: ContractHarness) -> None:
     world.ok(PETRA, care.inviting(world))
     world.ok(PETRA, w.granting("c", GUEST, transferable=True))
     assert world.refused(GUEST, care.passing_on()) == "identity.session_key"
 
 
-def test_only_who_invited_a_guest_shares_with_them(shared: World) -> None:
+def test_only_who_invited_a_guest_shares_with_them(shared: ContractHarness) -> None:
     assert shared.refused(PAUL, sharing("p", patient=PAUL)) == "consent.unknown_grantee"
     shared.ok(PETRA, w.granting("lent", SOUTH, transferable=True))
 
 
-def test_a_guest_writes_nothing(shared: World) -> None:
+def test_a_guest_writes_nothing(shared: ContractHarness) -> None:
     assert shared.refused(GUEST, w.anchoring("r", PETRA)) == "identity.role_missing"
     assert shared.refused(GUEST, writing.Hide(SOUTH.id, w.some("bundle/b"))).split(".")[0] in (
         "consent",
@@ -150,12 +151,12 @@ def test_a_guest_writes_nothing(shared: World) -> None:
     )
 
 
-def test_a_guest_does_not_see_who_else_reads(shared: World) -> None:
+def test_a_guest_does_not_see_who_else_reads(shared: ContractHarness) -> None:
     leaf = shared.ok(GUEST, disclosures.ConsultAccounting(PETRA.id, None))
     assert not codec.decode(leaf.results[0], disclosures.Consultation, 1 << 16).allow
 
 
-def test_a_guest_uses_the_patients_quota_and_no_members(shared: World) -> None:
+def test_a_guest_uses_the_patients_quota_and_no_members(shared: ContractHarness) -> None:
     before = {one: quotas.ADDED.get(shared.state, one.id) for one in (NORTH, SOUTH, PETRA, GUEST)}
     shared.ok(GUEST, ASKING)
     after = {one: quotas.ADDED.get(shared.state, one.id) for one in (NORTH, SOUTH, PETRA, GUEST)}
@@ -163,7 +164,7 @@ def test_a_guest_uses_the_patients_quota_and_no_members(shared: World) -> None:
     assert after[PETRA].bytes > before[PETRA].bytes
 
 
-def test_the_patient_ends_it_before_its_time(shared: World) -> None:
+def test_the_patient_ends_it_before_its_time(shared: ContractHarness) -> None:
     leaf = shared.ok(GUEST, ASKING)
     decision = access.DECISIONS.decode(leaf.results[0])
     assert access.still_stands(shared.state, decision, decision.verdicts[0], shared.time_ms) is None
@@ -173,7 +174,7 @@ def test_the_patient_ends_it_before_its_time(shared: World) -> None:
     assert shared.refused(GUEST, ASKING) == "identity.key_not_authorised"
 
 
-def test_dismissing_twice_changes_nothing(shared: World) -> None:
+def test_dismissing_twice_changes_nothing(shared: ContractHarness) -> None:
     shared.ok(PETRA, DISMISS)
     assert [one.kind for one in shared.events] == ["guest.dismissed"]
     before = dict(shared.state.values)
@@ -184,14 +185,14 @@ def test_dismissing_twice_changes_nothing(shared: World) -> None:
     }
 
 
-def test_what_is_over_needs_no_dismissal(world: World) -> None:
+def test_what_is_over_needs_no_dismissal(world: ContractHarness) -> None:
     world.ok(PETRA, care.inviting(world, lasts_ms=2 * w.STEP_MS))
     world.time_ms += w.DAY_MS
     world.ok(PETRA, DISMISS)
     assert world.events == []
 
 
-def test_nobody_dismisses_anothers_guest(shared: World) -> None:
+def test_nobody_dismisses_anothers_guest(shared: ContractHarness) -> None:
     for who in (PAUL, NORTH, DAN):
         assert shared.refused(who, DISMISS) == "guest.unknown"
     for who in (NORTH, PETRA):
@@ -199,7 +200,7 @@ def test_nobody_dismisses_anothers_guest(shared: World) -> None:
     assert shared.refused(PETRA, guests.Dismiss(DORA.id)) == "guest.unknown"
 
 
-def test_a_suspended_patients_guest_reads_nothing(shared: World) -> None:
+def test_a_suspended_patients_guest_reads_nothing(shared: ContractHarness) -> None:
     known = identity.IDENTITIES.get(shared.state, PETRA.id)
     assert known is not None
     suspended = msgspec.structs.replace(known, status="suspended")
@@ -207,19 +208,19 @@ def test_a_suspended_patients_guest_reads_nothing(shared: World) -> None:
     assert shared.refused(GUEST, ASKING) == "identity.suspended"
 
 
-def test_an_erased_patients_guest_reads_nothing(shared: World) -> None:
+def test_an_erased_patients_guest_reads_nothing(shared: ContractHarness) -> None:
     assert reads(shared) == "yes: consent"
     shared.ok(PETRA, erasing("everything"))
     assert tombstones.patient_erased(shared.state, PETRA.id)
     assert reads(shared) == "no: erased"
 
 
-def test_who_takes_the_account_over_ends_what_the_old_key_shared(shared: World) -> None:
+def test_who_takes_the_account_over_ends_what_the_old_key_shared(shared: ContractHarness) -> None:
     shared.ok(PETRA, care.taking_over(shared))
     assert reads(shared).startswith("no")
 
 
-def test_who_has_the_link_or_is_the_patient_reads_the_letter(shared: World) -> None:
+def test_who_has_the_link_or_is_the_patient_reads_the_letter(shared: ContractHarness) -> None:
     door = w.actor("door").key.public
     place = guests.door_id(door)
     known = guests.GUESTS.get(shared.state, place)

@@ -10,16 +10,17 @@ from consilium.contracts.kernel import settings
 from consilium.contracts.kernel.classes import HIV
 from consilium.contracts.people import representation
 from consilium.contracts.registry import SHARED, Registry
-from tests.unit.contracts import care, world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import APP, DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, ContractHarness
+from tests.unit.contracts import care
 from tests.unit.contracts.records.test_records import beginning
-from tests.unit.contracts.world import APP, DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, World
 
 GENERAL = [w.compartment_of(PETRA)]
 
 
 @pytest.fixture
-def world() -> World:
-    return World().populate()
+def world() -> ContractHarness:
+    return ContractHarness().populate()
 
 
 def managed(**changes: object) -> consent.GrantConsent:
@@ -28,7 +29,7 @@ def managed(**changes: object) -> consent.GrantConsent:
     return w.granting("m", SOUTH, **{**values, **changes})  # type: ignore[arg-type]
 
 
-def test_who_enrolled_a_patient_consents_only_once_the_patient_appointed_it(world: World) -> None:
+def test_who_enrolled_a_patient_consents_only_once_the_patient_appointed_it(world: ContractHarness) -> None:
     assert world.refused(NORTH, managed()) == "consent.not_appointed"
     assert world.refused(NORTH, managed(effect="deny")) == "consent.not_appointed"
     signed = w.attested(world, NORTH, managed(purposes=["HPAYMT"]), "countersignature", WEST)
@@ -43,13 +44,13 @@ def test_who_enrolled_a_patient_consents_only_once_the_patient_appointed_it(worl
 
 
 def test_in_shared_version_1_the_manager_consents_as_such() -> None:
-    world = World(registry=Registry(SHARED[1])).populate()
+    world = ContractHarness(registry=Registry(SHARED[1])).populate()
     delegated = care.appointing(NORTH, capacity="delegate")
     assert world.refused(PETRA, delegated) == "representation.bad_representative"
     world.ok(NORTH, managed())
 
 
-def test_a_manager_consents_to_care_within_bounds(world: World) -> None:
+def test_a_manager_consents_to_care_within_bounds(world: ContractHarness) -> None:
     care.with_delegated_manager(world)
     world.ok(NORTH, managed())
     kept = consent.CONSENTS.get(world.state, w.some("consent/m"))
@@ -73,7 +74,9 @@ BEYOND = [
 
 
 @pytest.mark.parametrize("changes", BEYOND)
-def test_more_needs_another_institutions_countersignature(world: World, changes: dict[str, object]) -> None:
+def test_more_needs_another_institutions_countersignature(
+    world: ContractHarness, changes: dict[str, object]
+) -> None:
     care.with_delegated_manager(world)
     body = managed(**changes)
     assert world.refused(NORTH, body) == "consent.beyond_bounds"
@@ -86,7 +89,7 @@ def test_more_needs_another_institutions_countersignature(world: World, changes:
     world.ok(NORTH, w.attested(world, NORTH, body, "countersignature", WEST))
 
 
-def test_a_countersignature_is_for_one_body(world: World) -> None:
+def test_a_countersignature_is_for_one_body(world: ContractHarness) -> None:
     care.with_delegated_manager(world)
     signed = w.attested(world, NORTH, managed(purposes=["HPAYMT"]), "countersignature", WEST)
     wider = msgspec.structs.replace(signed, provisions=managed(purposes=["HRESCH"]).provisions)
@@ -96,23 +99,23 @@ def test_a_countersignature_is_for_one_body(world: World) -> None:
     assert world.refused(NORTH, signed) == "consent.id_taken"
 
 
-def test_to_everybody_is_beyond_bounds_and_a_denial_is_free(world: World) -> None:
+def test_to_everybody_is_beyond_bounds_and_a_denial_is_free(world: ContractHarness) -> None:
     care.with_delegated_manager(world)
     assert world.refused(NORTH, w.granting("all", None, compartments=GENERAL)) == "consent.beyond_bounds"
     world.ok(NORTH, w.granting("no", SOUTH, effect="deny", purposes=None))
 
 
-def test_a_manager_never_signs_as_the_patient(world: World) -> None:
+def test_a_manager_never_signs_as_the_patient(world: ContractHarness) -> None:
     for who in (NORTH, SOUTH):
         assert world.refused(who, managed(), sender=PETRA.id) == "identity.key_not_authorised"
 
 
-def test_another_manager_or_institution_speaks_for_nobody(world: World) -> None:
+def test_another_manager_or_institution_speaks_for_nobody(world: ContractHarness) -> None:
     for who in (SOUTH, WEST, DAN, DORA, PAUL, APP):
         assert world.refused(who, managed()) == "consent.not_the_patient"
 
 
-def test_a_delegate_has_the_managers_bounds_until_its_lease_ends(world: World) -> None:
+def test_a_delegate_has_the_managers_bounds_until_its_lease_ends(world: ContractHarness) -> None:
     end = world.time_ms + 10 * w.STEP_MS
     world.ok(PETRA, care.appointing(DAN, capacity="delegate", not_after=end))
     assert world.refused(DAN, managed(not_after=end + 1)) == "consent.beyond_lease"
@@ -122,7 +125,7 @@ def test_a_delegate_has_the_managers_bounds_until_its_lease_ends(world: World) -
     assert world.refused(DAN, managed(not_after=end + w.DAY_MS)) == "consent.not_the_patient"
 
 
-def test_a_guardian_consents_to_more_and_never_to_what_is_sensitive(world: World) -> None:
+def test_a_guardian_consents_to_more_and_never_to_what_is_sensitive(world: ContractHarness) -> None:
     care.with_guardians(world, PAUL)
     world.ok(PAUL, managed(purposes=["HPAYMT", "HRESCH"]))
     sensitive = w.granting(
@@ -136,7 +139,7 @@ def test_a_guardian_consents_to_more_and_never_to_what_is_sensitive(world: World
     world.ok(PAUL, w.revoking("p"))
 
 
-def test_guardianship_ends_on_a_quarter_day_and_is_renewed(world: World) -> None:
+def test_guardianship_ends_on_a_quarter_day_and_is_renewed(world: ContractHarness) -> None:
     for wrong in (care.QUARTER_DAY + 1, care.QUARTER_DAY - w.DAY_MS, care.QUARTER_DAY + 31 * w.DAY_MS):
         body = care.appointing(PAUL, not_after=wrong)
         assert world.refused(PETRA, body) == "representation.not_a_quarter_day"
@@ -152,7 +155,7 @@ def test_guardianship_ends_on_a_quarter_day_and_is_renewed(world: World) -> None
     assert world.refused(PAUL, w.granting("late", SOUTH, compartments=GENERAL)) == "consent.not_the_patient"
 
 
-def test_a_guardian_reads_the_general_class_at_the_patients_request(world: World) -> None:
+def test_a_guardian_reads_the_general_class_at_the_patients_request(world: ContractHarness) -> None:
     care.with_guardians(world, PAUL)
     places = [w.compartment_of(PETRA), w.compartment_of(PETRA, HIV)]
     general, sensitive = world.ask(PAUL, compartments=places, purpose="PWATRNY").verdicts
@@ -164,7 +167,7 @@ def test_a_guardian_reads_the_general_class_at_the_patients_request(world: World
     assert not world.ask(DORA, compartments=GENERAL, purpose="PATRQT").verdicts[0].allow
 
 
-def test_a_manager_appoints_guardians_with_another_institution_only(world: World) -> None:
+def test_a_manager_appoints_guardians_with_another_institution_only(world: ContractHarness) -> None:
     body = care.appointing(PAUL)
     assert world.refused(NORTH, body) == "attestation.missing"
     assert world.refused(SOUTH, body) == "representation.not_the_patient"
@@ -182,12 +185,14 @@ def test_a_manager_appoints_guardians_with_another_institution_only(world: World
     ("who", "capacity"),
     [(PETRA, "delegate"), (PETRA, "guardian"), (NORTH, "guardian"), (APP, "delegate")],
 )
-def test_who_represents_nobody(world: World, who: w.Actor, capacity: representation.Capacity) -> None:
+def test_who_represents_nobody(
+    world: ContractHarness, who: w.Actor, capacity: representation.Capacity
+) -> None:
     body = care.appointing(who, capacity=capacity)
     assert world.refused(PETRA, body) == "representation.bad_representative"
 
 
-def test_the_patient_dismisses_and_a_representative_gives_up(world: World) -> None:
+def test_the_patient_dismisses_and_a_representative_gives_up(world: ContractHarness) -> None:
     care.with_guardians(world, PAUL, DAN)
     for who in (NORTH, SOUTH, DORA):
         dismissal = representation.Dismiss(PETRA.id, PAUL.id)
@@ -203,7 +208,7 @@ def test_the_patient_dismisses_and_a_representative_gives_up(world: World) -> No
     assert representation.account_of(world.state, PETRA.id).representatives == []
 
 
-def test_representatives_are_few(world: World) -> None:
+def test_representatives_are_few(world: ContractHarness) -> None:
     for number in range(representation.REPRESENTATIVES_MAX):
         new = w.actor(f"friend {number}")
         world.ok(NORTH, world.enrolment(new, NORTH, "patient"))
@@ -212,7 +217,7 @@ def test_representatives_are_few(world: World) -> None:
     assert world.refused(PETRA, body) == "representation.too_many"
 
 
-def test_a_manager_or_guardian_begins_epochs_and_a_delegate_does_not(world: World) -> None:
+def test_a_manager_or_guardian_begins_epochs_and_a_delegate_does_not(world: ContractHarness) -> None:
     world.ok(PETRA, care.appointing(PAUL), care.appointing(DAN, capacity="delegate", changes=1))
     world.ok(NORTH, beginning(PETRA))
     world.ok(PAUL, beginning(PETRA, "another"))

@@ -5,16 +5,17 @@ from __future__ import annotations
 import pytest
 
 from consilium.contracts.people import teams
-from tests.unit.contracts import care, world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DAN, DORA, NORTH, PETRA, SOUTH, ContractHarness
+from tests.unit.contracts import care
 from tests.unit.contracts.care import TEAM
-from tests.unit.contracts.world import DAN, DORA, NORTH, PETRA, SOUTH, World
 
 PLACE = [w.compartment_of(PETRA)]
 
 
 @pytest.fixture
-def world() -> World:
-    world = World().populate()
+def world() -> ContractHarness:
+    world = ContractHarness().populate()
     world.ok(SOUTH, care.forming())
     return world
 
@@ -27,7 +28,7 @@ def remove(who: w.Actor) -> teams.RemoveMember:
     return teams.RemoveMember(TEAM, who.id)
 
 
-def test_members_read_on_a_consent_to_the_team_while_they_are_members(world: World) -> None:
+def test_members_read_on_a_consent_to_the_team_while_they_are_members(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", TEAM))
     assert not world.ask(DORA, compartments=PLACE).verdicts[0].allow
     world.ok(SOUTH, admit(DORA))
@@ -38,14 +39,14 @@ def test_members_read_on_a_consent_to_the_team_while_they_are_members(world: Wor
     assert not world.ask(DORA, compartments=PLACE).verdicts[0].allow
 
 
-def test_a_denial_to_a_team_is_one_to_its_members(world: World) -> None:
+def test_a_denial_to_a_team_is_one_to_its_members(world: ContractHarness) -> None:
     world.ok(SOUTH, admit(DORA))
     world.ok(PETRA, w.granting("yes", SOUTH), w.granting("no", TEAM, effect="deny"))
     assert world.ask(DORA, compartments=PLACE).verdicts[0].basis == "denied"
     assert world.ask(SOUTH, compartments=PLACE).verdicts[0].basis == "consent"
 
 
-def test_guests_join_and_are_not_put_into_teams(world: World) -> None:
+def test_guests_join_and_are_not_put_into_teams(world: ContractHarness) -> None:
     world.ok(PETRA, w.granting("c", TEAM))
     world.ok(SOUTH, admit(DAN))
     assert [event.kind for event in world.events] == ["teams.invited"]
@@ -57,12 +58,12 @@ def test_guests_join_and_are_not_put_into_teams(world: World) -> None:
     assert world.refused(DAN, teams.JoinTeam(TEAM)) == "teams.not_invited"
 
 
-def test_an_invitation_is_taken_back(world: World) -> None:
+def test_an_invitation_is_taken_back(world: ContractHarness) -> None:
     world.ok(SOUTH, admit(DAN), remove(DAN))
     assert world.refused(DAN, teams.JoinTeam(TEAM)) == "teams.not_invited"
 
 
-def test_a_member_leaves_and_nobody_elses_institution_removes(world: World) -> None:
+def test_a_member_leaves_and_nobody_elses_institution_removes(world: ContractHarness) -> None:
     world.ok(SOUTH, admit(DORA))
     for who in (NORTH, DAN):
         assert world.refused(who, remove(DORA)) == "teams.not_yours"
@@ -71,18 +72,18 @@ def test_a_member_leaves_and_nobody_elses_institution_removes(world: World) -> N
     assert world.refused(SOUTH, remove(DORA)) == "teams.no_member"
 
 
-def test_members_are_practitioners(world: World) -> None:
+def test_members_are_practitioners(world: ContractHarness) -> None:
     for who in (NORTH, PETRA):
         assert world.refused(SOUTH, admit(who)) == "teams.not_a_practitioner"
 
 
-def test_memberships_are_bounded(world: World) -> None:
+def test_memberships_are_bounded(world: ContractHarness) -> None:
     for number in range(teams.TEAMS_PER_MEMBER_MAX):
         team = w.some(f"team/{number}")
         world.ok(SOUTH, care.forming("role", team), teams.AdmitMember(team, DORA.id))
     assert world.refused(SOUTH, admit(DORA)) == "teams.too_many"
 
 
-def test_a_teams_id_is_nobodys_and_never_everybodys(world: World) -> None:
+def test_a_teams_id_is_nobodys_and_never_everybodys(world: ContractHarness) -> None:
     for taken in (TEAM, DORA.id, bytes(16)):
         assert world.refused(SOUTH, care.forming("role", taken)) == "teams.id_taken"

@@ -19,19 +19,19 @@ from consilium.contracts.kernel.classes import (
 from consilium.contracts.people import identity
 from consilium.contracts.records import records
 from consilium.ledger import codec
-from tests.unit.contracts import world as w
-from tests.unit.contracts.world import APP, DORA, NOBODY, NORTH, PAUL, PETRA, SOUTH, WEST, World
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import APP, DORA, NOBODY, NORTH, PAUL, PETRA, SOUTH, WEST, ContractHarness
 
 
 @pytest.fixture
-def world() -> World:
-    return World().populate()
+def world() -> ContractHarness:
+    return ContractHarness().populate()
 
 
 @pytest.fixture
-def fresh() -> World:
+def fresh() -> ContractHarness:
     """Petra is enrolled, and has no compartments yet."""
-    world = World()
+    world = ContractHarness()
     world.ok(NORTH, world.enrolment(PETRA, NORTH, "patient"))
     return world
 
@@ -45,7 +45,7 @@ def sharing(
     return msgspec.structs.replace(body, compartments=sorted(changed, key=lambda one: one.compartment))
 
 
-def test_the_manager_or_the_patient_opens(fresh: World) -> None:
+def test_the_manager_or_the_patient_opens(fresh: ContractHarness) -> None:
     fresh.ok(PETRA, w.opening(PETRA))
     compartment = records.COMPARTMENTS.get(fresh.state, w.compartment_of(PETRA))
     assert compartment is not None
@@ -60,18 +60,18 @@ def test_the_manager_or_the_patient_opens(fresh: World) -> None:
     assert fresh.refused(NORTH, w.opening(PETRA)) == "records.already_open"
 
 
-def test_nobody_else_opens(fresh: World) -> None:
+def test_nobody_else_opens(fresh: ContractHarness) -> None:
     assert fresh.refused(SOUTH, w.opening(PETRA)) == "records.not_yours"
     fresh.ok(SOUTH, fresh.enrolment(DORA, SOUTH, "practitioner"))
     assert fresh.refused(DORA, w.opening(PETRA)) == "records.not_yours"
 
 
-def test_compartments_are_a_patients(fresh: World) -> None:
+def test_compartments_are_a_patients(fresh: ContractHarness) -> None:
     assert fresh.refused(NORTH, w.opening(NORTH)) == "records.not_a_patient"
     assert fresh.refused(NORTH, w.opening(NOBODY)) == "identity.unknown"
 
 
-def test_every_class_at_once(fresh: World) -> None:
+def test_every_class_at_once(fresh: ContractHarness) -> None:
     body = w.opening(PETRA)
     twice = msgspec.structs.replace(body, compartments=body.compartments * 2)
     assert fresh.refused(NORTH, twice) == "records.classes_incomplete"
@@ -90,7 +90,7 @@ def test_every_class_at_once(fresh: World) -> None:
 
 
 @pytest.mark.parametrize("generals", [0, 2])
-def test_exactly_one_compartment_is_general(fresh: World, generals: int) -> None:
+def test_exactly_one_compartment_is_general(fresh: ContractHarness, generals: int) -> None:
     body = w.opening(PETRA)
     made = [
         msgspec.structs.replace(one, general=place < generals, commitments=[w.some_point("C")])
@@ -101,7 +101,7 @@ def test_exactly_one_compartment_is_general(fresh: World, generals: int) -> None
     )
 
 
-def test_the_order_of_compartments_says_nothing(fresh: World) -> None:
+def test_the_order_of_compartments_says_nothing(fresh: ContractHarness) -> None:
     body = w.opening(PETRA)
     turned = msgspec.structs.replace(body, compartments=body.compartments[::-1])
     assert fresh.refused(NORTH, turned) == "records.order_says_something"
@@ -115,7 +115,7 @@ def test_the_order_of_compartments_says_nothing(fresh: World) -> None:
     assert fresh.refused(NORTH, twice) == "records.order_says_something"
 
 
-def test_nothing_in_state_tells_one_sensitive_class_from_another(fresh: World) -> None:
+def test_nothing_in_state_tells_one_sensitive_class_from_another(fresh: ContractHarness) -> None:
     fresh.ok(PETRA, w.opening(PETRA))
     for code in SENSITIVE:
         known = records.COMPARTMENTS.get(fresh.state, w.compartment_of(PETRA, code))
@@ -123,7 +123,7 @@ def test_nothing_in_state_tells_one_sensitive_class_from_another(fresh: World) -
         assert (known.general, known.epoch, known.patient) == (False, 0, PETRA.id)
 
 
-def test_nobody_opens_a_sensitive_class_alone(fresh: World) -> None:
+def test_nobody_opens_a_sensitive_class_alone(fresh: ContractHarness) -> None:
     alone = sharing(w.opening(PETRA), general=False, commitments=[w.some_point("C")], custodians=[NORTH.id])
     assert fresh.refused(NORTH, alone) == "records.too_few_custodians"
     one_of_two = sharing(w.opening(PETRA), general=False, commitments=[w.some_point("C")])
@@ -133,7 +133,7 @@ def test_nobody_opens_a_sensitive_class_alone(fresh: World) -> None:
     assert fresh.refused(PETRA, ending) == "records.too_few_custodians"
 
 
-def test_a_network_may_let_one_custodian_read_alone(fresh: World) -> None:
+def test_a_network_may_let_one_custodian_read_alone(fresh: ContractHarness) -> None:
     lax = msgspec.structs.replace(settings.DEFAULTS, sensitive_threshold_min=1)
     fresh.state.values[settings.SETTINGS.key()] = codec.encode(lax)
     fresh.ok(
@@ -142,7 +142,7 @@ def test_a_network_may_let_one_custodian_read_alone(fresh: World) -> None:
     )
 
 
-def test_a_record_of_several_classes_names_them_all(world: World) -> None:
+def test_a_record_of_several_classes_names_them_all(world: ContractHarness) -> None:
     world.ok(NORTH, w.anchoring("r", PETRA, classes=(PSYCHIATRY, HIV, VIOLENCE)))
     record = records.RECORDS.get(world.state, w.record_id("r"))
     assert record is not None
@@ -161,12 +161,12 @@ def test_a_record_of_several_classes_names_them_all(world: World) -> None:
     ],
     ids=["itself", "twice", "another's", "unknown", "out of order"],
 )
-def test_further_classes_are_the_patients_others_in_order(world: World, also: list[bytes]) -> None:
+def test_further_classes_are_the_patients_others_in_order(world: ContractHarness, also: list[bytes]) -> None:
     body = msgspec.structs.replace(w.anchoring("r", PETRA), also=also)
     assert world.refused(NORTH, body) == "records.bad_classes"
 
 
-def test_compartment_ids_are_fresh(world: World) -> None:
+def test_compartment_ids_are_fresh(world: ContractHarness) -> None:
     new = w.actor("new patient")
     world.ok(NORTH, world.enrolment(new, NORTH, "patient"))
     taken = sharing(w.opening(new), compartment=w.compartment_of(PETRA))
@@ -184,7 +184,7 @@ def test_compartment_ids_are_fresh(world: World) -> None:
     ],
 )
 def test_custodians_are_different_institutions_with_the_role(
-    fresh: World, points: int, custodians: list[w.Actor], code: str
+    fresh: ContractHarness, points: int, custodians: list[w.Actor], code: str
 ) -> None:
     body = sharing(
         w.opening(PETRA),
@@ -194,7 +194,7 @@ def test_custodians_are_different_institutions_with_the_role(
     assert fresh.refused(NORTH, body) == code
 
 
-def test_two_of_two(fresh: World) -> None:
+def test_two_of_two(fresh: ContractHarness) -> None:
     points = [w.some_point("C0"), w.some_point("C1")]
     fresh.ok(NORTH, sharing(w.opening(PETRA), commitments=points, custodians=[SOUTH.id, NORTH.id]))
     epoch = records.EPOCHS.get(fresh.state, w.compartment_of(PETRA), records.epoch_bytes(0))
@@ -206,7 +206,7 @@ def beginning(patient: w.Actor, label: str = "new point") -> records.BeginEpoch:
     return records.BeginEpoch(w.compartment_of(patient), [w.some_point(label)], [SOUTH.id])
 
 
-def test_an_ended_epoch_takes_no_records_and_is_remembered(world: World) -> None:
+def test_an_ended_epoch_takes_no_records_and_is_remembered(world: ContractHarness) -> None:
     leaf = world.ok(PETRA, beginning(PETRA))
     begun = records.EpochBegun(w.compartment_of(PETRA), 1)
     assert codec.decode(leaf.results[0], records.EpochBegun, 64) == begun
@@ -221,21 +221,21 @@ def test_an_ended_epoch_takes_no_records_and_is_remembered(world: World) -> None
     assert (old.custodians, new.custodians) == ([NORTH.id], [SOUTH.id])
 
 
-def test_who_may_not_begin_an_epoch(world: World) -> None:
+def test_who_may_not_begin_an_epoch(world: ContractHarness) -> None:
     assert world.refused(SOUTH, beginning(PETRA)) == "records.not_yours"
     assert world.refused(PAUL, beginning(PETRA)) == "records.not_yours"
     assert world.refused(NORTH, beginning(NOBODY)) == "records.unknown_compartment"
     assert world.refused(NORTH, beginning(PETRA, "C/petra")) == "records.key_unchanged"
 
 
-def test_epochs_can_be_counted(world: World) -> None:
+def test_epochs_can_be_counted(world: ContractHarness) -> None:
     key = records.COMPARTMENTS.key(w.compartment_of(PETRA))
     known = records.COMPARTMENTS.decode(world.state.values[key])
     world.state.values[key] = codec.encode(msgspec.structs.replace(known, epoch=records.EPOCH_MAX))
     assert world.refused(NORTH, beginning(PETRA)) == "records.last_epoch"
 
 
-def test_an_anchored_record_is_a_commitment(world: World) -> None:
+def test_an_anchored_record_is_a_commitment(world: ContractHarness) -> None:
     world.ok(SOUTH, w.anchoring("r", PETRA))
     record = records.RECORDS.get(world.state, w.record_id("r"))
     assert record == records.Record(
@@ -256,12 +256,12 @@ def test_an_anchored_record_is_a_commitment(world: World) -> None:
     ]
 
 
-def test_only_authors_anchor(world: World) -> None:
+def test_only_authors_anchor(world: ContractHarness) -> None:
     for who in (WEST, APP, PETRA):
         assert world.refused(who, w.anchoring("r", PETRA)) == "identity.role_missing"
 
 
-def test_a_record_is_visible_with_the_last_of_its_bundle(world: World) -> None:
+def test_a_record_is_visible_with_the_last_of_its_bundle(world: ContractHarness) -> None:
     first = [w.anchoring(f"r{i}", PETRA, position=i, count=3) for i in (2, 0)]
     world.ok(NORTH, *first)
     assert [event.kind for event in world.events] == ["records.anchored"] * 2
@@ -276,7 +276,7 @@ def test_a_record_is_visible_with_the_last_of_its_bundle(world: World) -> None:
     assert (bundle.complete, bundle.positions) == (True, b"")
 
 
-def test_a_bundle_of_an_atomic_transaction_is_anchored_whole_or_not(world: World) -> None:
+def test_a_bundle_of_an_atomic_transaction_is_anchored_whole_or_not(world: ContractHarness) -> None:
     bodies = [w.anchoring(f"r{i}", PETRA, position=i, count=3) for i in range(2)]
     bad = w.anchoring("r2", PETRA, position=1, count=3)
     assert world.refused(NORTH, *bodies, bad) == "records.position_taken"
@@ -294,7 +294,7 @@ def test_a_bundle_of_an_atomic_transaction_is_anchored_whole_or_not(world: World
         ({"record": w.record_id("r0")}, "records.id_taken"),
     ],
 )
-def test_what_does_not_fit_the_bundle(world: World, changes: dict[str, object], code: str) -> None:
+def test_what_does_not_fit_the_bundle(world: ContractHarness, changes: dict[str, object], code: str) -> None:
     world.ok(NORTH, w.anchoring("r0", PETRA, position=0, count=2))
     second = w.anchoring("r1", PETRA, position=1, count=2)
     assert world.refused(NORTH, msgspec.structs.replace(second, **changes)) == code
@@ -303,14 +303,14 @@ def test_what_does_not_fit_the_bundle(world: World, changes: dict[str, object], 
     assert world.refused(NORTH, again) == "records.position_taken"
 
 
-def test_two_authors_may_use_one_bundle_id(world: World) -> None:
+def test_two_authors_may_use_one_bundle_id(world: ContractHarness) -> None:
     world.ok(NORTH, w.anchoring("r0", PETRA, count=2))
     world.ok(SOUTH, w.anchoring("r1", PAUL, count=1))
     assert records.visible_record(world.state, w.record_id("r1")) is not None
     assert records.visible_record(world.state, w.record_id("r0")) is None
 
 
-def test_the_largest_bundle_fits_its_slot(world: World) -> None:
+def test_the_largest_bundle_fits_its_slot(world: ContractHarness) -> None:
     count = records.BUNDLE_RECORDS_MAX
     world.ok(NORTH, w.anchoring("last", PETRA, position=count - 1, count=count))
     bundle = records.BUNDLES.get(world.state, NORTH.id, w.some("bundle/b"))
@@ -349,10 +349,10 @@ class _Shared:
     """One populated world, copied for each example."""
 
     def __init__(self) -> None:
-        self.world = World().populate()
+        self.world = ContractHarness().populate()
 
-    def copy(self) -> World:
-        world = World()
+    def copy(self) -> ContractHarness:
+        world = ContractHarness()
         world.state.values = dict(self.world.state.values)
         world.time_ms, world.height = self.world.time_ms, self.world.height
         return world
@@ -361,7 +361,7 @@ class _Shared:
 _SHARED = _Shared()
 
 
-def test_a_suspended_custodian_takes_no_new_compartment(fresh: World) -> None:
+def test_a_suspended_custodian_takes_no_new_compartment(fresh: ContractHarness) -> None:
     known = identity.IDENTITIES.get(fresh.state, SOUTH.id)
     assert known is not None
     fresh.state.values[identity.IDENTITIES.key(SOUTH.id)] = codec.encode(
@@ -380,5 +380,5 @@ def test_a_suspended_custodian_takes_no_new_compartment(fresh: World) -> None:
     ],
     ids=["zero", "neutral", "not canonical", "of order eight"],
 )
-def test_a_commitment_is_a_point_of_the_prime_order_group(fresh: World, commitment: bytes) -> None:
+def test_a_commitment_is_a_point_of_the_prime_order_group(fresh: ContractHarness, commitment: bytes) -> None:
     assert fresh.refused(NORTH, sharing(w.opening(PETRA), commitments=[commitment])) == "records.bad_sharing"

@@ -20,17 +20,18 @@ from consilium.contracts.records import (
 )
 from consilium.ledger import codec
 from consilium.ledger.execution import ReceiptLeaf
-from tests.unit.contracts import care, world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DAN, NORTH, PAUL, PETRA, SOUTH, ContractHarness
+from tests.unit.contracts import care
 from tests.unit.contracts.care import FRESH
 from tests.unit.contracts.people.test_representation import managed
 from tests.unit.contracts.records.test_records import beginning
-from tests.unit.contracts.world import DAN, NORTH, PAUL, PETRA, SOUTH, World
 
 
 @pytest.fixture
-def world() -> World:
+def world() -> ContractHarness:
     """Petra has a guardian and a delegate, and North granted something for her."""
-    world = World().populate()
+    world = ContractHarness().populate()
     world.ok(PETRA, care.appointing(PAUL), care.appointing(DAN, capacity="delegate", changes=1))
     care.with_delegated_manager(world, changes=2)
     world.ok(NORTH, managed())
@@ -38,7 +39,7 @@ def world() -> World:
     return world
 
 
-def test_everything_of_before_ends_at_once(world: World) -> None:
+def test_everything_of_before_ends_at_once(world: ContractHarness) -> None:
     world.ok(PETRA, care.taking_over(world))
     # The old key, the manager, guardian and delegate.
     assert world.refused(PETRA, w.granting("old", SOUTH)) == "identity.key_not_authorised"
@@ -67,7 +68,7 @@ def test_everything_of_before_ends_at_once(world: World) -> None:
     assert (known.keys, known.encryption_key) == ([FRESH.key.public], FRESH.encryption_key)
 
 
-def test_what_was_signed_before_is_void_even_in_the_same_block(world: World) -> None:
+def test_what_was_signed_before_is_void_even_in_the_same_block(world: ContractHarness) -> None:
     signed = world.sign(PETRA, w.granting("pre-signed", SOUTH))
     by_manager = world.sign(NORTH, msgspec.structs.replace(managed(), consent=w.some("pre")))
     outcome = world.block([signed, by_manager, world.sign(PETRA, care.taking_over(world))])
@@ -80,12 +81,12 @@ def test_what_was_signed_before_is_void_even_in_the_same_block(world: World) -> 
     assert list(codes.values()).count("ok") == 1
 
 
-def test_nobody_else_takes_over(world: World) -> None:
+def test_nobody_else_takes_over(world: ContractHarness) -> None:
     for who in (NORTH, SOUTH, PAUL, DAN):  # North manages the account, and could have made the new key itself
         assert world.refused(who, care.taking_over(world)) == "records.not_yours"
 
 
-def test_the_new_key_proves_itself_for_this_take_over(world: World) -> None:
+def test_the_new_key_proves_itself_for_this_take_over(world: ContractHarness) -> None:
     body = care.taking_over(world)
     other = msgspec.structs.replace(body, encryption_key=bytes(32))
     assert world.refused(PETRA, other) == "identity.bad_proof"
@@ -94,7 +95,7 @@ def test_the_new_key_proves_itself_for_this_take_over(world: World) -> None:
     assert world.refused(PETRA, taken) == "identity.key_taken"
 
 
-def test_every_compartment_gets_a_key_that_it_did_not_have(world: World) -> None:
+def test_every_compartment_gets_a_key_that_it_did_not_have(world: ContractHarness) -> None:
     body = care.taking_over(world)
     for epochs in (body.epochs[1:], body.epochs[::-1], [*body.epochs, body.epochs[0]]):
         changed = msgspec.structs.replace(body, epochs=epochs)
@@ -115,7 +116,7 @@ def test_every_compartment_gets_a_key_that_it_did_not_have(world: World) -> None
     assert world.refused(PETRA, msgspec.structs.replace(body, epochs=alone)) == "records.too_few_custodians"
 
 
-def test_classes_are_hidden_anew_and_general_stays_general(world: World) -> None:
+def test_classes_are_hidden_anew_and_general_stays_general(world: ContractHarness) -> None:
     before = {one: records.COMPARTMENTS.get(world.state, one) for one in places()}
     world.ok(PETRA, care.taking_over(world))
     after = [records.COMPARTMENTS.get(world.state, one) for one in places()]
@@ -125,14 +126,14 @@ def test_classes_are_hidden_anew_and_general_stays_general(world: World) -> None
         assert before[one] != records.COMPARTMENTS.get(world.state, one)
 
 
-def test_who_does_not_know_the_classes_leaves_them_hidden_as_they_were(world: World) -> None:
+def test_who_does_not_know_the_classes_leaves_them_hidden_as_they_were(world: ContractHarness) -> None:
     before = [records.COMPARTMENTS.get(world.state, one) for one in places()]
     world.ok(PETRA, msgspec.structs.replace(care.taking_over(world), class_commitments=[]))
     after = [records.COMPARTMENTS.get(world.state, one) for one in places()]
     assert [one.class_commitment for one in after if one] == [one.class_commitment for one in before if one]
 
 
-def test_every_class_is_hidden_by_a_commitment_of_its_own(world: World) -> None:
+def test_every_class_is_hidden_by_a_commitment_of_its_own(world: ContractHarness) -> None:
     body = care.taking_over(world)
     hidden = body.class_commitments
     more = w.some("more", 32)
@@ -146,7 +147,7 @@ def places() -> list[bytes]:
     return sorted(w.compartment_of(PETRA, code) for code in CLASSES)
 
 
-def test_a_second_take_over_begins_where_the_first_ended(world: World) -> None:
+def test_a_second_take_over_begins_where_the_first_ended(world: ContractHarness) -> None:
     world.ok(PETRA, care.taking_over(world))
     third = w.actor("petra's third")
     body = takeover.TakeOver(

@@ -24,9 +24,9 @@ from consilium.contracts.records import (
 )
 from consilium.ledger import codec
 from consilium.ledger.state import MemoryState
-from tests.unit.contracts import world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import NORTH, PETRA, SOUTH, Actor, ContractHarness, some
 from tests.unit.contracts.golden_erasure_cases import erasing, holding
-from tests.unit.contracts.world import NORTH, PETRA, SOUTH, Actor, World, some
 
 AUTHORS = (NORTH, SOUTH)
 CLASSES = (GENERAL, HIV, VIOLENCE)
@@ -85,14 +85,14 @@ STEPS = st.one_of(
     st.tuples(st.just("everything")),
 )
 
-POPULATED = World().populate()
+POPULATED = ContractHarness().populate()
 
 
 class Play:
     """One history, played to both."""
 
     def __init__(self) -> None:
-        self.world = World()
+        self.world = ContractHarness()
         self.world.state.values = dict(POPULATED.state.values)
         self.world.time_ms, self.world.height = POPULATED.time_ms, POPULATED.height
         self.twin = Twin()

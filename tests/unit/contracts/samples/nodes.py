@@ -9,13 +9,13 @@ from typing import Any
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.ledger.genesis import Genesis
-from tests.unit.contracts.world import Actor, World
+from consilium.testkit.contracts import Actor, ContractHarness
 
 
 class WorldNode:
     """What an `RpcClient` and a `terminal.nodes.Node` are to whoever only looks."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: ContractHarness) -> None:
         self.world = world
 
     def find(self, text: str) -> WorldNode:

@@ -7,17 +7,17 @@ from collections import Counter
 
 from consilium.ledger import codec
 from consilium.ledger.execution import ReceiptLeaf
+from consilium.testkit.contracts import NORTH, SOUTH, WEST, ContractHarness
 from tests.unit.contracts import fuzzing
 from tests.unit.contracts.samples import slips
 from tests.unit.contracts.samples.test_samples import REGISTRY
-from tests.unit.contracts.world import NORTH, SOUTH, WEST, World
 
 DRAWN = 600
 
 
 def test_slips_are_claimed_and_filled_by_chance() -> None:
     rng = random.Random(7)
-    world = World(registry=REGISTRY)
+    world = ContractHarness(registry=REGISTRY)
     pool = fuzzing.Pool(REGISTRY)
     codes: Counter[tuple[str, str]] = Counter()
     for _ in range(DRAWN):

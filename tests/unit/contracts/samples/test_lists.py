@@ -9,10 +9,10 @@ from typer.testing import CliRunner
 
 from consilium.appkit.active_items import standing
 from consilium.appkit.cli.listing import plain
+from consilium.testkit.contracts import NORTH, SOUTH, WEST, Actor, ContractHarness, some
 from tests.unit.contracts.samples import commands, slips
 from tests.unit.contracts.samples.nodes import WorldNode
 from tests.unit.contracts.samples.test_samples import REGISTRY, claiming, issuing
-from tests.unit.contracts.world import NORTH, SOUTH, WEST, Actor, World, some
 
 FIRST, SECOND = some("first slip"), some("second slip")
 
@@ -20,7 +20,7 @@ FIRST, SECOND = some("first slip"), some("second slip")
 @pytest.fixture
 def node() -> WorldNode:
     """South holds two slips, which North issued."""
-    world = World(registry=REGISTRY)
+    world = ContractHarness(registry=REGISTRY)
     for slip in (FIRST, SECOND):
         world.ok(NORTH, issuing(slip))
         world.ok(SOUTH, claiming(world, SOUTH, slip))
@@ -67,7 +67,7 @@ def test_the_command_prints_a_table_or_json(node: WorldNode) -> None:
 
 
 def test_lists_and_parts_become_json() -> None:
-    world = World(registry=REGISTRY)
+    world = ContractHarness(registry=REGISTRY)
     world.ok(NORTH, issuing(FIRST))
     world.ok(SOUTH, claiming(world, SOUTH, FIRST))
     kept = slips.HELD.slot.get(world.state, SOUTH.id)

@@ -14,9 +14,9 @@ from consilium.contracts.registry import CONTRACTS, Registry
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.execution import ReceiptLeaf
-from tests.unit.contracts import world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DAY_MS, NORTH, SOUTH, START_MS, WEST, Actor, ContractHarness, some
 from tests.unit.contracts.samples import bills, slips, visits
-from tests.unit.contracts.world import DAY_MS, NORTH, SOUTH, START_MS, WEST, Actor, World, some
 
 REGISTRY = Registry((*CONTRACTS, slips.CONTRACT, visits.CONTRACT, bills.CONTRACT))
 SLIP, VISIT = some("slip"), some("visit")
@@ -27,13 +27,13 @@ PRICE = w.some_point("price")
 
 
 @pytest.fixture
-def world() -> World:
+def world() -> ContractHarness:
     """North is a clinic; South and West are pharmacies."""
-    return World(registry=REGISTRY)
+    return ContractHarness(registry=REGISTRY)
 
 
 def signed(
-    world: World,
+    world: ContractHarness,
     body: Any,
     carrier: Actor | None,
     *,
@@ -52,7 +52,9 @@ def signed(
     ).body
 
 
-def claiming(world: World, carrier: Actor | None, slip: bytes = SLIP, **changes: Any) -> slips.Claim:
+def claiming(
+    world: ContractHarness, carrier: Actor | None, slip: bytes = SLIP, **changes: Any
+) -> slips.Claim:
     claim: slips.Claim = signed(world, slips.Claim(slip, carried.UNSIGNED), carrier, **changes)
     return claim
 
@@ -65,14 +67,14 @@ def billing(service: Any, done: bytes, price: bytes = PRICE, times: int = 1) -> 
     return bills.Bill(service, done, times, price)
 
 
-def words(world: World, who: Actor, body: codec.Wire) -> str:
+def words(world: ContractHarness, who: Actor, body: codec.Wire) -> str:
     """What a refusal tells people."""
     outcome = world.block([world.sign(who, body)])
     assert codec.decode(outcome.leaves[0], ReceiptLeaf, 1 << 20).code != "ok"
     return outcome.refusals[0][1].detail
 
 
-def test_a_slip_is_issued_claimed_and_filled(world: World) -> None:
+def test_a_slip_is_issued_claimed_and_filled(world: ContractHarness) -> None:
     world.ok(NORTH, issuing())
     world.ok(SOUTH, claiming(world, SOUTH))
     assert slips.HELD.current(world.state, world.time_ms, SOUTH.id) == [SLIP]
@@ -83,7 +85,7 @@ def test_a_slip_is_issued_claimed_and_filled(world: World) -> None:
     assert world.refused(NORTH, slips.Cancel(SLIP)) == "slips.not_possible"
 
 
-def test_the_patient_signs_for_one_pharmacy_and_one_slip(world: World) -> None:
+def test_the_patient_signs_for_one_pharmacy_and_one_slip(world: ContractHarness) -> None:
     world.ok(NORTH, issuing(), issuing(some("another")))
     claim = claiming(world, SOUTH)
     assert world.refused(WEST, claim) == "carried.other_carrier"
@@ -97,7 +99,7 @@ def test_the_patient_signs_for_one_pharmacy_and_one_slip(world: World) -> None:
     world.ok(SOUTH, claim)
 
 
-def test_a_pharmacy_without_a_network_hands_in_days_later_but_not_too_late(world: World) -> None:
+def test_a_pharmacy_without_a_network_hands_in_days_later_but_not_too_late(world: ContractHarness) -> None:
     world.ok(NORTH, issuing())
     claim = claiming(world, SOUTH)
     world.time_ms += 6 * DAY_MS
@@ -106,7 +108,7 @@ def test_a_pharmacy_without_a_network_hands_in_days_later_but_not_too_late(world
     world.ok(SOUTH, claim)
 
 
-def test_what_a_pharmacy_gave_back_it_takes_with_another_signature_only(world: World) -> None:
+def test_what_a_pharmacy_gave_back_it_takes_with_another_signature_only(world: ContractHarness) -> None:
     world.ok(NORTH, issuing())
     claim = claiming(world, None)
     world.ok(SOUTH, claim)
@@ -116,7 +118,7 @@ def test_what_a_pharmacy_gave_back_it_takes_with_another_signature_only(world: W
     world.ok(WEST, claiming(world, WEST))
 
 
-def test_a_pharmacy_that_does_not_answer_loses_the_slip(world: World) -> None:
+def test_a_pharmacy_that_does_not_answer_loses_the_slip(world: ContractHarness) -> None:
     world.ok(NORTH, issuing())
     world.ok(SOUTH, claiming(world, SOUTH))
     ends = world.time_ms + slips.HOLD_MS
@@ -127,7 +129,7 @@ def test_a_pharmacy_that_does_not_answer_loses_the_slip(world: World) -> None:
     world.ok(WEST, slips.Fill(SLIP))
 
 
-def test_a_pharmacy_holds_a_few_slips_and_those_that_are_over_do_not_count(world: World) -> None:
+def test_a_pharmacy_holds_a_few_slips_and_those_that_are_over_do_not_count(world: ContractHarness) -> None:
     named = [some(f"slip {number}") for number in range(slips.HELD_MAX + 1)]
     world.ok(NORTH, *map(issuing, named))
     for slip in named[:-1]:
@@ -138,7 +140,7 @@ def test_a_pharmacy_holds_a_few_slips_and_those_that_are_over_do_not_count(world
     assert slips.HELD.current(world.state, world.time_ms, SOUTH.id) == named[-1:]
 
 
-def kept(world: World) -> World:
+def kept(world: ContractHarness) -> ContractHarness:
     """A visit that both say was kept."""
     world.ok(NORTH, visits.Book(VISIT, PATIENTS.public, world.time_ms + DAY_MS))
     keep = signed(world, visits.Keep(VISIT, carried.UNSIGNED), None)
@@ -150,7 +152,7 @@ def kept(world: World) -> World:
     return world
 
 
-def test_a_visit_that_both_signed_is_billed_once(world: World) -> None:
+def test_a_visit_that_both_signed_is_billed_once(world: ContractHarness) -> None:
     assert world.refused(NORTH, billing("visit", VISIT)) == "bills.not_done"
     kept(world)
     assert world.refused(SOUTH, billing("visit", VISIT)) == "bills.not_done"
@@ -161,18 +163,18 @@ def test_a_visit_that_both_signed_is_billed_once(world: World) -> None:
     assert world.refused(NORTH, billing("visit", VISIT)) == "bills.not_done"
 
 
-def test_a_visit_is_billed_in_time_or_never(world: World) -> None:
+def test_a_visit_is_billed_in_time_or_never(world: ContractHarness) -> None:
     kept(world).time_ms += visits.BILLED_WITHIN_MS
     assert world.refused(NORTH, billing("visit", VISIT)) == "bills.not_done"
 
 
-def test_filled_and_billed_in_one_transaction(world: World) -> None:
+def test_filled_and_billed_in_one_transaction(world: ContractHarness) -> None:
     world.ok(NORTH, issuing())
     world.ok(SOUTH, claiming(world, SOUTH), slips.Fill(SLIP), billing("fill", SLIP))
     assert world.refused(SOUTH, billing("fill", SLIP)) == "bills.not_done"
 
 
-def test_what_is_owed_adds_up_unseen(world: World) -> None:
+def test_what_is_owed_adds_up_unseen(world: ContractHarness) -> None:
     filled = [some(f"slip {number}") for number in range(2)]
     for slip, times in zip(filled, (2, 3), strict=True):
         world.ok(NORTH, issuing(slip))
@@ -190,7 +192,7 @@ def test_what_is_owed_adds_up_unseen(world: World) -> None:
         bytes.fromhex("26e8958fc2b227b045c3f489f2ef98f0d5dfac05d3c63339b13802886d53fc05"),
     ],
 )
-def test_a_price_that_is_no_point_is_refused_and_stops_nobody(world: World, price: bytes) -> None:
+def test_a_price_that_is_no_point_is_refused_and_stops_nobody(world: ContractHarness, price: bytes) -> None:
     assert world.refused(NORTH, billing("visit", VISIT, price)) == "bills.not_done"
     kept(world)
     assert world.refused(NORTH, billing("visit", VISIT, price)) == "bills.bad_price"

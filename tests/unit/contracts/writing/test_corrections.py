@@ -12,16 +12,16 @@ from consilium.contracts.records import records
 from consilium.contracts.writing import corrections
 from consilium.contracts.writing.corrections import Correct, Corrected, Reading
 from consilium.ledger import codec
-from tests.unit.contracts import world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DORA, NORTH, PAUL, PETRA, SOUTH, ContractHarness
 from tests.unit.contracts.golden_erasure_cases import erasing, erasure as erasure_id
 from tests.unit.contracts.records.test_records import _SHARED
-from tests.unit.contracts.world import DORA, NORTH, PAUL, PETRA, SOUTH, World
 
 FIRST, SECOND, THIRD = (w.record_id(label) for label in ("one", "two", "three"))
 
 
 @pytest.fixture
-def world() -> World:
+def world() -> ContractHarness:
     """North recorded three things for Petra, and South may read."""
     world = _SHARED.copy()
     for label in ("one", "two", "three"):
@@ -30,13 +30,15 @@ def world() -> World:
     return world
 
 
-def read(world: World, who: w.Actor, *named: bytes, compartments: tuple[bytes, ...] = ()) -> Reading:
+def read(
+    world: ContractHarness, who: w.Actor, *named: bytes, compartments: tuple[bytes, ...] = ()
+) -> Reading:
     signed = world.sign(who, w.asking(records_=named, compartments=compartments))
     world.block([signed])
     return Reading(signed.id, 0, 0)
 
 
-def test_a_correction_tells_the_patient_and_who_read_what_is_outdated(world: World) -> None:
+def test_a_correction_tells_the_patient_and_who_read_what_is_outdated(world: ContractHarness) -> None:
     readings = [read(world, DORA, FIRST), read(world, SOUTH, compartments=(w.compartment_of(PETRA),))]
     world.ok(NORTH, Correct(SECOND, FIRST, [*readings, readings[0]]))
     told = [(one.kind, one.subjects) for one in world.events]
@@ -53,7 +55,7 @@ def test_a_correction_tells_the_patient_and_who_read_what_is_outdated(world: Wor
     assert corrections.versions_of(world.state, FIRST) == [FIRST, SECOND]
 
 
-def test_versions_are_a_chain_and_both_ends_know_all(world: World) -> None:
+def test_versions_are_a_chain_and_both_ends_know_all(world: ContractHarness) -> None:
     world.ok(NORTH, Correct(SECOND, FIRST, []))
     assert world.refused(NORTH, Correct(THIRD, FIRST, [])) == "corrections.outdated"
     assert world.refused(NORTH, Correct(FIRST, SECOND, [])) == "corrections.has_versions"
@@ -64,7 +66,7 @@ def test_versions_are_a_chain_and_both_ends_know_all(world: World) -> None:
         assert records.visible_record(world.state, one) is not None
 
 
-def test_a_record_has_no_more_versions_than_an_erasure_reaches(world: World) -> None:
+def test_a_record_has_no_more_versions_than_an_erasure_reaches(world: ContractHarness) -> None:
     last = FIRST
     for number in range(corrections.VERSIONS_MAX):
         more = w.anchoring(f"v{number}", PETRA, bundle=f"v{number}")
@@ -81,7 +83,7 @@ def test_a_record_has_no_more_versions_than_an_erasure_reaches(world: World) -> 
     assert len(known.records or []) == corrections.VERSIONS_MAX
 
 
-def test_only_the_author_corrects_and_only_within_one_chart(world: World) -> None:
+def test_only_the_author_corrects_and_only_within_one_chart(world: ContractHarness) -> None:
     world.ok(SOUTH, w.anchoring("south", PETRA, bundle="south"))
     world.ok(NORTH, w.anchoring("paul", PAUL, bundle="paul"))
     assert world.refused(SOUTH, Correct(w.record_id("south"), FIRST, [])) == "corrections.not_yours"
@@ -92,7 +94,7 @@ def test_only_the_author_corrects_and_only_within_one_chart(world: World) -> Non
     assert world.refused(NORTH, Correct(SECOND, FIRST, [])) == "erasure.erased"
 
 
-def test_nobody_is_told_of_what_they_did_not_read(world: World) -> None:
+def test_nobody_is_told_of_what_they_did_not_read(world: ContractHarness) -> None:
     other, denied = read(world, SOUTH, SECOND), read(world, PAUL, FIRST)
     before = read(world, SOUTH, compartments=(w.compartment_of(PETRA),))
     world.time_ms += access.RELEASE_WINDOW_MS
@@ -104,7 +106,7 @@ def test_nobody_is_told_of_what_they_did_not_read(world: World) -> None:
     assert world.refused(NORTH, Correct(THIRD, late.record, [before])) == "corrections.not_read"
 
 
-def test_an_erasure_of_one_version_erases_all(world: World) -> None:
+def test_an_erasure_of_one_version_erases_all(world: ContractHarness) -> None:
     world.ok(NORTH, Correct(SECOND, FIRST, []))
     world.ok(PETRA, erasing(records=[SECOND]))
     assert records.visible_record(world.state, FIRST) is None
@@ -114,7 +116,7 @@ def test_an_erasure_of_one_version_erases_all(world: World) -> None:
     assert codec.decode(told.data, forgetting.Erased, 1 << 14).records == [SECOND, FIRST]
 
 
-def test_what_is_corrected_while_an_erasure_is_contested_goes_with_it(world: World) -> None:
+def test_what_is_corrected_while_an_erasure_is_contested_goes_with_it(world: ContractHarness) -> None:
     world.ok(NORTH, erasing(records=[FIRST]))
     world.ok(NORTH, Correct(SECOND, FIRST, []))
     world.time_ms += CONTEST_MS
@@ -122,7 +124,7 @@ def test_what_is_corrected_while_an_erasure_is_contested_goes_with_it(world: Wor
     assert records.visible_record(world.state, SECOND) is None
 
 
-def test_an_erasure_is_never_longer_than_it_may_be(world: World) -> None:
+def test_an_erasure_is_never_longer_than_it_may_be(world: ContractHarness) -> None:
     """Two records of 32 versions each fill it; a third record has no place."""
     many = [w.anchoring(f"m{number}", PETRA, bundle=f"m{number}") for number in range(64)]
     for one in many:

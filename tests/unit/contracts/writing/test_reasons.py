@@ -10,10 +10,11 @@ from hypothesis import given, settings, strategies as st
 from consilium.contracts.access import emergency, treatment
 from consilium.contracts.people import representation
 from consilium.contracts.writing import reasons, writing
-from tests.unit.contracts import care, world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DAY_MS, DORA, NORTH, PAUL, PETRA, SOUTH, ContractHarness
+from tests.unit.contracts import care
 from tests.unit.contracts.golden_writing_cases import ordering
 from tests.unit.contracts.records.test_records import _SHARED
-from tests.unit.contracts.world import DAY_MS, DORA, NORTH, PAUL, PETRA, SOUTH, World
 
 YEAR_MS = 365 * DAY_MS
 
@@ -79,7 +80,7 @@ def test_the_first_reason_that_holds_counts(steps: list[tuple[str, int]]) -> Non
         assert (written.reason, written.ground) == twin.reason(world.time_ms)
 
 
-def _step(world: World, twin: Twin, label: str, what: str, days: int) -> None:
+def _step(world: ContractHarness, twin: Twin, label: str, what: str, days: int) -> None:
     """One thing happens, to both; what the ledger refuses did not happen."""
     match what:
         case "wait":

@@ -5,13 +5,13 @@ from __future__ import annotations
 from consilium.contracts.records import records
 from consilium.contracts.writing import writing
 from consilium.ledger.validators import Validator, ValidatorSet
-from tests.unit.contracts import world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DORA, NORTH, PETRA, SOUTH, WEST, ContractHarness
 from tests.unit.contracts.golden_writing_cases import CONFIRM, HIDE, STRANGE, ordering
 from tests.unit.contracts.records.test_records import _SHARED
-from tests.unit.contracts.world import DORA, NORTH, PETRA, SOUTH, WEST, World
 
 
-def counted(world: World) -> tuple[int, int, int]:
+def counted(world: ContractHarness) -> tuple[int, int, int]:
     known = writing.unfounded_of(world.state, SOUTH.id, world.time_ms)
     return known.written, known.confirmed, known.hidden
 

@@ -28,8 +28,8 @@ from consilium.ingest.queue.pipeline import recording_beside
 from consilium.ingest.queue.recorder import Recording
 from consilium.ledger.errors import Refused
 from consilium.runtime.locks import folder_lock
+from consilium.testkit.memory.network import MemoryNetwork, empty_network
 from tests.hospital_server import Hospital, running
-from tests.unit.node.care import Ward, ward
 
 pytestmark = pytest.mark.integration
 
@@ -77,11 +77,11 @@ TOLD = (
 
 
 @asynccontextmanager
-async def following(folder: Path) -> AsyncIterator[tuple[Ward, Hospital, Rounds]]:
+async def following(folder: Path) -> AsyncIterator[tuple[MemoryNetwork, Hospital, Rounds]]:
     (folder / "consilium.toml").write_text("")
     config = load_config(folder / "consilium.toml", {})
     config.data_dir.mkdir(exist_ok=True)
-    async with ward() as care, running(Hospital()) as hospital:
+    async with empty_network() as care, running(Hospital()) as hospital:
         opted_out = OptedOut(care.north, IntakeJournal(folder / JOURNAL_FILE), [])
         async with receiving.opened(config, care.north, ()) as inbox, recording_beside(inbox):
             source = Source(url=hospital.base)
@@ -205,5 +205,5 @@ def test_a_signal_ends_following_in_order_and_a_single_round_as_interrupted(
     "said", [{}, {"identifier": "A-1001"}, {"identifier": [None]}, {"identifier": [{"value": 7}]}]
 )
 async def test_what_is_no_patient_did_not_opt_out(tmp_path: Path, said: dict[str, object]) -> None:
-    async with ward() as care:
+    async with empty_network() as care:
         assert not await OptedOut(care.north, IntakeJournal(tmp_path / JOURNAL_FILE), [])(said)

@@ -17,7 +17,7 @@ from consilium.config.loader import load_config
 from consilium.gateway.app.sidecar import Beside, joined
 from consilium.ingest.queue.inbox import Inbox
 from consilium.runtime.threads import PartedThreads
-from tests.unit.node.care import Ward, ward
+from consilium.testkit.memory.network import MemoryNetwork, empty_network
 
 WITHIN_S = 20.0
 
@@ -26,7 +26,7 @@ WITHIN_S = 20.0
 class Called:
     """A node whose client was called so often, and has left again."""
 
-    care: Ward
+    care: MemoryNetwork
     url: str = "http://own"
     opened: int = 0
     closed: int = 0
@@ -56,7 +56,7 @@ async def test_records_are_recorded_in_threads_that_no_request_waits_for(
         return []
 
     monkeypatch.setattr(Inbox, "waiting", waiting)
-    async with asyncio.timeout(WITHIN_S), ward() as care:
+    async with asyncio.timeout(WITHIN_S), empty_network() as care:
         own, other = Called(care), Called(care, "http://other")
         wallet = InstitutionWallet(config, care.north.wallet, [])
         async with joined(Beside(config, care.north.genesis, wallet, own, [own, other])) as at_node:

@@ -15,7 +15,7 @@ from consilium.gateway.bulk.match.typed import with_systems
 from consilium.gateway.bulk.routes import matching
 from consilium.ingest.validation.demographics import read_traits
 from consilium.ingest.validation.patient_identifiers import says_who
-from tests.unit.client.acting import network
+from consilium.testkit.memory.network import network
 from tests.unit.gateway.bulk.some_charts import ADA, BEN, FakeAskers, FakeCharts, Known, KnownPerson
 from tests.unit.node.services.patient_index.founders import founders
 

@@ -22,23 +22,24 @@ from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.records import CHART_BYTES_MIN
 from consilium.gateway.core.requester import Asker
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import code_of, later, network, staff
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.network import MemoryNetwork, code_of, later, network, staff
 
 MINUTE_MS = 60_000
 
 
 @pytest.fixture
-async def care() -> AsyncIterator[Ward]:
+async def care() -> AsyncIterator[MemoryNetwork]:
     async with network() as made:
         yield made
 
 
-def charts_of(care: Ward, memory_bytes_max: int = 10**9) -> OpenCharts:
+def charts_of(care: MemoryNetwork, memory_bytes_max: int = 10**9) -> OpenCharts:
     return OpenCharts([care.rpc], memory_bytes_max=memory_bytes_max, clock_ms=care.node.clock.now_ms)  # type: ignore[list-item]
 
 
-async def record(care: Ward, patient: Wallet, kind: str = "Condition", of_class: int = GENERAL) -> bytes:
+async def record(
+    care: MemoryNetwork, patient: Wallet, kind: str = "Condition", of_class: int = GENERAL
+) -> bytes:
     raw = json.dumps({"resourceType": kind, "id": "1", "subject": {"reference": "Patient/1"}}).encode()
     known = await records.class_map_from(care.session(patient), patient)
     payload = Payload(raw, HeaderFields(kind, "1", "application/fhir+json"), (of_class,))
@@ -48,7 +49,7 @@ async def record(care: Ward, patient: Wallet, kind: str = "Condition", of_class:
     return done.records[0]
 
 
-async def permit(care: Ward, patient: Wallet, **given: object) -> bytes:
+async def permit(care: MemoryNetwork, patient: Wallet, **given: object) -> bytes:
     until_ms = later(care)
     found, _ = await consent.grant(
         care.session(patient),
@@ -61,7 +62,7 @@ async def permit(care: Ward, patient: Wallet, **given: object) -> bytes:
     return found
 
 
-async def another(care: Ward, name: str) -> Wallet:
+async def another(care: MemoryNetwork, name: str) -> Wallet:
     """One more patient of north."""
     wallet = Wallet.create(name, "patient")
     await records.enrol(care.north, "patient", wallet)
@@ -70,7 +71,7 @@ async def another(care: Ward, name: str) -> Wallet:
     )
 
 
-async def test_whoever_asks_at_the_same_time_shares_a_decision(care: Ward) -> None:
+async def test_whoever_asks_at_the_same_time_shares_a_decision(care: MemoryNetwork) -> None:
     await record(care, care.petra)
     await permit(care, care.petra)
     charts, asker = charts_of(care), Asker(care.south)
@@ -90,7 +91,7 @@ async def test_whoever_asks_at_the_same_time_shares_a_decision(care: Ward) -> No
     assert len(charts) == 0
 
 
-async def test_a_denial_does_not_tell_what_is_behind_it(care: Ward) -> None:
+async def test_a_denial_does_not_tell_what_is_behind_it(care: MemoryNetwork) -> None:
     """Nobody permitted anything: whether there are records, or a patient at all, makes no difference."""
     await record(care, care.petra)
     empty, charts, asker = await another(care, "empty"), charts_of(care), Asker(care.south)
@@ -103,7 +104,7 @@ async def test_a_denial_does_not_tell_what_is_behind_it(care: Ward) -> None:
     assert await charts.open_many(asker, [care.petra.identity, empty.identity]) == []
 
 
-async def test_a_chart_with_hidden_records_alone_is_as_one_without_any(care: Ward) -> None:
+async def test_a_chart_with_hidden_records_alone_is_as_one_without_any(care: MemoryNetwork) -> None:
     await record(care, care.petra, of_class=SUBSTANCE_USE)
     empty, charts, asker = await another(care, "empty"), charts_of(care), Asker(care.south)
     for patient in (care.petra, empty):
@@ -112,7 +113,7 @@ async def test_a_chart_with_hidden_records_alone_is_as_one_without_any(care: War
     assert [one.type for one in hidden] == [one.type for one in none] == ["Patient"]
 
 
-async def test_versions_are_counted_as_far_as_they_may_be_read(care: Ward) -> None:
+async def test_versions_are_counted_as_far_as_they_may_be_read(care: MemoryNetwork) -> None:
     """Whether something hidden stood there before, or stands there now, neither ids nor numbers tell."""
     hidden, shown = [await record(care, care.petra, of_class=one) for one in (SUBSTANCE_USE, GENERAL)]
     old, new = await record(care, care.petra, "Observation"), await record(care, care.petra, "Observation")
@@ -130,7 +131,7 @@ async def test_versions_are_counted_as_far_as_they_may_be_read(care: Ward) -> No
     }
 
 
-async def test_what_ends_a_decision_closes_the_chart(care: Ward) -> None:
+async def test_what_ends_a_decision_closes_the_chart(care: MemoryNetwork) -> None:
     await record(care, care.petra)
     given = await permit(care, care.petra)
     charts, asker = charts_of(care), Asker(care.south)
@@ -142,7 +143,7 @@ async def test_what_ends_a_decision_closes_the_chart(care: Ward) -> None:
     assert await code_of(charts.open(asker, care.petra.identity)) == "gateway.denied"
 
 
-async def test_what_ends_a_decision_while_the_chart_opens_counts(care: Ward) -> None:
+async def test_what_ends_a_decision_while_the_chart_opens_counts(care: MemoryNetwork) -> None:
     await record(care, care.petra)
     given = await permit(care, care.petra)
     charts, asker = charts_of(care), Asker(care.south)
@@ -163,7 +164,7 @@ async def test_what_ends_a_decision_while_the_chart_opens_counts(care: Ward) -> 
     assert await code_of(opening) == "gateway.denied"
 
 
-async def test_what_was_not_used_for_longest_goes_first(care: Ward) -> None:
+async def test_what_was_not_used_for_longest_goes_first(care: MemoryNetwork) -> None:
     patients = [await another(care, f"patient {number}") for number in range(3)]
     for one in patients:
         await permit(care, one)
@@ -175,7 +176,7 @@ async def test_what_was_not_used_for_longest_goes_first(care: Ward) -> None:
     assert charts.memory_bytes <= 2 * CHART_BYTES_MIN
 
 
-async def test_who_opens_many_closes_nobody_elses(care: Ward) -> None:
+async def test_who_opens_many_closes_nobody_elses(care: MemoryNetwork) -> None:
     patients = [await another(care, f"patient {number}") for number in range(4)]
     for one in patients:
         await permit(care, one)
@@ -192,7 +193,7 @@ async def test_who_opens_many_closes_nobody_elses(care: Ward) -> None:
     assert charts.opened(doctor) != [await charts.open(doctor, first)] == charts.opened(doctor)
 
 
-async def test_nothing_is_kept_of_a_chart_that_did_not_open_or_gave_way(care: Ward) -> None:
+async def test_nothing_is_kept_of_a_chart_that_did_not_open_or_gave_way(care: MemoryNetwork) -> None:
     charts, asker = charts_of(care, memory_bytes_max=CHART_BYTES_MIN), Asker(care.south)
     for number in range(3):
         assert await code_of(charts.open(asker, bytes([number] * 16))) == "gateway.denied"
@@ -202,7 +203,7 @@ async def test_nothing_is_kept_of_a_chart_that_did_not_open_or_gave_way(care: Wa
     assert len(charts) == len(charts._polls._open) == 1
 
 
-async def test_news_come_by_a_decision_of_their_own(care: Ward) -> None:
+async def test_news_come_by_a_decision_of_their_own(care: MemoryNetwork) -> None:
     await record(care, care.petra)
     await permit(care, care.petra)
     charts, asker = charts_of(care), Asker(care.south)
@@ -217,7 +218,9 @@ async def test_news_come_by_a_decision_of_their_own(care: Ward) -> None:
     assert len({one.decision for one in after if one.record}) == 2
 
 
-async def test_a_record_that_arrives_while_a_chart_opens_is_in_the_next_read(care: Ward, monkeypatch) -> None:
+async def test_a_record_that_arrives_while_a_chart_opens_is_in_the_next_read(
+    care: MemoryNetwork, monkeypatch
+) -> None:
     await record(care, care.petra)
     await permit(care, care.petra)
     charts, asker = charts_of(care), Asker(care.south)
@@ -238,7 +241,7 @@ async def test_a_record_that_arrives_while_a_chart_opens_is_in_the_next_read(car
     assert not charts.is_behind(asker, care.petra.identity)
 
 
-async def test_a_record_that_an_outage_withheld_is_in_the_next_read(care: Ward, monkeypatch) -> None:
+async def test_a_record_that_an_outage_withheld_is_in_the_next_read(care: MemoryNetwork, monkeypatch) -> None:
     await record(care, care.petra)
     await record(care, care.petra, "Observation")
     await permit(care, care.petra)
@@ -258,7 +261,7 @@ async def test_a_record_that_an_outage_withheld_is_in_the_next_read(care: Ward, 
     assert [one.type for one in after] == ["Patient", "Condition", "Observation"]
 
 
-async def test_a_chart_is_not_shown_as_empty_if_its_custodians_are_down(care: Ward) -> None:
+async def test_a_chart_is_not_shown_as_empty_if_its_custodians_are_down(care: MemoryNetwork) -> None:
     await record(care, care.petra)
     await permit(care, care.petra)
 
@@ -273,21 +276,21 @@ async def test_a_chart_is_not_shown_as_empty_if_its_custodians_are_down(care: Wa
     assert await code_of(charts.open(Asker(care.south), care.petra.identity)) == "gateway.unreachable"
 
 
-async def test_a_token_for_one_patient_opens_no_other(care: Ward) -> None:
+async def test_a_token_for_one_patient_opens_no_other(care: MemoryNetwork) -> None:
     await permit(care, care.petra)
     charts, asker = charts_of(care), Asker(care.south, patient=bytes(16))
     assert await code_of(charts.open(asker, care.petra.identity)) == "gateway.denied"
     assert "submit" not in care.rpc.calls[-1:]
 
 
-async def test_without_anybody_who_tells_nothing_of_others_opens(care: Ward) -> None:
+async def test_without_anybody_who_tells_nothing_of_others_opens(care: MemoryNetwork) -> None:
     await permit(care, care.petra)
     charts, asker = charts_of(care), Asker(care.south)
     charts.is_told = False
     assert await code_of(charts.open(asker, care.petra.identity)) == "gateway.unreachable"
 
 
-async def test_a_practitioner_asks_for_the_employer(care: Ward) -> None:
+async def test_a_practitioner_asks_for_the_employer(care: MemoryNetwork) -> None:
     await record(care, care.petra)
     await permit(care, care.petra)
     dora = await staff(care.south, "dora")

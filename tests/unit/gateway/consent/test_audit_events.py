@@ -10,6 +10,7 @@ from consilium.client.operations.charts import disclosures
 from consilium.contracts.access import accounting
 from consilium.gateway.consent import audit_events as accounting_fhir
 from consilium.ledger.errors import Refused
+from consilium.testkit.memory.network import MemoryNetwork
 from tests.unit.client.operations.charts.test_disclosures import (
     HOME,
     OPENER,
@@ -20,18 +21,17 @@ from tests.unit.client.operations.charts.test_disclosures import (
     nothing,
     opened_without_a_quorum,
 )
-from tests.unit.node.care import Ward
 
 __all__ = ["care"]
 
 
-async def test_a_proof_gives_the_same_events(care: Ward) -> None:
+async def test_a_proof_gives_the_same_events(care: MemoryNetwork) -> None:
     found, raw = await exported(care)
     proved = disclosures.verify(raw, care.harness.genesis)
     assert accounting_fhir.to_fhir(proved) == accounting_fhir.to_fhir(found)
 
 
-async def test_the_audit_events_are_valid_fhir_and_follow_their_patterns(care: Ward) -> None:
+async def test_the_audit_events_are_valid_fhir_and_follow_their_patterns(care: MemoryNetwork) -> None:
     bundles = pytest.importorskip("fhir.resources.R4B.bundle")
     found, _ = await exported(care)
     raw = accounting_fhir.to_fhir(found, {care.north.identity: "North"})
@@ -63,7 +63,7 @@ WITH_NETWORK = {"110150", "110152", "110153"}
 OBSERVER = {"AuthZconsent": "authserver", "PrivacyDisclosure.Source": "110153", "PatientQuery": "110152"}
 
 
-async def test_every_agent_and_entity_that_a_pattern_demands_is_there(care: Ward) -> None:
+async def test_every_agent_and_entity_that_a_pattern_demands_is_there(care: MemoryNetwork) -> None:
     found, _ = await exported(care)
     for entry in json.loads(accounting_fhir.to_fhir(found))["entry"]:
         event = entry["resource"]
@@ -81,7 +81,7 @@ async def test_every_agent_and_entity_that_a_pattern_demands_is_there(care: Ward
             assert [one["type"]["code"] for one in event["entity"]] == ["1", "2"]
 
 
-async def test_a_denied_consultation_claims_no_pattern_of_success(care: Ward) -> None:
+async def test_a_denied_consultation_claims_no_pattern_of_success(care: MemoryNetwork) -> None:
     with pytest.raises(Refused):
         await consult(care, care.south)
     found = await consult(care)

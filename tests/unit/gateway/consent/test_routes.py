@@ -28,8 +28,7 @@ from consilium.gateway.core.requester import Asker
 from consilium.gateway.rest.app import application
 from consilium.ledger.errors import Refused
 from consilium.ledger.receipt import verify_receipt
-from tests.unit.client.acting import later, network, staff
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.network import MemoryNetwork, later, network, staff
 
 pytestmark = pytest.mark.integration
 
@@ -40,7 +39,7 @@ TERMS = "http://terminology.hl7.org/CodeSystem/"
 class Endpoint:
     """`dora` works for south, and asks with the key of her shift; `sam` works there too. West licensed both."""
 
-    care: Ward
+    care: MemoryNetwork
     http: TestClient[Any, Any]
     askers: dict[str, Asker]
     dora: Wallet

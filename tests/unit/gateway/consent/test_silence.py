@@ -17,7 +17,7 @@ from consilium.gateway.consent.drafts import Drafts
 from consilium.gateway.consent.routes import routes
 from consilium.gateway.core.requester import Asker
 from consilium.gateway.rest.app import application
-from tests.unit.client.acting import later, network, staff
+from consilium.testkit.memory.network import later, network, staff
 
 pytestmark = pytest.mark.integration
 

@@ -28,9 +28,8 @@ from consilium.gateway.smart.wiring import SIGNING_FILE, Smart, opened
 from consilium.ingest.validation.patient_identifiers import says_who
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import create_secret
-from tests.unit.client.acting import EVERY_ROLE
-from tests.unit.node.care import Ward, ward
-from tests.unit.node.harness import wallet_of
+from consilium.testkit.memory.chain import wallet_of
+from consilium.testkit.memory.network import EVERY_ROLE, MemoryNetwork, empty_network
 
 MRN = "https://north.example/mrn"
 BACK = "http://127.0.0.1/back"
@@ -125,7 +124,7 @@ class Hospital:
     """The endpoint at `url`, of the institution `north`; `http` is a browser."""
 
     url: str
-    care: Ward
+    care: MemoryNetwork
     provider: Provider
     clients: Clients
     smart: Smart
@@ -265,7 +264,7 @@ async def hospital(folder: Path, **changed: Any) -> AsyncIterator[Hospital]:
     """An application `app` is registered, public."""
     async with AsyncExitStack() as stack:
         enter = stack.enter_async_context
-        care = await enter(ward(EVERY_ROLE))
+        care = await enter(empty_network(EVERY_ROLE))
         care.node.clock.wall_ms = int(time.time() * 1_000)
         await reach([care.north], care.node.clock.now_ms())
         folder.mkdir()  # noqa: ASYNC240

@@ -15,8 +15,8 @@ from consilium.client.operations.records import records
 from consilium.contracts.people import identity
 from consilium.gateway.smart.logins import LOGIN_S
 from consilium.gateway.smart.shifts import SHIFT_MS
+from consilium.testkit.memory.chain import wallet_of
 from tests.unit.gateway.smart.hospital import BACK, RSA, back, hospital, signed
-from tests.unit.node.harness import wallet_of
 
 pytestmark = pytest.mark.integration
 

@@ -13,9 +13,9 @@ from consilium.client.operations.records import records
 from consilium.gateway.smart.clients import Client
 from consilium.gateway.smart.grants import ACCESS_S, CODE_S
 from consilium.gateway.smart.server import SERVICE_ACCESS_S
-from tests.unit.client.acting import staff
+from consilium.testkit.memory.chain import wallet_of
+from consilium.testkit.memory.network import staff
 from tests.unit.gateway.smart.hospital import BACK, EC, MRN, RSA, proof, serving
-from tests.unit.node.harness import wallet_of
 
 pytestmark = pytest.mark.integration
 

@@ -14,7 +14,7 @@ from consilium.gateway.core.requester import Asker
 from consilium.gateway.rest.app import application
 from consilium.gateway.staff import actions
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import network, staff
+from consilium.testkit.memory.network import network, staff
 
 pytestmark = pytest.mark.integration
 

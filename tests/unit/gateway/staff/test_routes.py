@@ -25,8 +25,7 @@ from consilium.gateway.staff.patients import Patients
 from consilium.gateway.staff.routes import Staffroom
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import later, network, staff
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.network import MemoryNetwork, later, network, staff
 
 pytestmark = pytest.mark.integration
 
@@ -37,7 +36,7 @@ PATIENT = "ab" * 16
 class Room:
     """`dora` and `sam` work for south, `eve` elsewhere."""
 
-    care: Ward
+    care: MemoryNetwork
     dora: Wallet
     sam: Wallet
     folder: Path

@@ -12,20 +12,19 @@ from consilium.client.operations.consent import consent
 from consilium.gateway.core.requester import Asker
 from consilium.gateway.rest.app import application
 from consilium.gateway.staff import standing
-from tests.unit.client.acting import network
+from consilium.testkit.memory.network import MemoryNetwork, network
 from tests.unit.gateway.charts.test_cache import charts_of, permit, record
-from tests.unit.node.care import Ward
 
 pytestmark = pytest.mark.integration
 
 
 @pytest.fixture
-async def care() -> AsyncIterator[Ward]:
+async def care() -> AsyncIterator[MemoryNetwork]:
     async with network() as made:
         yield made
 
 
-async def test_the_mark_changes_with_what_may_be_read(care: Ward) -> None:
+async def test_the_mark_changes_with_what_may_be_read(care: MemoryNetwork) -> None:
     await record(care, care.petra)
     given = await permit(care, care.petra)
     charts, asker = charts_of(care), Asker(care.south)

@@ -18,8 +18,8 @@ from consilium.gateway.writes.fresh import Fresh
 from consilium.ingest.queue import wiring
 from consilium.ingest.queue.pipeline import Receiving
 from consilium.ledger.errors import Refused
+from consilium.testkit.memory.network import empty_network
 from tests.unit.gateway.endpoints import FakeCharts, FhirEndpoint, chart_of, served
-from tests.unit.node.care import ward
 
 pytestmark = pytest.mark.integration
 
@@ -57,7 +57,7 @@ async def desk(tmp_path: Path) -> AsyncIterator[Desk]:
     path.write_text("")
     config = load_config(path, {})
     config.data_dir.mkdir()
-    async with ward() as care, wiring.opened(config, care.north, ()) as road:
+    async with empty_network() as care, wiring.opened(config, care.north, ()) as road:
         await care.admit_petra()
         patient = care.petra.identity
         charts = FakeCharts([chart_of(patient=patient)])

@@ -18,15 +18,15 @@ from consilium.ingest.intake import BundleFile, Intake, Taken
 from consilium.ingest.matching.deduplication import _content, _value
 from consilium.ingest.readers.input_files import read_chart
 from consilium.ledger.errors import Refused
+from consilium.testkit.memory.network import MemoryNetwork, empty_network
 from tests.unit.ingest.test_intake import _intake
-from tests.unit.node.care import Ward, ward
 
 PATIENT = {"resourceType": "Patient", "id": "p" * 20, "gender": "female", "birthDate": "1970-01-02"}
 
 
 @pytest.fixture
-async def care() -> AsyncIterator[Ward]:
-    async with ward() as made:
+async def care() -> AsyncIterator[MemoryNetwork]:
+    async with empty_network() as made:
         yield made
 
 
@@ -46,7 +46,7 @@ def potassium(value: Any, identifier: str = "k" * 20, **meta: str) -> dict[str, 
 class Desk:
     """One hospital's import, a file at a time."""
 
-    def __init__(self, care: Ward, folder: Path) -> None:
+    def __init__(self, care: MemoryNetwork, folder: Path) -> None:
         self.care, self.folder, self.ada = care, folder, Wallet.create("Ada", "patient")
         self.intake: Intake = _intake(care, folder, self.ada)
         self.count = 0
@@ -82,7 +82,7 @@ class Desk:
 
 
 @pytest.fixture
-def desk(care: Ward, tmp_path: Path) -> Desk:
+def desk(care: MemoryNetwork, tmp_path: Path) -> Desk:
     return Desk(care, tmp_path)
 
 

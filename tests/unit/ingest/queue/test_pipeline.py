@@ -32,7 +32,7 @@ from consilium.ingest.validation.conditions import Condition
 from consilium.ingest.validation.demographics import SALT_BYTES, read_traits
 from consilium.ingest.validation.patient_identifiers import says_who
 from consilium.ledger.errors import Refused
-from tests.unit.node.care import Ward, ward
+from consilium.testkit.memory.network import MemoryNetwork, empty_network
 
 SOURCE = "https://ehr.example/fhir"
 WITHIN_S = 90.0
@@ -69,7 +69,7 @@ BOB = Change("Patient/2", patient("2", name=[{"family": "Babbage"}], birthDate="
 
 @dataclass
 class Hospital:
-    care: Ward
+    care: MemoryNetwork
     folder: Path
     road: Receiving
 
@@ -100,7 +100,7 @@ Opened = Callable[[], Any]
 async def opened(tmp_path: Path) -> AsyncIterator[Opened]:
     path = tmp_path / "consilium.toml"
     path.write_text("")
-    async with ward() as care:
+    async with empty_network() as care:
 
         @asynccontextmanager
         async def once(records: bool = True, **keys: Any) -> AsyncIterator[Hospital]:

@@ -33,13 +33,13 @@ from consilium.node.mempool.signatures import Checker
 from consilium.node.peers.messages import BatchRequest, Blocks, BlocksRequest, Kind, Tip
 from consilium.node.peers.port import BulkLane
 from consilium.node.sync.synchroniser import Synchroniser
-from tests.unit.node.harness import START_MS, Harness, HostedNode, some
+from consilium.testkit.memory.chain import START_MS, ChainHarness, HostedNode, some
 
 
 class Routed:
     """Validator 0 with a router; its driver does not run, so that its inbox can be looked into."""
 
-    def __init__(self, harness: Harness, limits: MempoolLimits | None = None) -> None:
+    def __init__(self, harness: ChainHarness, limits: MempoolLimits | None = None) -> None:
         self.harness = harness
         self.node = HostedNode(harness, limits=limits)
         peers = BulkLane(self.node.outlet)
@@ -73,12 +73,12 @@ class Routed:
 
 
 @pytest.fixture
-def routed(four: Harness) -> Routed:
+def routed(four: ChainHarness) -> Routed:
     return Routed(four)
 
 
 def forged_batch(
-    harness: Harness,
+    harness: ChainHarness,
     raws: list[bytes],
     author: int = 1,
     *,
@@ -159,7 +159,7 @@ async def test_forged_votes_are_the_bringers_fault(routed: Routed) -> None:
     block = four.decide(context).block
     stranger = SigningKey(some("stranger", 32))
     primary = next(key for key in four.keys if key.public == context.primary(0))
-    other = Harness(4, network="another").chain_id
+    other = ChainHarness(4, network="another").chain_id
     vote = sign_prepare(four.keys[1], four.chain_id, 1, 0, block.hash)
     seal = four.certificate(block).seals[0]
     forged: list[Message] = [
@@ -186,7 +186,7 @@ async def test_a_decided_block_reaches_the_machine_for_its_certificate(routed: R
 
 
 async def test_a_full_inbox_holds_back_the_peer_that_fills_it(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("consilium.node.consensus.inbox.MESSAGES_QUEUED_MAX", 1)
     routed = Routed(four)
@@ -334,7 +334,7 @@ async def test_a_validator_may_pass_on_what_waits_now_and_then(routed: Routed) -
 
 
 async def test_what_is_passed_on_finds_room_and_comes_first_however_much_its_author_sends(
-    four: Harness,
+    four: ChainHarness,
 ) -> None:
     """Else the author shows a batch to all others, and keeps its share here full: this node would be complained of for
     what it never took."""
@@ -351,7 +351,7 @@ async def test_what_is_passed_on_finds_room_and_comes_first_however_much_its_aut
     assert pool.batch_count == 3, "and is no larger for it"
 
 
-async def test_what_a_proposal_waits_for_makes_no_room(four: Harness) -> None:
+async def test_what_a_proposal_waits_for_makes_no_room(four: ChainHarness) -> None:
     routed = Routed(four, MempoolLimits(batches_per_author_max=1))
     pool = routed.node.mempool
     batch, other = one_batch(routed, author=2), one_batch(routed, author=2)
@@ -375,7 +375,7 @@ async def test_an_answer_that_comes_too_late_is_nobodys_fault(routed: Routed) ->
 
 
 async def test_an_observer_has_a_small_share_of_the_pool(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What connects is a member, and may have something to submit; it cannot fill the pool."""
     monkeypatch.setattr(routers, "SPENT_REST_S_MAX", 0.0)
@@ -404,7 +404,7 @@ async def test_a_batch_that_weighs_too_much_is_a_fault_even_of_who_was_asked(rou
     assert routed.node.mempool.batch(light.digest) is not None
 
 
-async def test_an_author_beyond_its_share_is_not_verified_and_not_at_fault(four: Harness) -> None:
+async def test_an_author_beyond_its_share_is_not_verified_and_not_at_fault(four: ChainHarness) -> None:
     routed = Routed(four, MempoolLimits(batches_per_author_max=1))
     await routed.handle(Kind.BATCH, one_batch(routed).raw)
     await routed.handle(Kind.BATCH, one_batch(routed).raw)
@@ -447,7 +447,7 @@ async def test_who_brings_what_is_spent_is_held_back_for_longer_than_it_took(
 async def test_one_bad_transaction_condemns_the_batch(routed: Routed) -> None:
     four = routed.harness
     good = four.transaction(four.wallets[0]).raw
-    foreign = Harness(4, network="another")
+    foreign = ChainHarness(4, network="another")
     bad = [
         b"",
         b"\x90",
@@ -494,7 +494,7 @@ RAWS = st.one_of(
 )
 
 
-def raw_of(four: Harness, kind: str, number: int) -> bytes:
+def raw_of(four: ChainHarness, kind: str, number: int) -> bytes:
     who = four.wallets[0]
     match kind:
         case "size":
@@ -529,7 +529,7 @@ DEPENDS_ON_TIME = {"transaction.expired", "transaction.too_far_ahead"}
 @given(RAWS)
 def test_what_admission_accepts_an_honest_replica_accepts(given_raw: tuple[str, int]) -> None:
     async def scenario() -> None:
-        four = Harness(4)
+        four = ChainHarness(4)
         author = HostedNode(four, index=1)
         raw = raw_of(four, *given_raw)
         (answer,) = await author.submissions.submit([raw])
@@ -552,7 +552,7 @@ def test_what_admission_accepts_an_honest_replica_accepts(given_raw: tuple[str, 
 
 def seeds() -> dict[Kind, list[bytes]]:
     """Good messages of every kind, to be harmed."""
-    four = Harness(4)
+    four = ChainHarness(4)
     context = four.executor().context
     batch = four.batch([four.transaction(four.wallets[0])], author=1)
     decided = four.decide(context, [batch])
@@ -594,7 +594,7 @@ def test_no_bytes_crash_a_node(kind: Kind, seed: int, cut: int, at: int, noise: 
     body = noise if raw else good[:at] + noise + good[at + len(noise) + cut % 3 :]
 
     async def scenario() -> None:
-        routed = Routed(Harness(4))
+        routed = Routed(ChainHarness(4))
         routed.sync._owed[routed.peer(1)] = 1
         try:
             await routed.handle(kind, body)

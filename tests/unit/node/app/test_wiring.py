@@ -43,8 +43,8 @@ from consilium.storage.kv import MemoryKV, Write
 from consilium.storage.owed import OwedErasures
 from consilium.testkit.cluster import folder as cluster
 from consilium.testkit.cluster.folder import NodeFolder
+from consilium.testkit.memory.chain import until
 from tests.unit.client.conftest import build
-from tests.unit.node.harness import until
 
 pytestmark = pytest.mark.integration
 

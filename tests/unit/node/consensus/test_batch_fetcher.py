@@ -10,8 +10,9 @@ from consilium.consensus.io import BatchesHeld, HoldBatches
 from consilium.ledger import codec
 from consilium.node.consensus import batch_fetcher
 from consilium.node.peers.messages import BatchRequest, Kind
-from tests.unit.node.harness import Harness, HostedNode, until
-from tests.unit.node.hosting import running, scripted
+from consilium.testkit.memory.chain import ChainHarness, HostedNode, until
+from consilium.testkit.memory.service import running
+from tests.unit.node.hosting import scripted
 
 
 def requests(node: HostedNode) -> list[tuple[bytes, list[bytes]]]:
@@ -23,7 +24,7 @@ def requests(node: HostedNode) -> list[tuple[bytes, list[bytes]]]:
 
 
 async def test_missing_batches_are_asked_of_one_peer_after_the_other(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(batch_fetcher, "BATCH_RETRY_S", 0.01)
     first, second, third = (four.keys[index].public for index in (1, 2, 3))
@@ -47,7 +48,9 @@ async def test_missing_batches_are_asked_of_one_peer_after_the_other(
     assert machine.of(BatchesHeld) == [BatchesHeld(block.hash)]
 
 
-async def test_an_arriving_batch_asks_nobody_again(four: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_arriving_batch_asks_nobody_again(
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Sixty-four batches must not cost sixty-four requests for what is still on its way."""
     monkeypatch.setattr(batch_fetcher, "BATCH_RETRY_S", 1_000.0)
     batches = [four.batch([four.transaction(four.wallets[0])], author=1) for _ in range(20)]
@@ -63,7 +66,7 @@ async def test_an_arriving_batch_asks_nobody_again(four: Harness, monkeypatch: p
 
 
 async def test_a_proposal_beyond_the_limits_of_a_block_is_given_up_at_once(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("consilium.node.consensus.decided_blocks.BLOCK_TRANSACTIONS_MAX", 2)
     batches = [four.batch([four.transaction(four.wallets[0])] * 1, author=1) for _ in range(5)]
@@ -84,7 +87,7 @@ async def test_a_proposal_beyond_the_limits_of_a_block_is_given_up_at_once(
 
 
 async def test_a_proposal_that_weighs_too_much_is_given_up_at_once(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     batches = [four.batch([four.transaction(four.wallets[0])], author=1) for _ in range(3)]
     block = four.decide(four.executor().context, batches).block
@@ -103,7 +106,7 @@ async def test_a_proposal_that_weighs_too_much_is_given_up_at_once(
 
 
 async def test_a_later_proposal_takes_the_place_of_an_earlier_one(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(batch_fetcher, "BATCH_RETRY_S", 0.01)
     context = four.executor().context

@@ -13,7 +13,7 @@ from consilium.node.consensus.broadcast import Broadcasts
 from consilium.node.peers.messages import Kind, Tip
 from consilium.p2p.frame import Lane
 from consilium.p2p.mesh import Mesh
-from tests.unit.node.harness import Harness, until
+from consilium.testkit.memory.chain import ChainHarness, until
 
 OBSERVER = b"o" * 32
 
@@ -37,13 +37,13 @@ class RememberingMesh:
         return sum(self.send(peer, kind, body, lane) for peer in self.peers)
 
 
-def made(four: Harness) -> tuple[Any, RememberingMesh, Broadcasts]:
+def made(four: ChainHarness) -> tuple[Any, RememberingMesh, Broadcasts]:
     executor = four.executor()
     mesh = RememberingMesh(frozenset([*four.validators.keys[1:], OBSERVER]))
     return executor, mesh, Broadcasts(cast(Mesh, mesh), executor)
 
 
-async def test_votes_and_batches_go_to_validators_alone(four: Harness) -> None:
+async def test_votes_and_batches_go_to_validators_alone(four: ChainHarness) -> None:
     _, mesh, speaking = made(four)
     assert speaking.broadcast(Kind.CONSENSUS, b"vote", Lane.VOTES) == 3
     assert speaking.broadcast(Kind.BATCH, b"batch", Lane.BULK) == 3
@@ -54,7 +54,7 @@ async def test_votes_and_batches_go_to_validators_alone(four: Harness) -> None:
 
 
 async def test_others_hear_of_new_heights_and_of_many_at_once(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(broadcasts, "ANNOUNCE_S", 0.01)
     executor, mesh, speaking = made(four)
@@ -70,14 +70,14 @@ async def test_others_hear_of_new_heights_and_of_many_at_once(
     await until(lambda: len(mesh.sent) == 2)
 
 
-async def test_everybody_hears_now_and_then(four: Harness) -> None:
+async def test_everybody_hears_now_and_then(four: ChainHarness) -> None:
     _, mesh, speaking = made(four)
     speaking.say_tip()
     assert {peer for peer, *_ in mesh.sent} == mesh.peers
 
 
 async def test_who_hears_of_new_heights_hears_in_the_order_of_keys(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The order of a set differs from process to process, and a schedule that is replayed would differ with it."""
     monkeypatch.setattr(broadcasts, "ANNOUNCE_S", 0.0)

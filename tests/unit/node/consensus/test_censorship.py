@@ -7,13 +7,13 @@ import pytest
 from consilium.consensus.context import HeightContext
 from consilium.ledger.batch import VerifiedBatch
 from consilium.node.consensus.censorship import PASS_ON_EVERY_HEIGHTS, PASS_ON_HEIGHTS, CensorshipWatch
-from tests.unit.node.harness import Harness, HostedNode
+from consilium.testkit.memory.chain import ChainHarness, HostedNode
 
 
 class Waiting:
     """A node that holds batches which nobody proposes, and what it passes on."""
 
-    def __init__(self, harness: Harness, index: int = 1) -> None:
+    def __init__(self, harness: ChainHarness, index: int = 1) -> None:
         self.harness = harness
         self.node = HostedNode(harness, index)
         self.sent: list[tuple[bytes, bytes]] = []
@@ -55,7 +55,7 @@ class Waiting:
 
 
 @pytest.fixture
-def waiting(four: Harness) -> Waiting:
+def waiting(four: ChainHarness) -> Waiting:
     """Seen from a node that is not the first primary."""
     found = Waiting(four)
     assert found.primary != found.node.key.public
@@ -89,7 +89,7 @@ def test_a_primary_that_had_it_for_long_is_complained_of(
     assert waiting.look() is None
 
 
-def test_with_a_complaint_the_successor_is_shown_what_waits(four: Harness) -> None:
+def test_with_a_complaint_the_successor_is_shown_what_waits(four: ChainHarness) -> None:
     waiting = Waiting(four, 2)
     batch = waiting.hold(author=four.keys[3].public)
     for _ in range(2):

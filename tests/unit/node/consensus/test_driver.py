@@ -56,8 +56,17 @@ from consilium.node.consensus.decided_blocks import VerifiedDecision, verify_dec
 from consilium.node.consensus.executor import Commit, Executor
 from consilium.node.mempool.pool import OVERDUE_TICKS
 from consilium.node.peers.messages import Kind, Tip
-from tests.unit.node.harness import START_MS, VALID_MS, Harness, HostedNode, contradiction, kv_of, until
-from tests.unit.node.hosting import running, scripted
+from consilium.testkit.memory.chain import (
+    START_MS,
+    VALID_MS,
+    ChainHarness,
+    HostedNode,
+    contradiction,
+    kv_of,
+    until,
+)
+from consilium.testkit.memory.service import running
+from tests.unit.node.hosting import scripted
 
 
 def admit(node: HostedNode, count: int = 1) -> list[bytes]:
@@ -71,7 +80,7 @@ def admit(node: HostedNode, count: int = 1) -> list[bytes]:
     return ids
 
 
-def vote(four: Harness, height: int = 1, sender: int = 1) -> MessageReceived:
+def vote(four: ChainHarness, height: int = 1, sender: int = 1) -> MessageReceived:
     message = sign_prepare(four.keys[sender], four.chain_id, height, 0, bytes(32))
     return MessageReceived(verify_message(message, four.chain_id, four.validators))
 
@@ -79,7 +88,7 @@ def vote(four: Harness, height: int = 1, sender: int = 1) -> MessageReceived:
 # --- a chain of one validator ---------------------------------------------------------------------------------------
 
 
-async def test_one_validator_decides_alone(solo: Harness) -> None:
+async def test_one_validator_decides_alone(solo: ChainHarness) -> None:
     node = HostedNode(solo)
     async with running(node):
         await until(lambda: len(node.commits) == 1)  # certifies genesis
@@ -91,7 +100,7 @@ async def test_one_validator_decides_alone(solo: Harness) -> None:
     assert node.commits[1].outcome.transactions[0].id == one
 
 
-async def test_an_idle_chain_stands_still_until_the_heartbeat_is_due(solo: Harness) -> None:
+async def test_an_idle_chain_stands_still_until_the_heartbeat_is_due(solo: ChainHarness) -> None:
     node = HostedNode(solo, config=ReplicaConfig(resend_first_ms=1, resend_ms=2))
 
     def committed(commit: Commit) -> None:
@@ -109,7 +118,7 @@ async def test_an_idle_chain_stands_still_until_the_heartbeat_is_due(solo: Harne
 
 
 async def test_many_transactions_are_sealed_a_few_batches_at_a_time(
-    solo: Harness, monkeypatch: pytest.MonkeyPatch
+    solo: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(drivers, "SEALS_AT_ONCE_MAX", 1)
     monkeypatch.setattr("consilium.node.mempool.pool.BATCH_TRANSACTIONS_MAX", 2)
@@ -124,7 +133,7 @@ async def test_many_transactions_are_sealed_a_few_batches_at_a_time(
     ("took_s", "waits_s"),
     [(0, drivers.SEAL_DELAY_S), (0.1, 0.1 * drivers.SEAL_SHARE), (60, drivers.SEAL_DELAY_S_MAX)],
 )
-async def test_a_batch_fills_for_longer_where_commits_take_long(solo: Harness, took_s, waits_s) -> None:
+async def test_a_batch_fills_for_longer_where_commits_take_long(solo: ChainHarness, took_s, waits_s) -> None:
     driver = HostedNode(solo).driver
     driver._seal_delay_s = drivers.SEAL_DELAY_S
     driver._commit_took_s, driver._sealed_s = took_s, asyncio.get_running_loop().time() + 3_600
@@ -134,7 +143,7 @@ async def test_a_batch_fills_for_longer_where_commits_take_long(solo: Harness, t
 
 
 async def test_what_a_block_has_no_weight_for_goes_into_later_ones(
-    solo: Harness, monkeypatch: pytest.MonkeyPatch
+    solo: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As if state made each dearer than its body tells: the proposal fits, the execution does not."""
     node = HostedNode(solo)
@@ -149,7 +158,7 @@ async def test_what_a_block_has_no_weight_for_goes_into_later_ones(
 
 
 async def test_what_another_sealed_and_a_block_postponed_stays_pending_here(
-    solo: Harness, monkeypatch: pytest.MonkeyPatch
+    solo: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whoever sealed it may let it rest: a client that gave it to two nodes is not let down by the honest one."""
     monkeypatch.setattr("consilium.node.mempool.pool.SEALED_AHEAD_MAX", 0)  # nothing is sealed here
@@ -171,7 +180,7 @@ async def test_what_another_sealed_and_a_block_postponed_stays_pending_here(
     assert node.mempool.knows(postponed.id)
 
 
-async def test_every_vote_is_durable_before_it_is_sent(four: Harness) -> None:
+async def test_every_vote_is_durable_before_it_is_sent(four: ChainHarness) -> None:
     """The primary's pre-prepare and, with the others' votes, its commit: each behind the promise that names it."""
     node = HostedNode(four, index=primary_index(four))
     async with running(node):
@@ -199,14 +208,14 @@ async def test_every_vote_is_durable_before_it_is_sent(four: Harness) -> None:
     assert said[2][1].votes.commit == proposal.block_hash
 
 
-def primary_index(harness: Harness) -> int:
+def primary_index(harness: ChainHarness) -> int:
     return harness.validators.index(harness.executor().context.primary(0)) or 0
 
 
 # --- effects, one by one --------------------------------------------------------------------------------------------
 
 
-async def test_effects_are_performed_in_their_order(four: Harness) -> None:
+async def test_effects_are_performed_in_their_order(four: ChainHarness) -> None:
     message = sign_prepare(four.keys[0], four.chain_id, 1, 0, bytes(32))
     node, _ = scripted(
         four,
@@ -224,7 +233,7 @@ async def test_effects_are_performed_in_their_order(four: Harness) -> None:
     assert node.log[0][3] == encode_message(message)
 
 
-async def test_a_promise_that_cannot_be_kept_ends_the_node_and_nothing_is_sent(four: Harness) -> None:
+async def test_a_promise_that_cannot_be_kept_ends_the_node_and_nothing_is_sent(four: ChainHarness) -> None:
     message = sign_prepare(four.keys[0], four.chain_id, 1, 0, bytes(32))
     node, _ = scripted(four, Started=[Persist(no_promise(1)), Broadcast(message)])
 
@@ -238,7 +247,7 @@ async def test_a_promise_that_cannot_be_kept_ends_the_node_and_nothing_is_sent(f
     assert node.log == []
 
 
-async def test_timers_fire_replace_and_are_cancelled(solo: Harness) -> None:
+async def test_timers_fire_replace_and_are_cancelled(solo: ChainHarness) -> None:
     node, machine = scripted(
         solo,
         Started=[
@@ -257,7 +266,7 @@ async def test_timers_fire_replace_and_are_cancelled(solo: Harness) -> None:
     assert pending.cancelled()  # nothing fires after the end
 
 
-async def test_a_cancelled_timer_that_fired_already_does_not_reach_the_machine(solo: Harness) -> None:
+async def test_a_cancelled_timer_that_fired_already_does_not_reach_the_machine(solo: ChainHarness) -> None:
     node, machine = scripted(solo, PeerHeight=[CancelTimer(TimerKind.VIEW)])
     node.inbox.peer_at(b"p" * 32, 3)
     node.inbox.signal(("timer", TimerKind.VIEW), TimerFired(TimerKind.VIEW))
@@ -267,7 +276,7 @@ async def test_a_cancelled_timer_that_fired_already_does_not_reach_the_machine(s
     assert machine.of(TimerFired) == []
 
 
-async def test_a_proposal_is_built_of_what_waits(four: Harness) -> None:
+async def test_a_proposal_is_built_of_what_waits(four: ChainHarness) -> None:
     node, machine = scripted(four, Started=[BuildProposal(1, 0)])
     batch = four.batch([four.transaction(four.wallets[0])], author=1)
     node.mempool.add_batch(batch, 1)
@@ -280,14 +289,14 @@ async def test_a_proposal_is_built_of_what_waits(four: Harness) -> None:
     assert built == ProposalBuilt(1, 0, (batch.digest, own.digest()))
 
 
-async def test_catching_up_is_a_hint_for_the_synchroniser(four: Harness) -> None:
+async def test_catching_up_is_a_hint_for_the_synchroniser(four: ChainHarness) -> None:
     node, _ = scripted(four, Started=[CatchUp(5, b"h" * 32)])
     async with running(node):
         await until(lambda: node.synchroniser.hints)
     assert node.synchroniser.hints == [(b"h" * 32, 5)]
 
 
-async def test_a_peer_that_lags_is_sent_the_certificate_and_then_told_the_tip(four: Harness) -> None:
+async def test_a_peer_that_lags_is_sent_the_certificate_and_then_told_the_tip(four: ChainHarness) -> None:
     peer = four.keys[1].public
     node, _ = scripted(four, PeerHeight=[SendDecided(peer, 1), SendDecided(peer, 1), SendDecided(peer, 9)])
     four.commit(node.executor, [four.batch([four.transaction(four.wallets[0])])])
@@ -305,7 +314,7 @@ async def test_a_peer_that_lags_is_sent_the_certificate_and_then_told_the_tip(fo
 
 
 async def test_a_store_that_cannot_serve_ends_the_node(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node, _ = scripted(four, Started=[SendDecided(four.keys[1].public, 1)])
 
@@ -321,7 +330,7 @@ async def test_a_store_that_cannot_serve_ends_the_node(
 
 @pytest.mark.integration
 async def test_only_so_many_peers_are_served_at_a_time(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(lagging_peers, "SERVES_AT_ONCE_MAX", 2)
     node, _ = scripted(four, Started=[SendDecided(bytes([number]) * 32, 1) for number in range(5)])
@@ -342,7 +351,7 @@ async def test_only_so_many_peers_are_served_at_a_time(
     assert len(asked) == 2
 
 
-async def test_evidence_is_handed_on_and_counted(four: Harness) -> None:
+async def test_evidence_is_handed_on_and_counted(four: ChainHarness) -> None:
     evidence = contradiction(four, 3, 5)
     fault = Report(Equivocation(evidence))
     node, machine = scripted(
@@ -358,7 +367,7 @@ async def test_evidence_is_handed_on_and_counted(four: Harness) -> None:
 # --- inputs: none is lost, none is doubled --------------------------------------------------------------------------
 
 
-async def test_signals_coalesce_to_the_newest_and_lose_no_kind(four: Harness) -> None:
+async def test_signals_coalesce_to_the_newest_and_lose_no_kind(four: ChainHarness) -> None:
     node, machine = scripted(four)
     driver, inbox = node.driver, node.inbox
     inbox.peer_at(b"a" * 32, 5)
@@ -380,7 +389,7 @@ async def test_signals_coalesce_to_the_newest_and_lose_no_kind(four: Harness) ->
 
 
 @pytest.mark.integration
-async def test_a_signal_that_comes_while_its_like_is_handled_is_not_lost(four: Harness) -> None:
+async def test_a_signal_that_comes_while_its_like_is_handled_is_not_lost(four: ChainHarness) -> None:
     node, machine = scripted(four, PeerHeight=[Persist(no_promise(1))])
     inside, go = threading.Event(), threading.Event()
 
@@ -399,7 +408,7 @@ async def test_a_signal_that_comes_while_its_like_is_handled_is_not_lost(four: H
     assert machine.of(PeerHeight) == [PeerHeight(b"a" * 32, 5), PeerHeight(b"a" * 32, 6)]
 
 
-async def test_messages_keep_their_order_behind_signals(four: Harness) -> None:
+async def test_messages_keep_their_order_behind_signals(four: ChainHarness) -> None:
     node, machine = scripted(four)
     votes = [vote(four, sender=sender) for sender in (1, 2, 3)]
     for one in votes:
@@ -410,7 +419,9 @@ async def test_messages_keep_their_order_behind_signals(four: Harness) -> None:
     assert machine.inputs[1:] == [PeerHeight(b"a" * 32, 5), *votes]
 
 
-async def test_a_full_inbox_holds_its_sender_back(four: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_full_inbox_holds_its_sender_back(
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(inboxes, "MESSAGES_QUEUED_MAX", 2)
     node, machine = scripted(four)
     for _ in range(2):
@@ -423,7 +434,7 @@ async def test_a_full_inbox_holds_its_sender_back(four: Harness, monkeypatch: py
         await until(lambda: len(machine.of(MessageReceived)) == 3)
 
 
-async def test_a_flood_of_messages_leaves_turns_to_others(four: Harness) -> None:
+async def test_a_flood_of_messages_leaves_turns_to_others(four: ChainHarness) -> None:
     node, machine = scripted(four)
     one = vote(four)
     for _ in range(inboxes.MESSAGES_QUEUED_MAX):
@@ -445,7 +456,7 @@ async def test_a_flood_of_messages_leaves_turns_to_others(four: Harness) -> None
 # --- blocks that come by catch-up -----------------------------------------------------------------------------------
 
 
-def decisions(harness: Harness, count: int) -> list[VerifiedDecision]:
+def decisions(harness: ChainHarness, count: int) -> list[VerifiedDecision]:
     """Consecutive decided blocks, made on another node."""
     other = harness.executor()
     made = []
@@ -457,7 +468,7 @@ def decisions(harness: Harness, count: int) -> list[VerifiedDecision]:
     return made
 
 
-async def test_delivered_blocks_are_committed_in_order(four: Harness) -> None:
+async def test_delivered_blocks_are_committed_in_order(four: ChainHarness) -> None:
     node = HostedNode(four, index=None)
     async with running(node):
         for decision in decisions(four, 3):
@@ -467,7 +478,7 @@ async def test_delivered_blocks_are_committed_in_order(four: Harness) -> None:
     assert node.replica.height == 4
 
 
-async def test_the_same_block_twice_ends_both_waits(four: Harness) -> None:
+async def test_the_same_block_twice_ends_both_waits(four: ChainHarness) -> None:
     node = HostedNode(four, index=None)
     first, _ = decisions(four, 2)
     async with running(node):
@@ -477,7 +488,7 @@ async def test_the_same_block_twice_ends_both_waits(four: Harness) -> None:
     assert [commit.block.height for commit in node.commits] == [1]
 
 
-async def test_a_wait_that_was_given_up_harms_nobody(four: Harness) -> None:
+async def test_a_wait_that_was_given_up_harms_nobody(four: ChainHarness) -> None:
     node = HostedNode(four, index=None)
     first, second = decisions(four, 2)
     abandoned = asyncio.create_task(node.inbox.deliver([first]))
@@ -488,7 +499,7 @@ async def test_a_wait_that_was_given_up_harms_nobody(four: Harness) -> None:
     assert node.height == 2
 
 
-async def test_a_contradiction_ends_the_driver_and_all_waits(four: Harness) -> None:
+async def test_a_contradiction_ends_the_driver_and_all_waits(four: ChainHarness) -> None:
     node = HostedNode(four, index=None)
     first, second = decisions(four, 2)
     kv_of(node.executor).fail_next_write = True
@@ -503,7 +514,7 @@ async def test_a_contradiction_ends_the_driver_and_all_waits(four: Harness) -> N
     assert node.commits == []
 
 
-async def test_being_stopped_ends_all_waits(four: Harness) -> None:
+async def test_being_stopped_ends_all_waits(four: ChainHarness) -> None:
     node = HostedNode(four, index=None)
     first, second = decisions(four, 2)
     async with running(node):
@@ -514,7 +525,7 @@ async def test_being_stopped_ends_all_waits(four: Harness) -> None:
 
 @pytest.mark.integration
 async def test_being_stopped_waits_for_a_write_that_runs(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What stops the driver closes the store next: nothing may still be writing to it."""
     node = HostedNode(four, index=None)
@@ -542,7 +553,7 @@ async def test_being_stopped_waits_for_a_write_that_runs(
         await delivering
 
 
-async def test_a_decision_without_its_batches_ends_the_node(four: Harness) -> None:
+async def test_a_decision_without_its_batches_ends_the_node(four: ChainHarness) -> None:
     batch = four.batch([four.transaction(four.wallets[0])], author=1)
     decided = four.decide(four.executor().context, [batch])
     node, _ = scripted(four, Started=[Decide(decided.block, decided.certificate)])
@@ -553,7 +564,7 @@ async def test_a_decision_without_its_batches_ends_the_node(four: Harness) -> No
 # --- the tick -------------------------------------------------------------------------------------------------------
 
 
-async def test_the_tick_forgets_offers_again_and_notices_censorship(four: Harness) -> None:
+async def test_the_tick_forgets_offers_again_and_notices_censorship(four: ChainHarness) -> None:
     node, machine = scripted(four, index=1)
     node.mempool.admit(four.transaction(four.wallets[0], valid_until=START_MS + 5), START_MS)
     lost = four.batch([four.transaction(four.wallets[0])], author=2)
@@ -576,7 +587,7 @@ async def test_the_tick_forgets_offers_again_and_notices_censorship(four: Harnes
     assert machine.of(Censored)[0] == Censored(lost.digest)
 
 
-async def test_censorship_is_noticed_by_heights_however_fast_they_pass(four: Harness) -> None:
+async def test_censorship_is_noticed_by_heights_however_fast_they_pass(four: ChainHarness) -> None:
     """Nobody's clock strikes here: demands of those who looked once a second would not meet within a few heights."""
     node, machine = scripted(four, index=1)
     lost = four.batch([four.transaction(four.wallets[0])], author=2)
@@ -592,7 +603,7 @@ async def test_censorship_is_noticed_by_heights_however_fast_they_pass(four: Har
     assert set(machine.of(Censored)) == {Censored(lost.digest)}
 
 
-async def test_a_demand_for_a_view_counts_once_however_often_it_is_said(four: Harness) -> None:
+async def test_a_demand_for_a_view_counts_once_however_often_it_is_said(four: ChainHarness) -> None:
     def demand(view: int) -> Broadcast:
         return Broadcast(sign_view_change(four.keys[0], four.chain_id, 1, view, None))
 
@@ -614,7 +625,9 @@ class Book:
         return self._book.at(state, time_ms)
 
 
-async def test_a_node_that_lacks_the_next_rules_stands_still_and_goes_on_answering(solo: Harness) -> None:
+async def test_a_node_that_lacks_the_next_rules_stands_still_and_goes_on_answering(
+    solo: ChainHarness,
+) -> None:
     node = HostedNode(solo)
     node.executor._rules = Book(node.executor, 2)
     async with running(node) as task:

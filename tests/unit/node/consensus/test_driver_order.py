@@ -21,7 +21,7 @@ from consilium.ledger.validators import Validator
 from consilium.node.consensus.driver import Driver
 from consilium.node.consensus.evidence_reporter import EvidenceQueue
 from consilium.node.consensus.inbox import Inbox
-from tests.unit.node.harness import FakeSynchroniser
+from consilium.testkit.memory.chain import FakeSynchroniser
 
 BLOCK = genesis_block(Genesis(1, "test", 1, [Validator(bytes(32), bytes(16))], []))
 

@@ -21,11 +21,12 @@ from consilium.consensus.io import (
 from consilium.consensus.messages import sign_prepare
 from consilium.node.consensus.decided_blocks import verify_decided
 from consilium.node.peers.messages import Kind
-from tests.unit.node.harness import START_MS, VALID_MS, Harness, until
-from tests.unit.node.hosting import running, scripted
+from consilium.testkit.memory.chain import START_MS, VALID_MS, ChainHarness, until
+from consilium.testkit.memory.service import running
+from tests.unit.node.hosting import scripted
 
 
-async def test_what_comes_after_a_proposal_was_built_is_sealed_too(four: Harness) -> None:
+async def test_what_comes_after_a_proposal_was_built_is_sealed_too(four: ChainHarness) -> None:
     """Building seals ahead of the delay; the delay must begin anew for whatever comes next."""
     node, _ = scripted(four)
     node.mempool.admit(four.transaction(four.wallets[0]), START_MS)
@@ -39,7 +40,9 @@ async def test_what_comes_after_a_proposal_was_built_is_sealed_too(four: Harness
         await until(lambda: len(node.outlet.sent(Kind.BATCH)) == 2)
 
 
-async def test_a_first_transaction_is_sealed_at_once_and_the_next_waits_for_company(four: Harness) -> None:
+async def test_a_first_transaction_is_sealed_at_once_and_the_next_waits_for_company(
+    four: ChainHarness,
+) -> None:
     node, _ = scripted(four)
     node.driver._seal_delay_s = 60.0
     async with running(node):
@@ -53,7 +56,7 @@ async def test_a_first_transaction_is_sealed_at_once_and_the_next_waits_for_comp
         assert node.driver._sealing.when() > began_s + 1
 
 
-async def test_a_small_block_after_another_waits_for_who_was_answered_by_that(four: Harness) -> None:
+async def test_a_small_block_after_another_waits_for_who_was_answered_by_that(four: ChainHarness) -> None:
     node, machine = scripted(four)
     async with running(node):
         node.driver._proposal_delay.committed(asyncio.get_running_loop().time() + 1_000)
@@ -66,7 +69,7 @@ async def test_a_small_block_after_another_waits_for_who_was_answered_by_that(fo
     assert machine.of(ProposalBuilt) == [ProposalBuilt(1, 1, ())]
 
 
-async def test_a_batch_may_arrive_before_the_loop_runs(four: Harness) -> None:
+async def test_a_batch_may_arrive_before_the_loop_runs(four: ChainHarness) -> None:
     node, machine = scripted(four)
     node.mempool.add_batch(four.batch([four.transaction(four.wallets[0])], author=1), 1)
     node.driver.batch_arrived()
@@ -75,7 +78,7 @@ async def test_a_batch_may_arrive_before_the_loop_runs(four: Harness) -> None:
     assert machine.of(WorkPending)[0] == WorkPending(True)
 
 
-async def test_the_machine_hears_at_once_of_a_batch_that_arrives(four: Harness) -> None:
+async def test_the_machine_hears_at_once_of_a_batch_that_arrives(four: ChainHarness) -> None:
     """Not with the next tick: a primary would propose it a second late."""
     node, machine = scripted(four)
     async with running(node):
@@ -88,7 +91,7 @@ async def test_the_machine_hears_at_once_of_a_batch_that_arrives(four: Harness) 
 
 
 async def test_a_timer_is_set_for_its_time_and_a_late_one_for_now(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node, _ = scripted(four)
     loop = asyncio.get_running_loop()
@@ -108,7 +111,9 @@ async def test_a_timer_is_set_for_its_time_and_a_late_one_for_now(
 
 
 @pytest.mark.integration
-async def test_the_end_stops_all_that_was_under_way(four: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_end_stops_all_that_was_under_way(
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Nothing of a driver that has ended may run later: what it works on is closed next."""
     batch = four.batch([four.transaction(four.wallets[0])], author=1)
     missing = four.decide(four.executor().context, [batch]).block
@@ -138,7 +143,7 @@ async def test_the_end_stops_all_that_was_under_way(four: Harness, monkeypatch: 
     assert all(task.cancelled() for task in serving)
 
 
-async def test_a_vote_is_no_demand_for_a_view(four: Harness) -> None:
+async def test_a_vote_is_no_demand_for_a_view(four: ChainHarness) -> None:
     vote = Broadcast(sign_prepare(four.keys[0], four.chain_id, 1, 0, bytes(32)))
     node, _ = scripted(four, Started=[vote])
     async with running(node):
@@ -146,7 +151,7 @@ async def test_a_vote_is_no_demand_for_a_view(four: Harness) -> None:
         assert node.driver.view_changes == 0
 
 
-async def test_after_a_commit_the_machine_hears_of_the_work_that_is_left(four: Harness) -> None:
+async def test_after_a_commit_the_machine_hears_of_the_work_that_is_left(four: ChainHarness) -> None:
     """Were it still told of what has just been committed, every backup's view timer would run on an idle chain."""
     node, machine = scripted(four)
     other = four.executor()

@@ -20,8 +20,8 @@ from consilium.node.consensus.evidence_reporter import (
     EvidenceReporter,
 )
 from consilium.node.mempool.submitter import Submitter
-from tests.unit.node.harness import Harness, HostedNode, contradiction, until
-from tests.unit.node.hosting import running
+from consilium.testkit.memory.chain import ChainHarness, HostedNode, contradiction, until
+from consilium.testkit.memory.service import running
 
 
 class ScriptedSubmitter:
@@ -34,7 +34,9 @@ class ScriptedSubmitter:
         return self.answers.pop(0) if self.answers else "ok"
 
 
-def reporter_of(harness: Harness, submitter: object, index: int = 0) -> tuple[EvidenceReporter, HostedNode]:
+def reporter_of(
+    harness: ChainHarness, submitter: object, index: int = 0
+) -> tuple[EvidenceReporter, HostedNode]:
     node = HostedNode(harness, index)
     made = EvidenceReporter(
         harness.keys[index].public,
@@ -63,7 +65,7 @@ async def reported(
 
 
 async def test_it_is_told_once() -> None:
-    harness = Harness(4)
+    harness = ChainHarness(4)
     submitter = ScriptedSubmitter()
     reporter, _ = reporter_of(harness, submitter)
     one, other = contradiction(harness, 3, 5), contradiction(harness, 3, 6)
@@ -75,7 +77,7 @@ async def test_it_is_told_once() -> None:
 
 @pytest.mark.parametrize("final", ["ok", "governance.evidence_known", "governance.not_validator"])
 async def test_it_is_tried_again_until_the_answer_is_final(final: str) -> None:
-    harness = Harness(4)
+    harness = ChainHarness(4)
     submitter = ScriptedSubmitter("mempool.full", "rpc.timeout", "governance.evidence_expired", final)
     reporter, _ = reporter_of(harness, submitter)
     await reported(reporter, contradiction(harness, 3, 5), until_submitted=4, submitter=submitter)
@@ -83,7 +85,7 @@ async def test_it_is_tried_again_until_the_answer_is_final(final: str) -> None:
 
 
 async def test_it_gives_up_in_the_end() -> None:
-    harness = Harness(4)
+    harness = ChainHarness(4)
     submitter = ScriptedSubmitter(*["mempool.full"] * 50)
     reporter, _ = reporter_of(harness, submitter)
     await reported(reporter, contradiction(harness, 3, 5), until_submitted=TRIES_MAX, submitter=submitter)
@@ -91,7 +93,7 @@ async def test_it_gives_up_in_the_end() -> None:
 
 
 async def test_what_the_ledger_has_is_not_told() -> None:
-    harness = Harness(4)
+    harness = ChainHarness(4)
     submitter = ScriptedSubmitter()
     reporter, node = reporter_of(harness, submitter)
     evidence = contradiction(harness, 3, 1)
@@ -106,7 +108,7 @@ async def test_what_the_ledger_has_is_not_told() -> None:
 
 async def test_beyond_what_the_ledger_keeps_of_a_validator_nothing_is_told() -> None:
     """Each report would be refused, and be in a block all the same: from every node, for every height of a liar."""
-    harness = Harness(4)
+    harness = ChainHarness(4)
     submitter = ScriptedSubmitter()
     reporter, node = reporter_of(harness, submitter)
     for height in range(1, ballot.FAULTS_MAX + 1):
@@ -123,7 +125,7 @@ async def test_beyond_what_the_ledger_keeps_of_a_validator_nothing_is_told() -> 
 
 async def test_nobody_reports_himself() -> None:
     """Others quote a node's own words to it: a validator that came back from an old copy may meet what it forgot."""
-    harness = Harness(4)
+    harness = ChainHarness(4)
     submitter = ScriptedSubmitter()
     reporter, node = reporter_of(harness, submitter, index=3)
     assert not node.evidence.add(contradiction(harness, 3, 5))
@@ -133,7 +135,7 @@ async def test_nobody_reports_himself() -> None:
 
 
 async def test_what_waits_is_bounded() -> None:
-    harness = Harness(4)
+    harness = ChainHarness(4)
     queue = EvidenceQueue(bytes(32))
     taken = [queue.add(contradiction(harness, 3, height)) for height in range(QUEUED_MAX + 5)]
     assert taken == [True] * QUEUED_MAX + [False] * 5
@@ -146,7 +148,7 @@ async def test_what_waits_is_bounded() -> None:
 
 
 def test_everybody_has_a_turn_of_his_own() -> None:
-    harness = Harness(4)
+    harness = ChainHarness(4)
     accused = harness.keys[1].public
     turns = [reporter_of(harness, ScriptedSubmitter(), index)[0]._turn(accused) for index in (0, 2, 3)]
     assert turns == [2, 0, 1]
@@ -154,7 +156,7 @@ def test_everybody_has_a_turn_of_his_own() -> None:
 
 async def test_a_node_reports_what_its_replica_saw() -> None:
     """From the driver's report to the state, by way of the submitter and the pool."""
-    harness = Harness(1)
+    harness = ChainHarness(1)
     node = HostedNode(harness)
     submitter = Submitter(
         harness.wallets[0],

@@ -23,7 +23,7 @@ from consilium.node.peers.messages import (
     decided_bytes,
 )
 from consilium.storage.kv import MemoryKV, Write
-from tests.unit.node.harness import BLOCK_MS, START_MS, Harness, kv_of
+from consilium.testkit.memory.chain import BLOCK_MS, START_MS, ChainHarness, kv_of
 
 
 def same(one: Executor, other: Executor) -> bool:
@@ -44,7 +44,7 @@ def same(one: Executor, other: Executor) -> bool:
     ["state_root", "receipts_root", "history_root", "parent", "chain_id", "next_validators_hash"],
 )
 def test_a_certified_header_that_contradicts_this_node_halts_it_with_nothing_written(
-    solo: Harness, field: str
+    solo: ChainHarness, field: str
 ) -> None:
     executor = solo.executor()
     solo.commit(executor)
@@ -57,7 +57,7 @@ def test_a_certified_header_that_contradicts_this_node_halts_it_with_nothing_wri
     assert (executor.store.tip, executor.context) == before
 
 
-def test_a_block_without_its_batches_is_not_committed(solo: Harness) -> None:
+def test_a_block_without_its_batches_is_not_committed(solo: ChainHarness) -> None:
     executor = solo.executor()
     batch = solo.batch([solo.transaction(solo.wallets[0])])
     other = solo.batch([solo.transaction(solo.wallets[0])])
@@ -68,7 +68,7 @@ def test_a_block_without_its_batches_is_not_committed(solo: Harness) -> None:
     assert executor.store.tip.height == 0
 
 
-def test_a_height_cannot_be_committed_twice(solo: Harness) -> None:
+def test_a_height_cannot_be_committed_twice(solo: ChainHarness) -> None:
     executor = solo.executor()
     decided = solo.decide(executor.context)
     executor.commit(decided.block, decided.certificate, [])
@@ -76,7 +76,7 @@ def test_a_height_cannot_be_committed_twice(solo: Harness) -> None:
         executor.commit(decided.block, decided.certificate, [])
 
 
-def test_a_disk_that_fails_halts(solo: Harness) -> None:
+def test_a_disk_that_fails_halts(solo: ChainHarness) -> None:
     executor = solo.executor()
     kv_of(executor).fail_next_write = True
     with pytest.raises(InvariantBroken):
@@ -87,7 +87,7 @@ def test_a_disk_that_fails_halts(solo: Harness) -> None:
 # --- heights --------------------------------------------------------------------------------------------------------
 
 
-def test_who_votes_is_known_for_this_height_and_the_next(four: Harness) -> None:
+def test_who_votes_is_known_for_this_height_and_the_next(four: ChainHarness) -> None:
     executor = four.executor()
     four.commit(executor)
     assert executor.validators_at(1) is None
@@ -106,7 +106,7 @@ def test_who_votes_is_known_for_this_height_and_the_next(four: Harness) -> None:
     )
 )
 def test_a_restart_at_any_height_goes_on_as_if_nothing_had_been(plan: list[tuple[int, int]]) -> None:
-    solo = Harness(1)
+    solo = ChainHarness(1)
     executor = solo.executor()
     kv = kv_of(executor)
     assert same(executor, solo.executor(kv))
@@ -136,7 +136,7 @@ def test_the_window_forgets_at_the_exact_edge() -> None:
     assert len(window) == 2
 
 
-def test_an_id_counts_once_as_long_as_it_could_be_included(solo: Harness) -> None:
+def test_an_id_counts_once_as_long_as_it_could_be_included(solo: ChainHarness) -> None:
     """Included as early as possible, repeated as late as possible: never executed twice."""
     executor = solo.executor()
     first_ms = START_MS + BLOCK_MS
@@ -150,7 +150,7 @@ def test_an_id_counts_once_as_long_as_it_could_be_included(solo: Harness) -> Non
     assert after.outcome.transactions == ()
 
 
-def test_the_window_survives_a_restart_at_its_edge(solo: Harness) -> None:
+def test_the_window_survives_a_restart_at_its_edge(solo: ChainHarness) -> None:
     executor = solo.executor()
     kv = kv_of(executor)
     first_ms = START_MS + BLOCK_MS
@@ -171,7 +171,7 @@ def blocks_in(raw: bytes | None) -> list[int]:
     return [one.block.height for one in codec.decode(raw, Blocks, BLOCKS_BYTES_MAX).blocks]
 
 
-def test_blocks_are_served_from_the_first_on(solo: Harness) -> None:
+def test_blocks_are_served_from_the_first_on(solo: ChainHarness) -> None:
     executor = solo.executor()
     for _ in range(3):
         solo.commit(executor, [solo.batch([solo.transaction(solo.wallets[0])])])
@@ -182,14 +182,14 @@ def test_blocks_are_served_from_the_first_on(solo: Harness) -> None:
     assert executor.encoded_blocks(2**63 - 1, 64) is None
 
 
-def test_a_response_holds_so_many_blocks_at_most(solo: Harness) -> None:
+def test_a_response_holds_so_many_blocks_at_most(solo: ChainHarness) -> None:
     executor = solo.executor()
     for _ in range(BLOCKS_PER_RESPONSE_MAX + 3):
         solo.commit(executor)
     assert blocks_in(executor.encoded_blocks(2, 10_000)) == list(range(2, BLOCKS_PER_RESPONSE_MAX + 2))
 
 
-def test_every_response_fits_its_message(solo: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_response_fits_its_message(solo: ChainHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     """However large blocks follow small ones: several stay below the limit of several, one goes alone."""
     executor = solo.executor()
     sizes = []
@@ -213,7 +213,7 @@ def test_every_response_fits_its_message(solo: Harness, monkeypatch: pytest.Monk
     assert BLOCKS_BYTES_MAX > BLOCKS_RESPONSE_BYTES + BLOCK_PAYLOAD_BYTES_MAX
 
 
-def test_blocks_together_are_durable_by_one_sync(solo: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_blocks_together_are_durable_by_one_sync(solo: ChainHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     source, executor = solo.executor(), solo.executor()
     decisions = []
     for _ in range(5):

@@ -17,7 +17,7 @@ from consilium.node.consensus import freshness as freshnesses
 from consilium.node.consensus.freshness import ASKABLE, KINDS, Freshness
 from consilium.node.peers.messages import LIMITS, Kind
 from consilium.p2p.frame import Lane
-from tests.unit.node.harness import START_MS, Harness, HostedNode, until
+from consilium.testkit.memory.chain import START_MS, ChainHarness, HostedNode, until
 
 HOUR_MS = 3_600_000
 
@@ -30,7 +30,7 @@ class Table:
     """
 
     def __init__(self, n: int = 4, observers: int = 0) -> None:
-        self.harness = Harness(n)
+        self.harness = ChainHarness(n)
         self.nodes = [HostedNode(self.harness, index) for index in range(n)]
         self.nodes += [HostedNode(self.harness, None) for _ in range(observers)]
         self.dead: set[int] = set()

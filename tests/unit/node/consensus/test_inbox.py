@@ -10,8 +10,8 @@ from consilium.consensus.io import PeerHeight, TimerFired, TimerKind, VoteFloor
 from consilium.ledger.errors import InvariantBroken
 from consilium.node.consensus import inbox as inboxes
 from consilium.node.consensus.inbox import Delivery, Inbox
+from consilium.testkit.memory.chain import ChainHarness
 from tests.unit.node.consensus.test_driver import vote
-from tests.unit.node.harness import Harness
 
 WAIT_S = 10.0
 
@@ -20,7 +20,7 @@ async def taken(inbox: Inbox) -> object:
     return await asyncio.wait_for(inbox.next(), WAIT_S)
 
 
-async def test_signals_go_first_and_the_newest_of_each_name_alone(four: Harness) -> None:
+async def test_signals_go_first_and_the_newest_of_each_name_alone(four: ChainHarness) -> None:
     inbox, message = Inbox(), vote(four)
     await inbox.receive(message)
     inbox.peer_at(b"a", 1)
@@ -39,7 +39,7 @@ async def test_it_is_waited_for() -> None:
     assert await waiting == VoteFloor(3)
 
 
-async def test_who_fills_it_is_held_back(four: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_who_fills_it_is_held_back(four: ChainHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(inboxes, "MESSAGES_QUEUED_MAX", 1)
     inbox = Inbox()
     await inbox.receive(vote(four))
@@ -63,7 +63,7 @@ async def test_who_delivers_blocks_is_told_what_became_of_them() -> None:
         await asyncio.wait_for(refused, WAIT_S)
 
 
-async def test_once_it_is_closed_nobody_waits(four: Harness) -> None:
+async def test_once_it_is_closed_nobody_waits(four: ChainHarness) -> None:
     inbox = Inbox()
     await inbox.receive(vote(four))
     early = asyncio.create_task(inbox.deliver([]))
@@ -75,7 +75,7 @@ async def test_once_it_is_closed_nobody_waits(four: Harness) -> None:
             await asyncio.wait_for(waiting, WAIT_S)
 
 
-async def test_what_a_task_died_of_comes_before_all_else(four: Harness) -> None:
+async def test_what_a_task_died_of_comes_before_all_else(four: ChainHarness) -> None:
     inbox = Inbox()
     waiting = asyncio.create_task(taken(inbox))
     await asyncio.sleep(0)

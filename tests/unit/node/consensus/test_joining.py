@@ -15,8 +15,8 @@ from consilium.ledger.transaction import Operation
 from consilium.node.consensus import joining as joinings
 from consilium.node.consensus.executor import Executor
 from consilium.node.consensus.joining import Joining
+from consilium.testkit.memory.chain import ChainHarness, FakeSynchroniser, some, until
 from tests.unit.node.consensus.test_membership import decide
-from tests.unit.node.harness import FakeSynchroniser, Harness, some, until
 
 CANDIDATE = SigningKey(some("candidate", 32))
 
@@ -24,7 +24,7 @@ CANDIDATE = SigningKey(some("candidate", 32))
 class ActingSubmitter:
     """Commits what it is to submit, in a block of its own."""
 
-    def __init__(self, harness: Harness, executor: Executor) -> None:
+    def __init__(self, harness: ChainHarness, executor: Executor) -> None:
         self.harness, self.executor = harness, executor
         self.codes: list[str] = []
 
@@ -44,7 +44,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def test_it_joins_once_it_follows() -> None:
-    harness = Harness(1)
+    harness = ChainHarness(1)
     executor = harness.executor()
     submitter = ActingSubmitter(harness, executor)
     synchroniser, restart = FakeSynchroniser(catching_up=True), SimpleNamespace(verdict="intact")
@@ -71,7 +71,7 @@ async def test_it_joins_once_it_follows() -> None:
 
 
 async def test_another_institutions_candidate_is_not_its_affair() -> None:
-    harness = Harness(1, more=1)
+    harness = ChainHarness(1, more=1)
     executor = harness.executor()
     submitter = ActingSubmitter(harness, executor)
     decide(harness, executor, "p", AddValidator(CANDIDATE.public, harness.wallets[1].identity))

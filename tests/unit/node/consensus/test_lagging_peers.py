@@ -11,7 +11,7 @@ from consilium.ledger.errors import InvariantBroken
 from consilium.node.consensus import lagging_peers
 from consilium.node.consensus.lagging_peers import LaggingPeers
 from consilium.node.peers.messages import Kind
-from tests.unit.node.harness import Harness, HostedNode
+from consilium.testkit.memory.chain import ChainHarness, HostedNode
 
 
 def _failed(error: BaseException) -> None:
@@ -22,7 +22,7 @@ async def _settled(shower: LaggingPeers) -> None:
     await asyncio.gather(*shower.tasks)
 
 
-async def test_the_certificate_comes_first_and_then_how_far_the_chain_is(four: Harness) -> None:
+async def test_the_certificate_comes_first_and_then_how_far_the_chain_is(four: ChainHarness) -> None:
     node, peer = HostedNode(four), four.keys[1].public
     four.commit(node.executor, [four.batch([four.transaction(four.wallets[0])])])
     shower = LaggingPeers(node.executor, node.outlet, _failed)
@@ -36,7 +36,7 @@ async def test_the_certificate_comes_first_and_then_how_far_the_chain_is(four: H
     assert len(node.outlet.sent(Kind.TIP, peer)) == 1
 
 
-async def test_a_certificate_of_long_ago_is_not_sent_alone(four: Harness) -> None:
+async def test_a_certificate_of_long_ago_is_not_sent_alone(four: ChainHarness) -> None:
     """Whoever is two heights behind could do nothing with it."""
     node, peer = HostedNode(four), four.keys[1].public
     four.commit(node.executor)
@@ -49,7 +49,7 @@ async def test_a_certificate_of_long_ago_is_not_sent_alone(four: Harness) -> Non
     assert shower.shown == {}
 
 
-async def test_only_so_many_peers_are_remembered(four: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_only_so_many_peers_are_remembered(four: ChainHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lagging_peers, "PEERS_SHOWN_MAX", 2)
     node = HostedNode(four)
     four.commit(node.executor)
@@ -60,7 +60,9 @@ async def test_only_so_many_peers_are_remembered(four: Harness, monkeypatch: pyt
         assert len(shower.shown) == 1 + number % 2
 
 
-async def test_only_so_many_are_sent_to_at_a_time(four: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_only_so_many_are_sent_to_at_a_time(
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(lagging_peers, "SERVES_AT_ONCE_MAX", 2)
     node = HostedNode(four)
     four.commit(node.executor)
@@ -76,7 +78,7 @@ async def test_only_so_many_are_sent_to_at_a_time(four: Harness, monkeypatch: py
     assert len(node.outlet.sent(Kind.CONSENSUS, four.keys[3].public)) == 1
 
 
-async def test_what_a_task_died_of_is_told(four: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_what_a_task_died_of_is_told(four: ChainHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     node = HostedNode(four)
     four.commit(node.executor)
     told: list[BaseException] = []
@@ -93,7 +95,7 @@ async def test_what_a_task_died_of_is_told(four: Harness, monkeypatch: pytest.Mo
     assert not shower.tasks
 
 
-async def test_a_task_that_was_cancelled_is_not_asked_what_it_died_of(four: Harness) -> None:
+async def test_a_task_that_was_cancelled_is_not_asked_what_it_died_of(four: ChainHarness) -> None:
     """Asking raises, and the loop would log an error for each peer whenever a node ends."""
     errors: list[dict[str, Any]] = []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: errors.append(context))

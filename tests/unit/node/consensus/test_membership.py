@@ -17,7 +17,7 @@ from consilium.ledger.transaction import Operation
 from consilium.node.consensus.executor import Executor
 from consilium.node.consensus.membership import may_change_members, members
 from consilium.p2p.mesh import Address
-from tests.unit.node.harness import Harness, some
+from consilium.testkit.memory.chain import ChainHarness, some
 
 CANDIDATE = SigningKey(some("candidate", 32))
 SEED = SigningKey(some("a configured seed", 32))
@@ -31,7 +31,7 @@ def propose(label: str, change: ballot.Change) -> Operation:
     return operation("governance.propose", Propose(some(label), change))
 
 
-def decide(harness: Harness, executor: Executor, label: str, change: ballot.Change) -> None:
+def decide(harness: ChainHarness, executor: Executor, label: str, change: ballot.Change) -> None:
     """Institution 0 proposes, and as many more as are needed approve."""
     first, *rest = harness.wallets
     leaf = harness.act(executor, first, propose(label, change), certify=False)
@@ -41,7 +41,7 @@ def decide(harness: Harness, executor: Executor, label: str, change: ballot.Chan
 
 
 def test_validators_and_configured_peers() -> None:
-    harness = Harness(4)
+    harness = ChainHarness(4)
     executor = harness.executor()
     configured = [peer(harness.keys[1].public, 11), peer(SEED.public, 12)]
     found = members(executor, configured)
@@ -51,7 +51,7 @@ def test_validators_and_configured_peers() -> None:
 
 
 def test_a_candidate_may_connect_until_it_lapses() -> None:
-    harness = Harness(1)
+    harness = ChainHarness(1)
     executor = harness.executor()
     change = AddValidator(CANDIDATE.public, harness.wallets[0].identity)
     decide(harness, executor, "p", change)
@@ -62,7 +62,7 @@ def test_a_candidate_may_connect_until_it_lapses() -> None:
 
 
 def test_who_is_removed_stays_until_the_set_takes_effect() -> None:
-    harness = Harness(4)
+    harness = ChainHarness(4)
     executor = harness.executor()
     gone = harness.keys[2].public
     configured = [peer(key.public) for key in harness.keys]
@@ -80,7 +80,7 @@ def test_who_is_removed_stays_until_the_set_takes_effect() -> None:
 
 
 def test_ordinary_blocks_change_nobody() -> None:
-    harness = Harness(1)
+    harness = ChainHarness(1)
     executor = harness.executor()
     assert not may_change_members(harness.commit(executor))
     change = AddValidator(CANDIDATE.public, harness.wallets[0].identity)

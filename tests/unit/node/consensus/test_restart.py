@@ -30,7 +30,7 @@ from consilium.node.consensus.executor import Executor
 from consilium.node.consensus.restart import Restart
 from consilium.node.peers.messages import LIMITS, Kind
 from consilium.p2p.frame import Lane
-from tests.unit.node.harness import Harness, HostedNode, until
+from consilium.testkit.memory.chain import ChainHarness, HostedNode, until
 
 
 class FakeSubmitter:
@@ -52,7 +52,7 @@ class Network:
     """Every node's chain is `height` high. `promises[i]` is what node i kept; `dead` ones neither ask nor answer."""
 
     def __init__(self, n: int = 4, height: int = 5) -> None:
-        self.harness = Harness(n)
+        self.harness = ChainHarness(n)
         self.nodes = [HostedNode(self.harness, index) for index in range(n)]
         self.dead: set[int] = set()
         self.released: list[int | None] = [None] * n

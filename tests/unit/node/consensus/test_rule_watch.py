@@ -13,8 +13,8 @@ from consilium.contracts.registry import Rulebook
 from consilium.ledger import codec
 from consilium.ledger.transaction import Operation
 from consilium.node.consensus.rule_watch import SILENT_BEFORE_MS, RuleWatch
+from consilium.testkit.contracts import NORTH, ContractHarness
 from tests.unit.contracts.network.test_rules import KEYS, noting
-from tests.unit.contracts.world import NORTH, World
 
 KEY = NORTH.key.public
 WEEK_MS = 7 * 24 * 60 * 60 * 1000
@@ -23,7 +23,7 @@ WEEK_MS = 7 * 24 * 60 * 60 * 1000
 class Speaker:
     """Puts what the node says on the ledger."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: ContractHarness) -> None:
         self.world = world
         self.said: list[Operation] = []
 
@@ -32,7 +32,7 @@ class Speaker:
         return self.world.leaf(NORTH, codec.decode(operation.body, Equipped, 1_024)).code
 
 
-def watch(world: World, *known: Any) -> tuple[RuleWatch, Speaker, list[int]]:
+def watch(world: ContractHarness, *known: Any) -> tuple[RuleWatch, Speaker, list[int]]:
     speaker, silent = Speaker(world), list[int]()
     made = RuleWatch(
         key=KEY,
@@ -47,15 +47,15 @@ def watch(world: World, *known: Any) -> tuple[RuleWatch, Speaker, list[int]]:
 
 
 @pytest.fixture
-def world() -> World:
+def world() -> ContractHarness:
     """North runs the only validator, and switches an application on in a week."""
-    found = World().populate()
+    found = ContractHarness().populate()
     assert KEYS  # the same institutions as in the contract's own tests
     found.ok(NORTH, SwitchRules("notes", 1, found.time_ms + WEEK_MS))
     return found
 
 
-async def test_a_validator_that_has_the_rules_says_so_once(world: World) -> None:
+async def test_a_validator_that_has_the_rules_says_so_once(world: ContractHarness) -> None:
     node, speaker, silent = watch(world, noting(1))
     for _ in range(3):
         await node.look()
@@ -66,7 +66,9 @@ async def test_a_validator_that_has_the_rules_says_so_once(world: World) -> None
     assert silent == []
 
 
-async def test_a_validator_says_so_again_when_the_same_rules_are_proposed_again(world: World) -> None:
+async def test_a_validator_says_so_again_when_the_same_rules_are_proposed_again(
+    world: ContractHarness,
+) -> None:
     node, speaker, _ = watch(world, noting(1))
     await node.look()
     for _ in range(2):  # switched off, and on again in the same version
@@ -82,7 +84,7 @@ async def test_a_validator_says_so_again_when_the_same_rules_are_proposed_again(
 
 
 async def test_a_node_that_lacks_them_says_so_at_once_and_stops_voting_in_time(
-    world: World, capsys: pytest.CaptureFixture[str]
+    world: ContractHarness, capsys: pytest.CaptureFixture[str]
 ) -> None:
     node, speaker, silent = watch(world)
     node._looks = 7  # it has been running for a while
@@ -102,7 +104,7 @@ async def test_a_node_that_lacks_them_says_so_at_once_and_stops_voting_in_time(
     assert [one["name"] for one in node.status()["missing"]] == ["notes"]  # for as long as it stands still
 
 
-async def test_nodes_vote_on_until_rules_that_nobody_has_lapse(world: World) -> None:
+async def test_nodes_vote_on_until_rules_that_nobody_has_lapse(world: ContractHarness) -> None:
     node, _, silent = watch(world)
     await node.look()
     (switch,) = node.missing
@@ -113,7 +115,7 @@ async def test_nodes_vote_on_until_rules_that_nobody_has_lapse(world: World) -> 
     assert node.missing == []
 
 
-async def test_another_version_of_the_same_application_does_not_do(world: World) -> None:
+async def test_another_version_of_the_same_application_does_not_do(world: ContractHarness) -> None:
     node, _, _ = watch(world, noting(2))
     await node.look()
     assert [one.name for one in node.missing] == ["notes"]

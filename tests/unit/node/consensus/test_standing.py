@@ -7,7 +7,7 @@ from typing import Any
 
 from consilium.contracts.network.ballot import AddValidator, RemoveValidator
 from consilium.node.consensus.standing import Standing
-from tests.unit.contracts import world as w
+from consilium.testkit import contracts as w
 from tests.unit.contracts.network.test_governance import NEW_NODE, A, B, C, Council, D
 
 

@@ -34,15 +34,15 @@ from consilium.node.custody.ledger_reader import LedgerReader
 from consilium.storage import releases as journals, schema
 from consilium.storage.chain import ChainStore
 from consilium.storage.releases import ReleaseJournal
-from tests.unit.node.care import HEADER, STALENESS_MS, Ward, note, ward
-from tests.unit.node.harness import kv_of, wallet_of
+from consilium.testkit.memory.chain import kv_of, wallet_of
+from consilium.testkit.memory.network import HEADER, STALENESS_MS, MemoryNetwork, empty_network, note
 
 WINDOW_MS = access.RELEASE_WINDOW_MS
 
 
 @pytest.fixture
-async def care() -> AsyncIterator[Ward]:
-    async with ward() as made:
+async def care() -> AsyncIterator[MemoryNetwork]:
+    async with empty_network() as made:
         await made.admit_petra()
         yield made
 
@@ -51,7 +51,7 @@ def code_of(refused: pytest.ExceptionInfo[Refused]) -> str:
     return refused.value.code
 
 
-async def permit(care: Ward, grantee: Session, days: int = 1) -> bytes:
+async def permit(care: MemoryNetwork, grantee: Session, days: int = 1) -> bytes:
     now_ms = care.node.clock.wall_ms
     consent, _ = await consenting.grant(
         care.patient,
@@ -63,7 +63,7 @@ async def permit(care: Ward, grantee: Session, days: int = 1) -> bytes:
     return consent
 
 
-async def allowed(care: Ward, count: int = 3, **request: Any) -> tuple[Imported, Asked, bytes]:
+async def allowed(care: MemoryNetwork, count: int = 3, **request: Any) -> tuple[Imported, Asked, bytes]:
     """Records, a consent, and a decision that allows `south` to read them."""
     imported = await care.import_notes(count)
     consent = await permit(care, care.south)
@@ -73,17 +73,17 @@ async def allowed(care: Ward, count: int = 3, **request: Any) -> tuple[Imported,
 
 
 def sign(
-    care: Ward, who: Session, asked: Asked, operation_index: int = 0, chain_id: bytes | None = None
+    care: MemoryNetwork, who: Session, asked: Asked, operation_index: int = 0, chain_id: bytes | None = None
 ) -> bytes:
     digest = release_digest(chain_id or care.harness.chain_id, asked.transaction, operation_index)
     return who.wallet.signing.sign(digest)
 
 
-def obey(care: Ward, asked: Asked, who: Session | None = None) -> Released:
+def obey(care: MemoryNetwork, asked: Asked, who: Session | None = None) -> Released:
     return care.custodian.release(asked.transaction, 0, sign(care, who or care.south, asked))
 
 
-def refusal(care: Ward, asked: Asked, who: Session | None = None) -> str:
+def refusal(care: MemoryNetwork, asked: Asked, who: Session | None = None) -> str:
     with pytest.raises(Refused) as refused:
         obey(care, asked, who)
     return code_of(refused)
@@ -99,7 +99,7 @@ def named(released: Released, asked: Asked) -> list[bytes]:
 # --- obeying --------------------------------------------------------------------------------------------------------
 
 
-async def test_it_releases_exactly_what_the_decision_names(care: Ward) -> None:
+async def test_it_releases_exactly_what_the_decision_names(care: MemoryNetwork) -> None:
     imported, asked, _ = await allowed(care, 5)
     some_of_them = await reading.request(care.south, "TREAT", record_ids=imported.records[1:3])
     released = obey(care, some_of_them)
@@ -108,7 +108,7 @@ async def test_it_releases_exactly_what_the_decision_names(care: Ward) -> None:
     assert named(obey(care, asked), asked) == list(imported.records)
 
 
-async def test_a_compartment_opens_all_that_is_visible_in_it_and_nothing_beside(care: Ward) -> None:
+async def test_a_compartment_opens_all_that_is_visible_in_it_and_nothing_beside(care: MemoryNetwork) -> None:
     imported = await care.import_notes(3)
     compartment, _, _ = await general_compartment(care.north, care.petra.identity)
     await permit(care, care.south)
@@ -117,7 +117,7 @@ async def test_a_compartment_opens_all_that_is_visible_in_it_and_nothing_beside(
     assert named(obey(care, asked), asked) == [*imported.records, *later.records]
 
 
-async def test_one_verdict_opens_its_own_records_only(care: Ward) -> None:
+async def test_one_verdict_opens_its_own_records_only(care: MemoryNetwork) -> None:
     """Two patients asked for at once; one of them denies: only the other's records come out."""
     imported = await care.import_notes(2)
     paul = wallet_of("paul")
@@ -134,7 +134,7 @@ async def test_one_verdict_opens_its_own_records_only(care: Ward) -> None:
 
 
 async def test_records_that_others_keep_are_passed_over_and_the_own_released(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     imported = await care.import_notes(2)
     paul = wallet_of("paul")
@@ -154,14 +154,14 @@ async def test_records_that_others_keep_are_passed_over_and_the_own_released(
     assert (named(released, asked), released.withheld) == (list(imported.records), ())
 
 
-async def test_a_release_may_be_asked_for_again(care: Ward) -> None:
+async def test_a_release_may_be_asked_for_again(care: MemoryNetwork) -> None:
     _, asked, _ = await allowed(care, 1)
     first, second = obey(care, asked), obey(care, asked)
     assert first.envelopes == second.envelopes
     assert named(first, asked) == named(second, asked)
 
 
-async def test_only_the_key_in_the_request_opens_a_release(care: Ward) -> None:
+async def test_only_the_key_in_the_request_opens_a_release(care: MemoryNetwork) -> None:
     _, asked, _ = await allowed(care, 1)
     released = obey(care, asked)
     with pytest.raises(Refused) as refused:
@@ -172,7 +172,7 @@ async def test_only_the_key_in_the_request_opens_a_release(care: Ward) -> None:
 # --- whose word it takes --------------------------------------------------------------------------------------------
 
 
-async def test_nothing_is_released_without_a_decision(care: Ward) -> None:
+async def test_nothing_is_released_without_a_decision(care: MemoryNetwork) -> None:
     imported, asked, consent = await allowed(care, 1)
     for transaction, index in (
         (b"\x00" * 32, 0),
@@ -187,7 +187,7 @@ async def test_nothing_is_released_without_a_decision(care: Ward) -> None:
 
 
 async def test_a_decision_counts_only_when_the_next_header_certified_it(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _, asked, _ = await allowed(care, 1)
     reader = care.custodian._ledger
@@ -199,7 +199,7 @@ async def test_a_decision_counts_only_when_the_next_header_certified_it(
     obey(care, asked)
 
 
-async def test_a_custodian_on_a_fork_of_its_own_obeys_nothing(care: Ward) -> None:
+async def test_a_custodian_on_a_fork_of_its_own_obeys_nothing(care: MemoryNetwork) -> None:
     """Its own state says allow, and the header that a quorum certified does not: it stops."""
     imported = await care.import_notes(1)
     denied = await reading.request(care.south, "TREAT", record_ids=imported.records)
@@ -230,14 +230,14 @@ async def test_a_custodian_on_a_fork_of_its_own_obeys_nothing(care: Ward) -> Non
     assert store.tip.height == fresh.tip.height
 
 
-async def test_a_denial_releases_nothing(care: Ward) -> None:
+async def test_a_denial_releases_nothing(care: MemoryNetwork) -> None:
     imported = await care.import_notes(1)
     asked = await reading.request(care.south, "TREAT", record_ids=imported.records)
     assert not asked.allowed
     assert refusal(care, asked) == "custodian.nothing_allowed"
 
 
-async def test_only_the_key_that_asked_may_fetch(care: Ward) -> None:
+async def test_only_the_key_that_asked_may_fetch(care: MemoryNetwork) -> None:
     _, asked, _ = await allowed(care, 1)
     assert refusal(care, asked, care.west) == "custodian.bad_signature"
     assert refusal(care, asked, care.north) == "custodian.bad_signature"
@@ -253,7 +253,9 @@ async def test_only_the_key_that_asked_may_fetch(care: Ward) -> None:
         assert code_of(refused) == "custodian.bad_signature"
 
 
-async def test_a_release_request_that_is_replayed_gives_nothing_to_who_replays_it(care: Ward) -> None:
+async def test_a_release_request_that_is_replayed_gives_nothing_to_who_replays_it(
+    care: MemoryNetwork,
+) -> None:
     """Whoever saw it pass may send it again, here or to another custodian: the answer is sealed to the reader's key."""
     _, asked, _ = await allowed(care, 1)
     seen = sign(care, care.south, asked)
@@ -265,7 +267,7 @@ async def test_a_release_request_that_is_replayed_gives_nothing_to_who_replays_i
     assert [one.records for one in care.journal.untold(9)] == [1]
 
 
-async def test_anothers_decision_is_of_no_use(care: Ward) -> None:
+async def test_anothers_decision_is_of_no_use(care: MemoryNetwork) -> None:
     """West has a decision of its own, about something else, and tries South's."""
     imported, souths, _ = await allowed(care, 2)
     await permit(care, care.west)
@@ -280,7 +282,7 @@ async def test_anothers_decision_is_of_no_use(care: Ward) -> None:
 
 
 async def test_a_revocation_in_a_later_block_ends_it_at_once(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _, asked, consent = await allowed(care, 1)
     obey(care, asked)
@@ -293,7 +295,7 @@ async def test_a_revocation_in_a_later_block_ends_it_at_once(
     assert refusal(care, asked) == "access.consent_ended"
 
 
-async def test_a_denial_granted_since_ends_it(care: Ward) -> None:
+async def test_a_denial_granted_since_ends_it(care: MemoryNetwork) -> None:
     _, asked, _ = await allowed(care, 1)
     now_ms = care.node.clock.wall_ms
     await consenting.grant(
@@ -307,7 +309,7 @@ async def test_a_denial_granted_since_ends_it(care: Ward) -> None:
     assert refusal(care, asked) == "access.not_allowed"
 
 
-async def test_the_window_closes_at_its_exact_end(care: Ward) -> None:
+async def test_the_window_closes_at_its_exact_end(care: MemoryNetwork) -> None:
     _, asked, _ = await allowed(care, 1)
     end_ms = asked.decision.verdicts[0].valid_until
     assert end_ms == asked.decision.time_ms + WINDOW_MS
@@ -318,14 +320,14 @@ async def test_the_window_closes_at_its_exact_end(care: Ward) -> None:
     assert refusal(care, asked) == "access.window_closed"
 
 
-async def test_a_clock_that_runs_behind_the_chain_does_not_stretch_the_window(care: Ward) -> None:
+async def test_a_clock_that_runs_behind_the_chain_does_not_stretch_the_window(care: MemoryNetwork) -> None:
     _, asked, _ = await allowed(care, 1)
     await care.pass_time(WINDOW_MS + 1_000)
     care.node.clock.wall_ms = care.node.executor.store.tip.time_ms - STALENESS_MS
     assert refusal(care, asked) == "access.window_closed"
 
 
-async def test_a_clock_that_cannot_tell_old_from_fresh_releases_nothing(care: Ward) -> None:
+async def test_a_clock_that_cannot_tell_old_from_fresh_releases_nothing(care: MemoryNetwork) -> None:
     """By a clock that lags by an hour, a tip that is an hour old looks fresh."""
     _, asked, _ = await allowed(care, 1)
     tip_ms = care.node.executor.store.tip.time_ms
@@ -335,7 +337,7 @@ async def test_a_clock_that_cannot_tell_old_from_fresh_releases_nothing(care: Wa
     assert refusal(care, asked) == "custodian.stale"
 
 
-async def test_a_consent_that_ended_meanwhile_ends_it(care: Ward) -> None:
+async def test_a_consent_that_ended_meanwhile_ends_it(care: MemoryNetwork) -> None:
     imported = await care.import_notes(1)
     now_ms = care.node.clock.wall_ms
     await consenting.grant(
@@ -351,7 +353,7 @@ async def test_a_consent_that_ended_meanwhile_ends_it(care: Ward) -> None:
     assert refusal(care, asked) == "access.window_closed"
 
 
-async def test_a_stale_tip_releases_nothing(care: Ward) -> None:
+async def test_a_stale_tip_releases_nothing(care: MemoryNetwork) -> None:
     _, asked, _ = await allowed(care, 1)
     tip_ms = care.node.executor.store.tip.time_ms
     care.node.clock.wall_ms = tip_ms + STALENESS_MS
@@ -362,7 +364,7 @@ async def test_a_stale_tip_releases_nothing(care: Ward) -> None:
     obey(care, asked)
 
 
-async def test_a_reader_whose_key_was_revoked_gets_nothing(care: Ward) -> None:
+async def test_a_reader_whose_key_was_revoked_gets_nothing(care: MemoryNetwork) -> None:
     doctor, other = wallet_of("doctor"), wallet_of("doctor's second key")
     await recording.enrol(care.south, "practitioner", doctor)
     imported = await care.import_notes(1)
@@ -380,7 +382,7 @@ async def test_a_reader_whose_key_was_revoked_gets_nothing(care: Ward) -> None:
     assert refusal(care, asked, session) == "identity.key_not_authorised"
 
 
-async def test_a_suspended_reader_gets_nothing(care: Ward) -> None:
+async def test_a_suspended_reader_gets_nothing(care: MemoryNetwork) -> None:
     doctor = wallet_of("doctor")
     await recording.enrol(care.south, "practitioner", doctor)
     imported = await care.import_notes(1)
@@ -394,7 +396,7 @@ async def test_a_suspended_reader_gets_nothing(care: Ward) -> None:
 
 
 async def test_a_custodian_that_is_suspended_releases_nothing(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The ledger would not take its word of what it released."""
     _, asked, _ = await allowed(care, 1)
@@ -408,7 +410,7 @@ async def test_a_custodian_that_is_suspended_releases_nothing(
     assert care.journal.untold(1) == []
 
 
-async def test_an_epoch_that_ended_ends_it(care: Ward) -> None:
+async def test_an_epoch_that_ended_ends_it(care: MemoryNetwork) -> None:
     imported, asked, _ = await allowed(care, 1)
     fresh = make_compartment(1, 1)
     begin = records.BeginEpoch(
@@ -424,7 +426,7 @@ async def test_an_epoch_that_ended_ends_it(care: Ward) -> None:
 # --- records, envelopes, shares -------------------------------------------------------------------------------------
 
 
-async def test_a_record_of_an_incomplete_bundle_is_no_record(care: Ward) -> None:
+async def test_a_record_of_an_incomplete_bundle_is_no_record(care: MemoryNetwork) -> None:
     imported = await care.import_notes(2)
     stored = await care.north.state(records.RECORDS, imported.records[0])
     assert stored is not None
@@ -448,7 +450,7 @@ async def test_a_record_of_an_incomplete_bundle_is_no_record(care: Ward) -> None
     assert named(obey(care, whole), whole) == list(imported.records)
 
 
-async def test_a_missing_or_damaged_envelope_is_named(care: Ward) -> None:
+async def test_a_missing_or_damaged_envelope_is_named(care: MemoryNetwork) -> None:
     imported, asked, _ = await allowed(care, 2)
     vault: Any = care.service._custody.vault
     stored = await care.north.state(records.RECORDS, imported.records[1])
@@ -471,7 +473,9 @@ async def test_a_missing_or_damaged_envelope_is_named(care: Ward) -> None:
     assert withheld() == [(imported.records[1], "vault.unknown")]
 
 
-async def anchor(care: Ward, imported: Imported, envelope: bytes, digest: bytes, commitment: bytes) -> bytes:
+async def anchor(
+    care: MemoryNetwork, imported: Imported, envelope: bytes, digest: bytes, commitment: bytes
+) -> bytes:
     """Anchor what an author likes, as a bundle of one."""
     await care.service.put_envelopes([envelope])
     body = records.AnchorRecord(
@@ -489,7 +493,7 @@ async def anchor(care: Ward, imported: Imported, envelope: bytes, digest: bytes,
     return body.record
 
 
-async def test_a_strangers_envelope_under_an_own_record_opens_nothing(care: Ward) -> None:
+async def test_a_strangers_envelope_under_an_own_record_opens_nothing(care: MemoryNetwork) -> None:
     """West copies North's envelope into a record of its own, which it lets itself read."""
     imported = await care.import_notes(1)
     stored = await care.north.state(records.RECORDS, imported.records[0])
@@ -502,7 +506,7 @@ async def test_a_strangers_envelope_under_an_own_record_opens_nothing(care: Ward
     assert refusal(care, asked) == "sealing.wrong_anchor"
 
 
-async def test_a_strangers_wrap_in_an_own_envelope_opens_nothing(care: Ward) -> None:
+async def test_a_strangers_wrap_in_an_own_envelope_opens_nothing(care: MemoryNetwork) -> None:
     """West seals an envelope of its own and puts North's wrap in, with an anchor that fits."""
     imported = await care.import_notes(1)
     stored = await care.north.state(records.RECORDS, imported.records[0])
@@ -533,7 +537,7 @@ async def test_a_strangers_wrap_in_an_own_envelope_opens_nothing(care: Ward) -> 
     assert refusal(care, asked) == "sealing.bad_proof"
 
 
-async def pages(care: Ward, asked: Asked) -> list[Released]:
+async def pages(care: MemoryNetwork, asked: Asked) -> list[Released]:
     """All pages of a release."""
     found = [obey(care, asked)]
     while found[-1].next is not None:
@@ -542,7 +546,9 @@ async def pages(care: Ward, asked: Asked) -> list[Released]:
     return found
 
 
-async def test_a_release_comes_in_pages_of_bounded_size(care: Ward, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_release_comes_in_pages_of_bounded_size(
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
+) -> None:
     imported, asked, _ = await allowed(care, 3)
     stored = [await care.north.state(records.RECORDS, record) for record in imported.records]
     sizes = [len(await care.service.get_envelope(one.envelope)) for one in stored if one is not None]
@@ -556,7 +562,7 @@ async def test_a_release_comes_in_pages_of_bounded_size(care: Ward, monkeypatch:
 
 
 async def test_a_large_compartment_is_looked_at_page_by_page(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     imported = await care.import_notes(5)
     await permit(care, care.south)
@@ -581,7 +587,7 @@ async def test_a_large_compartment_is_looked_at_page_by_page(
     assert [one.record for one in opened] == list(imported.records)
 
 
-async def ward_round(care: Ward) -> tuple[Imported, Imported, Asked, bytes]:
+async def ward_round(care: MemoryNetwork) -> tuple[Imported, Imported, Asked, bytes]:
     """Petra's and Paul's records in one decision that allows both, and Petra's consent."""
     petras = await care.import_notes(2)
     paul = wallet_of("paul")
@@ -604,7 +610,7 @@ async def ward_round(care: Ward) -> tuple[Imported, Imported, Asked, bytes]:
     return petras, pauls, asked, consent
 
 
-async def test_one_verdict_that_has_ended_does_not_keep_the_others_back(care: Ward) -> None:
+async def test_one_verdict_that_has_ended_does_not_keep_the_others_back(care: MemoryNetwork) -> None:
     petras, pauls, asked, consent = await ward_round(care)
     assert named(obey(care, asked), asked) == [*petras.records, *pauls.records]
     await consenting.revoke(care.patient, consent)
@@ -621,7 +627,7 @@ async def test_one_verdict_that_has_ended_does_not_keep_the_others_back(care: Wa
 
 
 async def test_one_record_that_cannot_be_released_does_not_keep_the_others_back(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("consilium.client.operations.charts.access.COPIED_S", 0.0)
     petras, pauls, asked, _ = await ward_round(care)
@@ -638,7 +644,7 @@ async def test_one_record_that_cannot_be_released_does_not_keep_the_others_back(
     assert [one.refusal.code for one in found.withheld] == ["vault.unknown"]
 
 
-async def test_a_record_that_was_erased_since_is_refused_by_its_name(care: Ward) -> None:
+async def test_a_record_that_was_erased_since_is_refused_by_its_name(care: MemoryNetwork) -> None:
     petras, pauls, asked, _ = await ward_round(care)
     whole = await reading.request(care.south, "TREAT", compartments=[petras.compartment])
     erased = petras.records[0]
@@ -655,12 +661,12 @@ async def test_a_record_that_was_erased_since_is_refused_by_its_name(care: Ward)
 # --- the journal ----------------------------------------------------------------------------------------------------
 
 
-def untold(care: Ward) -> list[tuple[int, int]]:
+def untold(care: MemoryNetwork) -> list[tuple[int, int]]:
     return [(one.key.verdict, one.records) for one in care.journal.untold(100)]
 
 
 async def test_what_is_released_is_in_the_journal_before_it_leaves(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _, _, asked, _ = await ward_round(care)
     order: list[str] = []
@@ -687,7 +693,7 @@ async def test_what_is_released_is_in_the_journal_before_it_leaves(
 
 
 async def test_what_is_fetched_again_counts_once_and_what_is_withheld_not_at_all(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     petras, _, asked, _ = await ward_round(care)
     monkeypatch.setattr(releasing, "PAGE_PARTIALS_MAX", 1)
@@ -706,13 +712,15 @@ async def test_what_is_fetched_again_counts_once_and_what_is_withheld_not_at_all
     assert untold(care) == [(0, 2), (1, 1)]
 
 
-async def test_a_journal_that_is_full_stops_the_releases(care: Ward, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_journal_that_is_full_stops_the_releases(
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
+) -> None:
     _, asked, _ = await allowed(care, 1)
     monkeypatch.setattr(journals, "ROWS_MAX", 0)
     assert refusal(care, asked) == "custodian.untold"
 
 
-async def test_without_its_share_it_cannot_help(care: Ward) -> None:
+async def test_without_its_share_it_cannot_help(care: MemoryNetwork) -> None:
     imported, asked, _ = await allowed(care, 1)
     shares: Any = care.custodian._shares
     shares._store.write([(schema.share_key(imported.compartment, 0), None)], sync=True)
@@ -721,7 +729,7 @@ async def test_without_its_share_it_cannot_help(care: Ward) -> None:
     assert refusal(care, asked) == "custodian.no_share"
 
 
-async def test_shares_in_memory_are_bounded(care: Ward, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_shares_in_memory_are_bounded(care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(custodians, "SHARES_CACHED_MAX", 2)
     _, asked, _ = await allowed(care, 1)
     kept = dict(care.custodian._opened._opened)
@@ -737,7 +745,9 @@ async def test_shares_in_memory_are_bounded(care: Ward, monkeypatch: pytest.Monk
 # --- deposits -------------------------------------------------------------------------------------------------------
 
 
-def parcel_of(care: Ward, imported: Imported, recipient: bytes | None = None, **changes: Any) -> bytes:
+def parcel_of(
+    care: MemoryNetwork, imported: Imported, recipient: bytes | None = None, **changes: Any
+) -> bytes:
     secret = care.petra.compartment_secret(imported.compartment, 0)
     assert secret is not None
     key = CompartmentKey(care.harness.chain_id, imported.compartment, 0, secret.commitments)
@@ -746,7 +756,7 @@ def parcel_of(care: Ward, imported: Imported, recipient: bytes | None = None, **
     return boxes.seal_to(recipient or care.harness.wallets[0].encryption_public, codec.encode(value))
 
 
-async def test_the_committed_share_is_taken_again_without_harm(care: Ward) -> None:
+async def test_the_committed_share_is_taken_again_without_harm(care: MemoryNetwork) -> None:
     imported = await care.import_notes(1)
     before = care.custodian.compartments
     care.custodian.deposit(parcel_of(care, imported))
@@ -754,7 +764,7 @@ async def test_the_committed_share_is_taken_again_without_harm(care: Ward) -> No
 
 
 async def test_a_share_that_is_kept_costs_no_second_write(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     imported = await care.import_notes(1)
     care.custodian.deposit(parcel_of(care, imported))
@@ -774,7 +784,7 @@ async def test_a_share_that_is_kept_costs_no_second_write(
     assert writes == [imported.compartment]
 
 
-async def test_what_is_not_the_committed_share_is_refused_and_not_kept(care: Ward) -> None:
+async def test_what_is_not_the_committed_share_is_refused_and_not_kept(care: MemoryNetwork) -> None:
     imported = await care.import_notes(1)
     secret = care.petra.compartment_secret(imported.compartment, 0)
     assert secret is not None
@@ -809,7 +819,7 @@ async def test_what_is_not_the_committed_share_is_refused_and_not_kept(care: War
     assert list(shares._store.iterate(schema.SHARE)) == before
 
 
-async def test_a_custodian_that_the_chain_does_not_name_takes_nothing(care: Ward) -> None:
+async def test_a_custodian_that_the_chain_does_not_name_takes_nothing(care: MemoryNetwork) -> None:
     imported = await care.import_notes(1)
     stranger = Custodian(
         wallet=care.harness.wallets[1],
@@ -826,7 +836,7 @@ async def test_a_custodian_that_the_chain_does_not_name_takes_nothing(care: Ward
     assert code_of(refused) == "custodian.not_ours"
 
 
-async def test_the_disk_holds_no_share_in_the_clear(care: Ward) -> None:
+async def test_the_disk_holds_no_share_in_the_clear(care: MemoryNetwork) -> None:
     shares: Any = care.custodian._shares
     stored = b"".join(key + value for key, value in shares._store.iterate(b""))
     for kept in care.petra.compartments:

@@ -6,12 +6,12 @@ from consilium.contracts.kernel.classes import PSYCHIATRY
 from consilium.node.custody.custody import ReadableAlone
 from consilium.storage.kv import MemoryKV
 from consilium.storage.shares import ShareVault
-from tests.unit.contracts import world as w
-from tests.unit.contracts.world import PETRA, World
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import PETRA, ContractHarness
 
 
 def test_what_one_custodian_opens_alone_is_counted() -> None:
-    world = World().populate()
+    world = ContractHarness().populate()
     shares = ShareVault(MemoryKV(), create=True)
     alone = ReadableAlone(shares, lambda: world.state)
     alone.look()

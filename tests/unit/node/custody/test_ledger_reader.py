@@ -20,7 +20,7 @@ from consilium.storage.chain import Place
 from consilium.storage.events import EVENT_INDEX_LAST
 from consilium.storage.kv import MemoryKV
 from consilium.storage.vault.anchors import AnchorIndex
-from tests.unit.node.harness import some
+from consilium.testkit.memory.chain import some
 
 BASE = 7
 PATIENT = some("patient")

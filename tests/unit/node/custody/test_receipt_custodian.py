@@ -37,8 +37,7 @@ from consilium.node.custody.receipt_custodian import (
 )
 from consilium.node.custody.release_reporter import ReleaseReporter
 from consilium.node.stores.receipts import ReceiptBuilder
-from tests.unit.client.acting import network
-from tests.unit.node.care import STALENESS_MS, Ward
+from consilium.testkit.memory.network import STALENESS_MS, MemoryNetwork, network
 
 KEPT_BY = 0
 """The institution that keeps petra's records, and has no node here."""
@@ -47,7 +46,7 @@ KEPT_BY = 0
 class Node:
     """A node that is asked for receipts: honest, or bent as a test wants."""
 
-    def __init__(self, care: Ward) -> None:
+    def __init__(self, care: MemoryNetwork) -> None:
         self.care = care
         self.frozen_at: int | None = None
         """Shows nothing above this height, as a node that fell behind, or withholds."""
@@ -81,7 +80,7 @@ class Node:
 class Witness(Node):
     """A node that hands on what validators answer: all of them are as far as the chain, or `behind` it."""
 
-    def __init__(self, care: Ward) -> None:
+    def __init__(self, care: MemoryNetwork) -> None:
         super().__init__(care)
         self.answering = len(care.harness.keys)
         self.ahead_ms = 0
@@ -98,7 +97,7 @@ class Witness(Node):
 class Remote:
     """The institution's own service, which its custodian answers by: what a reader asks."""
 
-    def __init__(self, care: Ward, nodes: Sequence[Any], trusted: Trusted | None = None) -> None:
+    def __init__(self, care: MemoryNetwork, nodes: Sequence[Any], trusted: Trusted | None = None) -> None:
         self.care = care
         who = care.harness.wallets[KEPT_BY].identity
         self.custodian = ReceiptCustodian(care.harness.genesis, nodes, who, self._build, trusted)
@@ -120,22 +119,22 @@ class Remote:
 
 
 @pytest.fixture
-async def care() -> AsyncIterator[Ward]:
+async def care() -> AsyncIterator[MemoryNetwork]:
     async with network() as made:
         yield made
 
 
 @pytest.fixture
-def nodes(care: Ward) -> list[Node]:
+def nodes(care: MemoryNetwork) -> list[Node]:
     return [Node(care), Node(care)]
 
 
 @pytest.fixture
-def remote(care: Ward, nodes: list[Node]) -> Remote:
+def remote(care: MemoryNetwork, nodes: list[Node]) -> Remote:
     return Remote(care, nodes)
 
 
-async def permitted(care: Ward, count: int = 2) -> tuple[Asked, bytes]:
+async def permitted(care: MemoryNetwork, count: int = 2) -> tuple[Asked, bytes]:
     """South may read, and has asked; with the consent."""
     imported = await care.import_notes(count)
     now_ms = care.node.clock.wall_ms
@@ -161,7 +160,7 @@ async def code_of(remote: Remote, asked: Asked, who: Session | None = None, oper
     return "ok"
 
 
-async def test_a_reader_gets_what_the_decision_names(care: Ward, remote: Remote) -> None:
+async def test_a_reader_gets_what_the_decision_names(care: MemoryNetwork, remote: Remote) -> None:
     asked, _ = await permitted(care)
     found = await reading.fetch(care.south, asked, remote)  # type: ignore[arg-type]
     by_node = await reading.fetch(care.south, asked, care.rpc)  # type: ignore[arg-type]
@@ -170,7 +169,9 @@ async def test_a_reader_gets_what_the_decision_names(care: Ward, remote: Remote)
     assert care.journal.waiting == 1, "it is attested like any release"
 
 
-async def test_what_was_revoked_in_an_earlier_block_is_not_released(care: Ward, remote: Remote) -> None:
+async def test_what_was_revoked_in_an_earlier_block_is_not_released(
+    care: MemoryNetwork, remote: Remote
+) -> None:
     asked, found = await permitted(care)
     assert await code_of(remote, asked) == "ok"
     await consenting.revoke(care.patient, found)
@@ -179,7 +180,7 @@ async def test_what_was_revoked_in_an_earlier_block_is_not_released(care: Ward, 
 
 
 async def test_a_node_that_withholds_the_revocation_is_outdone_by_another(
-    care: Ward, nodes: list[Node], remote: Remote
+    care: MemoryNetwork, nodes: list[Node], remote: Remote
 ) -> None:
     asked, found = await permitted(care)
     frozen = care.node.executor.store.tip.height - 1
@@ -194,7 +195,7 @@ async def test_a_node_that_withholds_the_revocation_is_outdone_by_another(
 
 
 async def test_both_together_can_withhold_it_for_as_long_as_a_tip_is_fresh(
-    care: Ward, nodes: list[Node], remote: Remote
+    care: MemoryNetwork, nodes: list[Node], remote: Remote
 ) -> None:
     """The bound, which is that of a node that is cut off from all honest peers."""
     asked, found = await permitted(care)
@@ -207,7 +208,7 @@ async def test_both_together_can_withhold_it_for_as_long_as_a_tip_is_fresh(
     assert await code_of(remote, asked) == "custodian.stale"
 
 
-async def test_one_node_alone_is_not_enough(care: Ward, nodes: list[Node], remote: Remote) -> None:
+async def test_one_node_alone_is_not_enough(care: MemoryNetwork, nodes: list[Node], remote: Remote) -> None:
     asked, _ = await permitted(care)
     nodes[1].silent = True
     assert await code_of(remote, asked) == "custodian.too_few_nodes"
@@ -217,7 +218,7 @@ async def test_one_node_alone_is_not_enough(care: Ward, nodes: list[Node], remot
 
 @pytest.mark.integration
 async def test_a_node_that_hangs_is_passed_over_once(
-    care: Ward, nodes: list[Node], remote: Remote, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, nodes: list[Node], remote: Remote, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked, _ = await permitted(care)
     monkeypatch.setattr(receipt_custodian, "NODE_TIMEOUT_S", 0.5)
@@ -227,7 +228,7 @@ async def test_a_node_that_hangs_is_passed_over_once(
 
 
 async def test_a_release_ends_however_slow_the_nodes_are(
-    care: Ward, nodes: list[Node], remote: Remote, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, nodes: list[Node], remote: Remote, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked, _ = await permitted(care)
     monkeypatch.setattr(receipt_custodian, "RELEASE_TIMEOUT_S", 0.1)
@@ -241,7 +242,7 @@ async def test_a_release_ends_however_slow_the_nodes_are(
 
 
 async def test_what_is_not_sealed_or_of_another_key_proves_nothing(
-    care: Ward, nodes: list[Node], remote: Remote
+    care: MemoryNetwork, nodes: list[Node], remote: Remote
 ) -> None:
     asked, _ = await permitted(care)
     nodes[1].spoils = True
@@ -251,7 +252,9 @@ async def test_what_is_not_sealed_or_of_another_key_proves_nothing(
     assert await code_of(remote, asked) == "custodian.too_few_nodes"
 
 
-async def test_a_header_that_it_trusts_is_what_all_must_rest_on(care: Ward, nodes: list[Node]) -> None:
+async def test_a_header_that_it_trusts_is_what_all_must_rest_on(
+    care: MemoryNetwork, nodes: list[Node]
+) -> None:
     asked, _ = await permitted(care)
     header = care.node.executor.store.header(care.node.executor.store.tip.height - 2)
     assert await code_of(Remote(care, nodes, Trusted(header.height, header.hash)), asked) == "ok"
@@ -259,7 +262,9 @@ async def test_a_header_that_it_trusts_is_what_all_must_rest_on(care: Ward, node
     assert await code_of(Remote(care, nodes, other), asked) == "custodian.too_few_nodes"
 
 
-async def test_what_was_released_is_attested_by_way_of_somebodys_node(care: Ward, remote: Remote) -> None:
+async def test_what_was_released_is_attested_by_way_of_somebodys_node(
+    care: MemoryNetwork, remote: Remote
+) -> None:
     asked, _ = await permitted(care)
     assert await code_of(remote, asked) == "ok"
     assert care.journal.waiting == 1
@@ -274,7 +279,7 @@ async def test_what_was_released_is_attested_by_way_of_somebodys_node(care: Ward
     )
 
 
-async def test_on_a_fork_nothing_is_released(care: Ward, nodes: list[Node]) -> None:
+async def test_on_a_fork_nothing_is_released(care: MemoryNetwork, nodes: list[Node]) -> None:
     """The same validators sealed another history, and a node shows that one."""
     async with network() as other:
         assert other.harness.genesis == care.harness.genesis
@@ -289,7 +294,9 @@ async def test_on_a_fork_nothing_is_released(care: Ward, nodes: list[Node]) -> N
         assert await code_of(Remote(care, [nodes[0], elsewhere]), asked) == "custodian.fork"
 
 
-async def test_anothers_decision_a_denial_and_none_at_all_release_nothing(care: Ward, remote: Remote) -> None:
+async def test_anothers_decision_a_denial_and_none_at_all_release_nothing(
+    care: MemoryNetwork, remote: Remote
+) -> None:
     asked, _ = await permitted(care)
     assert await code_of(remote, asked, care.west) == "custodian.bad_signature"
     unknown = dataclasses.replace(asked, transaction=bytes(32))
@@ -302,7 +309,7 @@ async def test_anothers_decision_a_denial_and_none_at_all_release_nothing(care: 
     assert await code_of(remote, denied, care.west) == "custodian.nothing_allowed"
 
 
-async def test_an_erasure_and_the_end_of_the_window_end_it(care: Ward, remote: Remote) -> None:
+async def test_an_erasure_and_the_end_of_the_window_end_it(care: MemoryNetwork, remote: Remote) -> None:
     asked, _ = await permitted(care, 1)
     later, _ = await permitted(care, 1)
     (verdict,) = asked.decision.verdicts
@@ -314,7 +321,9 @@ async def test_an_erasure_and_the_end_of_the_window_end_it(care: Ward, remote: R
     assert await code_of(remote, later) == "access.window_closed"
 
 
-async def test_whole_compartments_take_a_list_that_nothing_proves(care: Ward, remote: Remote) -> None:
+async def test_whole_compartments_take_a_list_that_nothing_proves(
+    care: MemoryNetwork, remote: Remote
+) -> None:
     asked, _ = await permitted(care)
     place = asked.decision.verdicts[0].compartment
     assert place is not None
@@ -325,7 +334,7 @@ async def test_whole_compartments_take_a_list_that_nothing_proves(care: Ward, re
 
 
 async def test_where_validators_are_asked_no_nodes_withhold_a_revocation_and_no_clock_matters(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(receipt_custodian, "NODE_TIMEOUT_S", 0.5)
     monkeypatch.setattr(receipt_custodian, "LOOK_S", 0.01)

@@ -29,7 +29,7 @@ from consilium.node.mempool.submitter import Submitter
 from consilium.node.rpc.status import UNTOLD_LONG_MS
 from consilium.storage.kv import MemoryKV
 from consilium.storage.releases import ReleaseJournal, ReleaseKey, ReleaseNote
-from tests.unit.node.care import Ward, ward
+from consilium.testkit.memory.network import MemoryNetwork, empty_network
 
 
 class Ear:
@@ -150,13 +150,13 @@ async def test_what_waited_before_a_start_is_told_without_being_asked() -> None:
 
 
 @pytest.fixture
-async def care() -> AsyncIterator[Ward]:
-    async with ward() as made:
+async def care() -> AsyncIterator[MemoryNetwork]:
+    async with empty_network() as made:
         await made.admit_petra()
         yield made
 
 
-async def read(care: Ward) -> access.Asked:
+async def read(care: MemoryNetwork) -> access.Asked:
     imported = await care.import_notes(2)
     now_ms = care.node.clock.wall_ms
     await consent.grant(
@@ -171,7 +171,7 @@ async def read(care: Ward) -> access.Asked:
     return asked
 
 
-def submitter_of(care: Ward) -> Submitter:
+def submitter_of(care: MemoryNetwork) -> Submitter:
     store = care.node.executor.store
     return Submitter(
         care.harness.wallets[0],
@@ -182,7 +182,7 @@ def submitter_of(care: Ward) -> Submitter:
     )
 
 
-async def test_a_release_reaches_the_ledger_and_says_it_twice_without_harm(care: Ward) -> None:
+async def test_a_release_reaches_the_ledger_and_says_it_twice_without_harm(care: MemoryNetwork) -> None:
     asked = await read(care)
     lost = ReleaseJournal(care.journal._store.crash())  # type: ignore[attr-defined]
     owed = care.service.status()["custodian"]

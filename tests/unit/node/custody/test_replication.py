@@ -40,7 +40,7 @@ from consilium.storage.vault.anchors import AnchorIndex
 from consilium.storage.vault.disk import Vault
 from consilium.storage.vault.port import EnvelopeStore
 from consilium.storage.vault.private_data import KeptLetter, LetterIndex
-from tests.unit.node.harness import FakePeers
+from consilium.testkit.memory.chain import FakePeers
 
 INSTITUTIONS = [bytes([number]) * 16 for number in range(1, 5)]
 KEYS = [SigningKey(bytes([number]) * 32).public for number in range(1, 5)]

@@ -19,7 +19,7 @@ from consilium.node.mempool.pool import (
     MempoolLimits,
     is_spent,
 )
-from tests.unit.node.harness import START_MS, VALID_MS, Harness
+from consilium.testkit.memory.chain import START_MS, VALID_MS, ChainHarness
 
 HEAVY = "no.such.heavy"
 """An operation whose body's length is its weight."""
@@ -31,13 +31,13 @@ def weigh(operation: Operation) -> int:
     return len(operation.body) if operation.name == HEAVY else 1
 
 
-def heavy(harness: Harness, weight: int):
+def heavy(harness: ChainHarness, weight: int):
     """A transaction of this weight."""
     parts = [min(10_000, weight - at) for at in range(0, weight, 10_000)]
     return harness.transaction(harness.wallets[0], *(Operation(HEAVY, bytes(part)) for part in parts))
 
 
-def pool_of(harness: Harness, limits: MempoolLimits | None = None, index: int = 0) -> Mempool:
+def pool_of(harness: ChainHarness, limits: MempoolLimits | None = None, index: int = 0) -> Mempool:
     return Mempool(harness.keys[index], harness.chain_id, limits or MempoolLimits(), 1, weigh)
 
 
@@ -45,7 +45,7 @@ def code_of(refused: pytest.ExceptionInfo[Refused]) -> str:
     return refused.value.code
 
 
-def of_size(harness: Harness, size: int):
+def of_size(harness: ChainHarness, size: int):
     """A transaction of about so many bytes."""
     bodies = [Operation("no.such", bytes(min(16_000, size - at))) for at in range(0, size, 16_000)]
     return harness.transaction(harness.wallets[0], *bodies)
@@ -54,7 +54,7 @@ def of_size(harness: Harness, size: int):
 # --- admission ------------------------------------------------------------------------------------------------------
 
 
-def test_a_transaction_is_admitted_once(solo: Harness) -> None:
+def test_a_transaction_is_admitted_once(solo: ChainHarness) -> None:
     pool = pool_of(solo)
     one = solo.transaction(solo.wallets[0])
     pool.admit(one, START_MS)
@@ -74,7 +74,7 @@ def test_a_transaction_is_admitted_once(solo: Harness) -> None:
         (START_MS + VALIDITY_MAX_MS + 1, "transaction.too_far_ahead"),
     ],
 )
-def test_validity_is_half_open_and_bounded(solo: Harness, valid_until: int, code: str | None) -> None:
+def test_validity_is_half_open_and_bounded(solo: ChainHarness, valid_until: int, code: str | None) -> None:
     pool = pool_of(solo)
     one = solo.transaction(solo.wallets[0], valid_until=valid_until)
     if code is None:
@@ -86,7 +86,7 @@ def test_validity_is_half_open_and_bounded(solo: Harness, valid_until: int, code
     assert pool.transaction_count == 0
 
 
-def test_what_waits_is_bounded_in_number(solo: Harness) -> None:
+def test_what_waits_is_bounded_in_number(solo: ChainHarness) -> None:
     pool = pool_of(solo, MempoolLimits(pending_transactions_max=2))
     for _ in range(2):
         pool.admit(solo.transaction(solo.wallets[0]), START_MS)
@@ -95,7 +95,7 @@ def test_what_waits_is_bounded_in_number(solo: Harness) -> None:
     assert code_of(refused) == "mempool.full"
 
 
-def test_what_waits_is_bounded_in_bytes(solo: Harness) -> None:
+def test_what_waits_is_bounded_in_bytes(solo: ChainHarness) -> None:
     one, two = of_size(solo, 3_000), of_size(solo, 3_000)
     pool = pool_of(solo, MempoolLimits(pending_bytes_max=len(one.raw) + len(two.raw) - 1))
     pool.admit(one, START_MS)
@@ -105,7 +105,7 @@ def test_what_waits_is_bounded_in_bytes(solo: Harness) -> None:
     assert pool.bytes_held == len(one.raw)
 
 
-def test_what_expired_makes_room(solo: Harness) -> None:
+def test_what_expired_makes_room(solo: ChainHarness) -> None:
     pool = pool_of(solo, MempoolLimits(pending_transactions_max=1))
     old = solo.transaction(solo.wallets[0], valid_until=START_MS + 10)
     pool.admit(old, START_MS)
@@ -118,11 +118,11 @@ def test_what_expired_makes_room(solo: Harness) -> None:
 # --- sealing --------------------------------------------------------------------------------------------------------
 
 
-def test_nothing_pending_seals_nothing(solo: Harness) -> None:
+def test_nothing_pending_seals_nothing(solo: ChainHarness) -> None:
     assert pool_of(solo).seal(1) is None
 
 
-def test_batches_are_sealed_in_order_of_admission_and_differ(solo: Harness) -> None:
+def test_batches_are_sealed_in_order_of_admission_and_differ(solo: ChainHarness) -> None:
     pool = pool_of(solo)
     given = [solo.transaction(solo.wallets[0]) for _ in range(3)]
     for one in given:
@@ -139,7 +139,7 @@ def test_batches_are_sealed_in_order_of_admission_and_differ(solo: Harness) -> N
     assert other.digest != batch.digest
 
 
-def test_a_full_batch_keeps_the_limits_of_a_batch(solo: Harness) -> None:
+def test_a_full_batch_keeps_the_limits_of_a_batch(solo: ChainHarness) -> None:
     pool = pool_of(solo)
     sizes = [125_000] * 8 + [15_000, 40_000, 1_000]
     for size in sizes:
@@ -151,7 +151,7 @@ def test_a_full_batch_keeps_the_limits_of_a_batch(solo: Harness) -> None:
     assert 0 < pool.pending_count < len(sizes)
 
 
-def test_a_batch_has_only_so_many_transactions(solo: Harness) -> None:
+def test_a_batch_has_only_so_many_transactions(solo: ChainHarness) -> None:
     pool = pool_of(solo)
     for _ in range(BATCH_TRANSACTIONS_MAX + 1):
         pool.admit(solo.transaction(solo.wallets[0]), START_MS)
@@ -161,7 +161,7 @@ def test_a_batch_has_only_so_many_transactions(solo: Harness) -> None:
     assert pool.pending_count == 1
 
 
-def test_own_batches_have_a_share_too(solo: Harness) -> None:
+def test_own_batches_have_a_share_too(solo: ChainHarness) -> None:
     pool = pool_of(solo, MempoolLimits(batches_per_author_max=1))
     pool.admit(solo.transaction(solo.wallets[0]), START_MS)
     assert pool.seal(1) is not None
@@ -173,7 +173,7 @@ def test_own_batches_have_a_share_too(solo: Harness) -> None:
 # --- peers' batches -------------------------------------------------------------------------------------------------
 
 
-def test_one_author_cannot_take_anothers_share(four: Harness) -> None:
+def test_one_author_cannot_take_anothers_share(four: ChainHarness) -> None:
     pool = pool_of(four, MempoolLimits(batches_per_author_max=2))
     for _ in range(2):
         assert pool.add_batch(four.batch([four.transaction(four.wallets[0])], author=1), 1)
@@ -188,14 +188,16 @@ def test_one_author_cannot_take_anothers_share(four: Harness) -> None:
     assert not pool.add_batch(other, 1)
 
 
-def test_a_first_batch_beyond_the_bytes_of_a_share_is_refused(four: Harness) -> None:
+def test_a_first_batch_beyond_the_bytes_of_a_share_is_refused(four: ChainHarness) -> None:
     pool = pool_of(four, MempoolLimits(batch_bytes_per_author_max=10))
     with pytest.raises(Refused) as refused:
         pool.add_batch(four.batch([four.transaction(four.wallets[0])], author=1), 1)
     assert code_of(refused) == "mempool.author_full"
 
 
-def test_what_a_proposal_names_is_kept_beyond_the_share_until_the_height_is_decided(four: Harness) -> None:
+def test_what_a_proposal_names_is_kept_beyond_the_share_until_the_height_is_decided(
+    four: ChainHarness,
+) -> None:
     pool = pool_of(four, MempoolLimits(batches_per_author_max=1))
     own = four.batch([four.transaction(four.wallets[0])], author=1)
     guest = four.batch([four.transaction(four.wallets[0])], author=1)
@@ -209,7 +211,7 @@ def test_what_a_proposal_names_is_kept_beyond_the_share_until_the_height_is_deci
     assert not pool.knows(guest.transactions[0].id)
 
 
-def test_the_memory_of_guests_goes_with_each_height(four: Harness) -> None:
+def test_the_memory_of_guests_goes_with_each_height(four: ChainHarness) -> None:
     """A primary that proposes what it never lets be decided must not fill the pool, height after height."""
     pool = pool_of(four, MempoolLimits(batches_per_author_max=1))
     pool.add_batch(four.batch([four.transaction(four.wallets[0])], author=1), 1)
@@ -222,7 +224,7 @@ def test_the_memory_of_guests_goes_with_each_height(four: Harness) -> None:
     assert pool.bytes_held == held
 
 
-def test_wishes_end_with_the_height_and_are_remembered(four: Harness) -> None:
+def test_wishes_end_with_the_height_and_are_remembered(four: ChainHarness) -> None:
     pool = pool_of(four)
     pool.want([b"a" * 32])
     assert (pool.is_wanted(b"a" * 32), pool.was_wanted(b"a" * 32), pool.asked(b"a" * 32)) == (True, False, 0)
@@ -232,7 +234,9 @@ def test_wishes_end_with_the_height_and_are_remembered(four: Harness) -> None:
     assert (pool.is_wanted(b"a" * 32), pool.was_wanted(b"a" * 32)) == (False, True)
 
 
-def test_wishes_are_bounded_and_the_newest_counts(four: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wishes_are_bounded_and_the_newest_counts(
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(pools, "WANTED_MAX", 3)
     monkeypatch.setattr(pools, "WANTED_BEFORE_MAX", 2)
     pool = pool_of(four)
@@ -242,7 +246,7 @@ def test_wishes_are_bounded_and_the_newest_counts(four: Harness, monkeypatch: py
     assert [name for name in names if pool.was_wanted(name)] == names[3:5]
 
 
-def test_pinned_batches_stay_at_hand_whatever_becomes_of_the_pool(four: Harness) -> None:
+def test_pinned_batches_stay_at_hand_whatever_becomes_of_the_pool(four: ChainHarness) -> None:
     pool = pool_of(four)
     spent = four.batch([four.transaction(four.wallets[0], valid_until=START_MS + 1)], author=1)
     pool.pin([spent], height=3)
@@ -259,7 +263,7 @@ def test_pinned_batches_stay_at_hand_whatever_becomes_of_the_pool(four: Harness)
 # --- after a block --------------------------------------------------------------------------------------------------
 
 
-def test_a_block_takes_its_batches_and_what_it_included(four: Harness) -> None:
+def test_a_block_takes_its_batches_and_what_it_included(four: ChainHarness) -> None:
     pool = pool_of(four)
     pool.admit(twice := four.transaction(four.wallets[0]), START_MS)
     pool.admit(alone := four.transaction(four.wallets[0]), START_MS)
@@ -271,7 +275,7 @@ def test_a_block_takes_its_batches_and_what_it_included(four: Harness) -> None:
     assert not pool.knows(twice.id)
 
 
-def test_spent_batches_go_and_unspent_ones_stay(four: Harness) -> None:
+def test_spent_batches_go_and_unspent_ones_stay(four: ChainHarness) -> None:
     pool = pool_of(four)
     included, expiring, fresh = (
         four.transaction(four.wallets[0], valid_until=START_MS + at) for at in (50, 5, 50)
@@ -290,7 +294,7 @@ def test_spent_batches_go_and_unspent_ones_stay(four: Harness) -> None:
     assert pool.knows(included.id)  # the half-spent batch still holds it
 
 
-def test_a_transaction_held_twice_is_known_until_the_last_goes(four: Harness) -> None:
+def test_a_transaction_held_twice_is_known_until_the_last_goes(four: ChainHarness) -> None:
     pool = pool_of(four)
     one = four.transaction(four.wallets[0])
     batches = [four.batch([one], author=author) for author in (1, 2, 3)]
@@ -309,7 +313,7 @@ def test_a_transaction_held_twice_is_known_until_the_last_goes(four: Harness) ->
 # --- weight ---------------------------------------------------------------------------------------------------------
 
 
-def test_a_transaction_that_is_too_heavy_is_not_admitted(solo: Harness) -> None:
+def test_a_transaction_that_is_too_heavy_is_not_admitted(solo: ChainHarness) -> None:
     pool = pool_of(solo)
     pool.admit(heavy(solo, TRANSACTION_WEIGHT_MAX), START_MS)
     with pytest.raises(Refused) as refused:
@@ -318,7 +322,7 @@ def test_a_transaction_that_is_too_heavy_is_not_admitted(solo: Harness) -> None:
     assert pool.pending_count == 1
 
 
-def test_no_more_is_sealed_than_a_batch_may_weigh(solo: Harness) -> None:
+def test_no_more_is_sealed_than_a_batch_may_weigh(solo: ChainHarness) -> None:
     pool = pool_of(solo)
     most = BATCH_WEIGHT_MAX // 3  # in three transactions, with one light one
     for weight in (most, most, BATCH_WEIGHT_MAX - 2 * most, 1):
@@ -327,7 +331,7 @@ def test_no_more_is_sealed_than_a_batch_may_weigh(solo: Harness) -> None:
     assert [len(batch.transactions) for batch in sealed if batch is not None] == [3, 1]
 
 
-def test_a_batch_that_is_too_heavy_is_not_kept(four: Harness) -> None:
+def test_a_batch_that_is_too_heavy_is_not_kept(four: ChainHarness) -> None:
     pool = pool_of(four)
     parts = [50_000] * (BATCH_WEIGHT_MAX // 50_000)
     most = four.batch([heavy(four, part) for part in parts], author=1)
@@ -340,7 +344,7 @@ def test_a_batch_that_is_too_heavy_is_not_kept(four: Harness) -> None:
     assert pool.batch(over.digest) is None
 
 
-def test_a_chosen_block_keeps_the_weight_of_a_block(four: Harness) -> None:
+def test_a_chosen_block_keeps_the_weight_of_a_block(four: ChainHarness) -> None:
     pool = pool_of(four)
     part = 50_000
     heavy_ones = [four.batch([heavy(four, part)] * 4, author=author) for author in (1, 2, 3, 1, 2, 3)]
@@ -359,7 +363,7 @@ def test_any_batch_alone_can_be_proposed_and_what_is_proposed_is_no_more_than_a_
     assert BATCH_WEIGHT_MAX <= PROPOSED_WEIGHT_MAX <= BLOCK_WEIGHT_MAX
 
 
-def test_what_was_postponed_is_sealed_again_by_who_sealed_it(four: Harness) -> None:
+def test_what_was_postponed_is_sealed_again_by_who_sealed_it(four: ChainHarness) -> None:
     pool = pool_of(four)
     done, postponed, of_another = (four.transaction(four.wallets[0]) for _ in range(3))
     late = four.transaction(four.wallets[0], valid_until=START_MS)
@@ -373,7 +377,7 @@ def test_what_was_postponed_is_sealed_again_by_who_sealed_it(four: Harness) -> N
     assert again.transactions == (postponed,)
 
 
-def test_what_was_postponed_loses_no_place(four: Harness) -> None:
+def test_what_was_postponed_loses_no_place(four: ChainHarness) -> None:
     """Behind what came since it would be postponed again, as long as others send faster than blocks execute."""
     pool = pool_of(four)
     postponed = [four.transaction(four.wallets[0]) for _ in range(4)]
@@ -389,7 +393,7 @@ def test_what_was_postponed_loses_no_place(four: Harness) -> None:
     assert again.transactions == (*postponed, since)
 
 
-def test_what_was_postponed_is_sealed_again_even_where_another_has_it_in_a_batch(four: Harness) -> None:
+def test_what_was_postponed_is_sealed_again_even_where_another_has_it_in_a_batch(four: ChainHarness) -> None:
     """Who copies what others sealed, and never seals it again, keeps nobody's transaction out of the chain."""
     pool = pool_of(four)
     postponed = four.transaction(four.wallets[0])
@@ -409,7 +413,7 @@ def test_what_was_postponed_is_sealed_again_even_where_another_has_it_in_a_batch
 # --- choosing -------------------------------------------------------------------------------------------------------
 
 
-def test_authors_take_turns(four: Harness) -> None:
+def test_authors_take_turns(four: ChainHarness) -> None:
     pool = pool_of(four)
     greedy = [four.batch([four.transaction(four.wallets[0])], author=1) for _ in range(70)]
     modest = [four.batch([four.transaction(four.wallets[0])], author=2) for _ in range(2)]
@@ -421,7 +425,7 @@ def test_authors_take_turns(four: Harness) -> None:
     assert chosen[4:] == [batch.digest for batch in greedy[2 : BLOCK_BATCHES_MAX - 2]]
 
 
-def test_each_author_leads_in_its_turn_while_blocks_postpone(four: Harness) -> None:
+def test_each_author_leads_in_its_turn_while_blocks_postpone(four: ChainHarness) -> None:
     """Whose batch comes first is executed first: who has always older ones would have the block's weight for itself."""
     pool = pool_of(four)
     greedy = [four.batch([four.transaction(four.wallets[0])], author=1) for _ in range(4)]
@@ -443,7 +447,7 @@ def test_each_author_leads_in_its_turn_while_blocks_postpone(four: Harness) -> N
     assert pool.choose() == [greedy[2].digest, late.digest, greedy[3].digest]  # it led longer ago
 
 
-def test_a_chosen_block_keeps_the_limits_of_a_block(four: Harness) -> None:
+def test_a_chosen_block_keeps_the_limits_of_a_block(four: ChainHarness) -> None:
     pool = pool_of(four)
     big = [
         four.batch([of_size(four, 120_000) for _ in range(8)], author=author) for author in (1, 2, 3, 1, 2)
@@ -459,7 +463,7 @@ def test_a_chosen_block_keeps_the_limits_of_a_block(four: Harness) -> None:
 @settings(max_examples=30)
 @given(st.lists(st.tuples(st.integers(0, 3), st.integers(1, 5)), max_size=24))
 def test_a_choice_is_in_each_authors_order_and_without_repetition(plan: list[tuple[int, int]]) -> None:
-    four = Harness(4)
+    four = ChainHarness(4)
     pool = pool_of(four)
     of_author: dict[bytes, list[bytes]] = {}
     for author, count in plan:
@@ -484,7 +488,7 @@ def test_a_choice_is_in_each_authors_order_and_without_repetition(plan: list[tup
 # --- what is passed over --------------------------------------------------------------------------------------------
 
 
-def test_our_own_batches_are_offered_again_ever_more_seldom(four: Harness) -> None:
+def test_our_own_batches_are_offered_again_ever_more_seldom(four: ChainHarness) -> None:
     pool = pool_of(four)
     pool.admit(four.transaction(four.wallets[0]), START_MS)
     own = pool.seal(1)
@@ -493,7 +497,7 @@ def test_our_own_batches_are_offered_again_ever_more_seldom(four: Harness) -> No
     assert offered == [4, 8, 16]
 
 
-def test_a_batch_that_nobody_decides_is_censored(four: Harness) -> None:
+def test_a_batch_that_nobody_decides_is_censored(four: ChainHarness) -> None:
     pool = pool_of(four)
     batch = four.batch([four.transaction(four.wallets[0])], author=1)
     pool.add_batch(batch, 5)
@@ -501,7 +505,7 @@ def test_a_batch_that_nobody_decides_is_censored(four: Harness) -> None:
     assert pool.waiting_since(37, 32) == batch.digest
 
 
-def test_a_long_queue_that_moves_is_not_censored(four: Harness) -> None:
+def test_a_long_queue_that_moves_is_not_censored(four: ChainHarness) -> None:
     pool = pool_of(four)
     queue = [four.batch([four.transaction(four.wallets[0])], author=1) for _ in range(50)]
     for batch in queue:
@@ -512,7 +516,7 @@ def test_a_long_queue_that_moves_is_not_censored(four: Harness) -> None:
     assert pool.waiting_since(49 + 32, 32) == queue[49].digest
 
 
-def test_passing_over_one_batch_of_an_author_is_noticed(four: Harness) -> None:
+def test_passing_over_one_batch_of_an_author_is_noticed(four: ChainHarness) -> None:
     pool = pool_of(four)
     unwelcome = four.batch([four.transaction(four.wallets[0])], author=1)
     pool.add_batch(unwelcome, 1)
@@ -523,7 +527,7 @@ def test_passing_over_one_batch_of_an_author_is_noticed(four: Harness) -> None:
     assert pool.waiting_since(33, 32) == unwelcome.digest
 
 
-def test_what_went_spent_does_not_count_as_passed_over(four: Harness) -> None:
+def test_what_went_spent_does_not_count_as_passed_over(four: ChainHarness) -> None:
     pool = pool_of(four)
     shared = four.transaction(four.wallets[0])
     pool.add_batch(four.batch([shared], author=1), 1)
@@ -545,7 +549,7 @@ def test_what_went_spent_does_not_count_as_passed_over(four: Harness) -> None:
 )
 def test_the_books_always_balance(steps: list[tuple[str, int]]) -> None:
     """Against a dumb twin: what is known and held is the union of what pending and batches hold."""
-    four = Harness(4)
+    four = ChainHarness(4)
     pool = pool_of(four)
     pending: dict[bytes, int] = {}
     batches: dict[bytes, list[bytes]] = {}
@@ -589,7 +593,7 @@ def test_the_books_always_balance(steps: list[tuple[str, int]]) -> None:
 
 
 def test_only_so_many_of_our_own_are_sealed_ahead_of_the_blocks(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("consilium.node.mempool.pool.SEALED_AHEAD_MAX", 2)
     monkeypatch.setattr("consilium.node.mempool.pool.BATCH_TRANSACTIONS_MAX", 1)
@@ -605,7 +609,7 @@ def test_only_so_many_of_our_own_are_sealed_ahead_of_the_blocks(
     assert pool.seal(2) is not None
 
 
-def test_what_waits_is_weighed_anew_where_other_rules_come_into_force(solo: Harness) -> None:
+def test_what_waits_is_weighed_anew_where_other_rules_come_into_force(solo: ChainHarness) -> None:
     """As at a switch: an operation that weighed next to nothing is known from now on."""
     factor = [1]
     pool = Mempool(

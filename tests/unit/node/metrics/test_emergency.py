@@ -7,14 +7,14 @@ from prometheus_client import CollectorRegistry
 from consilium.contracts.access.emergency import OpenReview
 from consilium.node.custody.emergency.api import Alarms, Owed
 from consilium.node.metrics.emergency import COUNTED, EmergencyMetrics
+from consilium.testkit.contracts import DORA, ContractHarness
 from tests.unit.contracts import care
-from tests.unit.contracts.world import DORA, World
 
 
 def test_alarms_and_events_are_counted() -> None:
     registry = CollectorRegistry()
     metrics = EmergencyMetrics(registry)
-    world = care.with_licence(World().populate())
+    world = care.with_licence(ContractHarness().populate())
     for number in range(4):
         world.ok(DORA, care.declaring(world, str(number)))
         metrics.committed(world.events)
@@ -35,4 +35,4 @@ def test_alarms_and_events_are_counted() -> None:
 
 
 def test_every_kind_that_is_counted_is_an_event_of_the_contracts() -> None:
-    assert set(COUNTED) <= set(World().registry.events)
+    assert set(COUNTED) <= set(ContractHarness().registry.events)

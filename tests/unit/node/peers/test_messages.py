@@ -60,7 +60,7 @@ from consilium.node.peers.snapshot_messages import (
     SnapshotRequest,
 )
 from consilium.storage.vault.port import PIECE_BYTES
-from tests.unit.node.harness import some
+from consilium.testkit.memory.chain import some
 
 GOLDEN = Path(__file__).resolve().parents[3] / "golden" / "node" / "peer_messages.json"
 UINT = st.integers(0, codec.UINT_MAX)

@@ -22,19 +22,19 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.node.rpc.accountant import Accountant
 from consilium.node.rpc.api import AccountingPage
-from tests.unit.node.care import Ward, ward
+from consilium.testkit.memory.network import MemoryNetwork, empty_network
 
 BEFORE_ALL = Cursor(-1, -1)
 
 
 @pytest.fixture
-async def care() -> AsyncIterator[Ward]:
-    async with ward() as made:
+async def care() -> AsyncIterator[MemoryNetwork]:
+    async with empty_network() as made:
         await made.admit_petra()
         yield made
 
 
-async def consulted(care: Ward, who: Session) -> tuple[bytes, bytes]:
+async def consulted(care: MemoryNetwork, who: Session) -> tuple[bytes, bytes]:
     """The transaction, and the signature to ask a node with."""
     body = ConsultAccounting(care.petra.identity, None)
     committed = await who.submit([operation("disclosure.consult", body)], certified=True)
@@ -42,7 +42,7 @@ async def consulted(care: Ward, who: Session) -> tuple[bytes, bytes]:
     return committed.id, who.wallet.signing.sign(digest)
 
 
-def accountant(care: Ward) -> Accountant:
+def accountant(care: MemoryNetwork) -> Accountant:
     return Accountant(care.harness.chain_id, care.node.executor.store, care.node.clock.now_ms)
 
 
@@ -50,7 +50,7 @@ def lines(page: AccountingPage) -> list[Line]:
     return [codec.decode(row.line, Line, accounting.LINE_BYTES_MAX) for row in page.rows if row.line]
 
 
-async def test_lines_come_after_a_cursor_and_are_this_patients(care: Ward) -> None:
+async def test_lines_come_after_a_cursor_and_are_this_patients(care: MemoryNetwork) -> None:
     imported = await care.import_notes(1)
     for _ in range(2):
         await access.request(care.south, "TREAT", record_ids=imported.records)
@@ -75,7 +75,7 @@ async def test_lines_come_after_a_cursor_and_are_this_patients(care: Ward) -> No
     assert steps > 3  # events of other kinds are looked at as well
 
 
-async def test_what_it_refuses(care: Ward) -> None:
+async def test_what_it_refuses(care: MemoryNetwork) -> None:
     transaction, signature = await consulted(care, care.patient)
     souths, denied = await consulted(care, care.south)
     book = accountant(care)

@@ -17,8 +17,7 @@ from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc import documents as served
 from consilium.node.rpc.documents import CACHED_S, DocumentRoutes
 from consilium.node.rpc.server import RpcServer
-from tests.unit.client.acting import network
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.network import MemoryNetwork, network
 
 pytestmark = pytest.mark.integration
 
@@ -26,7 +25,7 @@ SCRIPT = b"<script>alert(document.domain)</script>"
 
 
 @asynccontextmanager
-async def serving(care: Ward) -> AsyncIterator[str]:
+async def serving(care: MemoryNetwork) -> AsyncIterator[str]:
     broken: list[InvariantBroken] = []
     server = RpcServer(
         care.service,
@@ -44,7 +43,9 @@ async def serving(care: Ward) -> AsyncIterator[str]:
     assert not broken
 
 
-async def published(care: Ward, media_type: MediaType = "text/plain", content: bytes = SCRIPT) -> str:
+async def published(
+    care: MemoryNetwork, media_type: MediaType = "text/plain", content: bytes = SCRIPT
+) -> str:
     digest, _ = await documents.publish(care.north, content, "a.rule", 7, media_type)
     await care.tick()
     return digest.hex()

@@ -15,8 +15,8 @@ from consilium.contracts.access.emergency import (
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.node.custody.emergency.api import Alarms, HandedOut, Owed, Signer
+from consilium.testkit.contracts import ContractHarness
 from tests.unit.contracts import summarising
-from tests.unit.contracts.world import World
 from tests.unit.node.fake_node import TOKEN, FakeNode, served
 
 pytestmark = pytest.mark.integration
@@ -42,7 +42,7 @@ class Desk:
         self, patient: bytes, reason: Reason, opened_ms: int, signers: Sequence[Signer]
     ) -> HandedOut:
         self.asked.append((patient, reason, opened_ms, *signers))
-        return HandedOut(b"sealed", summarising.opening(World()), KEY, SIGNATURE)
+        return HandedOut(b"sealed", summarising.opening(ContractHarness()), KEY, SIGNATURE)
 
 
 @pytest.fixture
@@ -73,7 +73,7 @@ async def test_opening_takes_the_token_and_two(desk: tuple[Desk, str]) -> None:
     async with RpcClient(desk[1], TOKEN) as rpc:
         found = await emergency.open_summary(rpc, ID, "danger-to-life", 5, [SIGNED, SIGNED])
         assert found.envelope == b"sealed"
-        assert found.entry == codec.encode(summarising.opening(World()))
+        assert found.entry == codec.encode(summarising.opening(ContractHarness()))
         for wrong in ([SIGNED], [SIGNED] * 3):
             with pytest.raises(Refused, match=r"rpc\.invalid_params"):
                 await emergency.open_summary(rpc, ID, "danger-to-life", 5, wrong)

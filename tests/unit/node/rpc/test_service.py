@@ -19,9 +19,10 @@ from consilium.ledger.genesis import FOUNDER
 from consilium.node.rpc import service as services
 from consilium.node.rpc.status import STALE, STALE_TIP_MS
 from consilium.storage.chain import Place
+from consilium.testkit.memory.chain import VALID_MS, ChainHarness, HostedNode, wallet_of
+from consilium.testkit.memory.service import running, service_of
 from tests.unit.client.conftest import build
-from tests.unit.node.harness import VALID_MS, Harness, HostedNode, wallet_of
-from tests.unit.node.hosting import code_of, commit, enrol, running, service_of
+from tests.unit.node.hosting import code_of, commit, enrol
 
 BEFORE_ALL = Cursor(-1, -1)
 
@@ -29,7 +30,7 @@ BEFORE_ALL = Cursor(-1, -1)
 # --- the chain ------------------------------------------------------------------------------------------------------
 
 
-async def test_what_is_unknown_is_said_to_be(four: Harness) -> None:
+async def test_what_is_unknown_is_said_to_be(four: ChainHarness) -> None:
     service = service_of(HostedNode(four))
     for question, code in (
         (service.transaction(bytes(32)), "transaction.unknown"),
@@ -47,7 +48,7 @@ async def test_what_is_unknown_is_said_to_be(four: Harness) -> None:
         assert code_of(refused) == code
 
 
-async def test_what_may_have_been_before_the_snapshot_is_not_said_to_be_unknown(four: Harness) -> None:
+async def test_what_may_have_been_before_the_snapshot_is_not_said_to_be_unknown(four: ChainHarness) -> None:
     node = HostedNode(four)
     service = service_of(node)
     node.executor.store._base = 1
@@ -65,7 +66,7 @@ async def test_what_may_have_been_before_the_snapshot_is_not_said_to_be_unknown(
         assert code_of(refused) == "chain.before_snapshot"
 
 
-async def test_state_is_answered_as_certified(four: Harness) -> None:
+async def test_state_is_answered_as_certified(four: ChainHarness) -> None:
     node = HostedNode(four)
     service = service_of(node)
     doctor = wallet_of("doctor")
@@ -82,7 +83,7 @@ async def test_state_is_answered_as_certified(four: Harness) -> None:
     assert (genesis.certificate, genesis.transactions) == (None, ())
 
 
-async def test_whoever_waits_when_the_node_ends_is_sent_elsewhere(four: Harness) -> None:
+async def test_whoever_waits_when_the_node_ends_is_sent_elsewhere(four: ChainHarness) -> None:
     node = HostedNode(four)
     service = service_of(node)
     one, two = (four.transaction(four.wallets[0]) for _ in range(2))
@@ -131,7 +132,7 @@ async def collect(stream: AsyncIterator[EventAt], count: int) -> list[EventAt]:
 
 
 @pytest.mark.parametrize("limit", [1, 2, 3, 7, 1_000])
-async def test_pages_of_any_size_give_every_event_once(four: Harness, limit: int) -> None:
+async def test_pages_of_any_size_give_every_event_once(four: ChainHarness, limit: int) -> None:
     node = HostedNode(four)
     service = service_of(node)
     everything = populate(node, heights=4)
@@ -146,7 +147,7 @@ async def test_pages_of_any_size_give_every_event_once(four: Harness, limit: int
 
 
 async def test_events_are_filtered_by_kind_and_subject(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(services, "EVENTS_PAGE", 2)
     node = HostedNode(four)
@@ -178,7 +179,7 @@ async def test_events_are_filtered_by_kind_and_subject(
     ],
 )
 async def test_a_cursor_is_exclusive_and_any_cursor_may_be_asked(
-    four: Harness, after: Cursor, first: tuple[int, int] | None
+    four: ChainHarness, after: Cursor, first: tuple[int, int] | None
 ) -> None:
     node = HostedNode(four)
     service = service_of(node)
@@ -194,7 +195,7 @@ async def test_a_cursor_is_exclusive_and_any_cursor_may_be_asked(
 
 @pytest.mark.parametrize("page", [1, 2, 128])
 async def test_a_subscription_misses_nothing_and_doubles_nothing(
-    solo: Harness, monkeypatch: pytest.MonkeyPatch, page: int
+    solo: ChainHarness, monkeypatch: pytest.MonkeyPatch, page: int
 ) -> None:
     """Blocks are committed while subscribers of every speed read."""
     monkeypatch.setattr(services, "STREAM_PAGE", page)
@@ -228,7 +229,7 @@ async def test_a_subscription_misses_nothing_and_doubles_nothing(
         assert await read(False, everything[10], total - 11) == everything[11:]
 
 
-async def test_a_subscription_filters_and_goes_on_over_what_it_does_not_want(four: Harness) -> None:
+async def test_a_subscription_filters_and_goes_on_over_what_it_does_not_want(four: ChainHarness) -> None:
     node = HostedNode(four)
     service = service_of(node)
     stream = service.subscribe(Cursor(0, 100), frozenset(["identity.enrolled"]), wallet_of("2/1").identity)
@@ -243,7 +244,7 @@ async def test_a_subscription_filters_and_goes_on_over_what_it_does_not_want(fou
     assert (found.cursor.height, found.cursor.index) == (3, 1)
 
 
-async def test_a_subscription_that_waits_can_be_ended(four: Harness) -> None:
+async def test_a_subscription_that_waits_can_be_ended(four: ChainHarness) -> None:
     service = service_of(HostedNode(four))
     reading = asyncio.create_task(collect(service.subscribe(Cursor(0, 100), None, None), 1))
     await asyncio.sleep(0.01)
@@ -255,7 +256,9 @@ async def test_a_subscription_that_waits_can_be_ended(four: Harness) -> None:
 # --- status ---------------------------------------------------------------------------------------------------------
 
 
-async def test_the_status_is_json_and_reads_no_disk(four: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_status_is_json_and_reads_no_disk(
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     node = HostedNode(four)
     service = service_of(node)
     commit(node, four.transaction(four.wallets[0], enrol(four, "d")))
@@ -278,7 +281,7 @@ async def test_the_status_is_json_and_reads_no_disk(four: Harness, monkeypatch: 
     assert status["custodian"] == {"enabled": False}
 
 
-async def test_an_observer_needs_one_way_in(four: Harness) -> None:
+async def test_an_observer_needs_one_way_in(four: ChainHarness) -> None:
     """Most validators do not know its key, and hang up."""
     node = HostedNode(four)
     service = service_of(node)
@@ -293,7 +296,7 @@ async def test_an_observer_needs_one_way_in(four: Harness) -> None:
     assert reason.endswith(": 0 of 4 answer, 1 are needed")
 
 
-async def test_health_says_why_not(four: Harness) -> None:
+async def test_health_says_why_not(four: ChainHarness) -> None:
     node = HostedNode(four)
     service = service_of(node)
     assert service.healthy() == (True, "")
@@ -330,7 +333,7 @@ async def test_health_says_why_not(four: Harness) -> None:
 # --- envelopes ------------------------------------------------------------------------------------------------------
 
 
-async def test_envelopes_come_back_as_they_were_put(four: Harness) -> None:
+async def test_envelopes_come_back_as_they_were_put(four: ChainHarness) -> None:
     service = service_of(HostedNode(four))
     envelope = build(1, 1).record.envelope
     (digest,) = await service.put_envelopes([envelope])

@@ -12,13 +12,14 @@ from consilium.contracts.registry import operation
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import VALIDITY_MAX_MS
 from consilium.node.mempool.pool import MempoolLimits
-from tests.unit.node.harness import START_MS, Harness, HostedNode, until, wallet_of
-from tests.unit.node.hosting import code_of, commit, enrol, running
+from consilium.testkit.memory.chain import START_MS, ChainHarness, HostedNode, until, wallet_of
+from consilium.testkit.memory.service import running
+from tests.unit.node.hosting import code_of, commit, enrol
 
 # --- submitting -----------------------------------------------------------------------------------------------------
 
 
-async def test_a_request_is_replayed_to_another_node(four: Harness) -> None:
+async def test_a_request_is_replayed_to_another_node(four: ChainHarness) -> None:
     """A node knows what the chain has seen, whoever it was handed in to: another node's transaction is no news."""
     first, second = HostedNode(four), HostedNode(four, 1)
     request = four.transaction(four.wallets[0])
@@ -31,7 +32,7 @@ async def test_a_request_is_replayed_to_another_node(four: Harness) -> None:
         assert node.mempool.transaction_count == 0
 
 
-async def test_each_transaction_is_answered_for_itself(four: Harness) -> None:
+async def test_each_transaction_is_answered_for_itself(four: ChainHarness) -> None:
     node = HostedNode(four)
     submissions = node.submissions
     who = four.wallets[0]
@@ -57,7 +58,7 @@ async def test_each_transaction_is_answered_for_itself(four: Harness) -> None:
     node.driver._sealing.cancel()
 
 
-async def test_strangers_are_turned_away_at_the_door(four: Harness) -> None:
+async def test_strangers_are_turned_away_at_the_door(four: ChainHarness) -> None:
     """Otherwise anybody could fill blocks with transactions that execution then refuses."""
     node = HostedNode(four)
     submissions = node.submissions
@@ -72,7 +73,7 @@ async def test_strangers_are_turned_away_at_the_door(four: Harness) -> None:
 
 
 async def test_a_key_that_was_let_in_speaks_for_nobody_else_and_not_after_its_end(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node, who = HostedNode(four), four.wallets[0]
     forged = four.transaction(who, sender=four.wallets[1].identity)
@@ -85,7 +86,7 @@ async def test_a_key_that_was_let_in_speaks_for_nobody_else_and_not_after_its_en
     assert later.code == "identity.session_over"
 
 
-async def test_each_of_a_flood_is_answered_and_counted(four: Harness) -> None:
+async def test_each_of_a_flood_is_answered_and_counted(four: ChainHarness) -> None:
     node, counted = HostedNode(four, limits=MempoolLimits(pending_transactions_max=1)), []
     node.submissions._refused = lambda code, count: counted.append((code, count))
     answers = await node.submissions.submit([four.transaction(four.wallets[0]).raw, *[b"unread"] * 9])
@@ -94,7 +95,7 @@ async def test_each_of_a_flood_is_answered_and_counted(four: Harness) -> None:
     node.driver._sealing.cancel()
 
 
-async def test_a_full_pool_says_when_to_come_back(four: Harness) -> None:
+async def test_a_full_pool_says_when_to_come_back(four: ChainHarness) -> None:
     node = HostedNode(four, limits=MempoolLimits(pending_transactions_max=1, retry_after_ms=123))
     submissions = node.submissions
     one, two = (four.transaction(four.wallets[0]).raw for _ in range(2))
@@ -103,7 +104,7 @@ async def test_a_full_pool_says_when_to_come_back(four: Harness) -> None:
     assert (second.code, second.retry_after_ms) == ("mempool.full", 123)
 
 
-async def test_what_is_refused_seals_nothing(four: Harness) -> None:
+async def test_what_is_refused_seals_nothing(four: ChainHarness) -> None:
     node = HostedNode(four)
     await node.submissions.submit([b"no transaction"])
     assert node.driver._sealing is None
@@ -112,7 +113,7 @@ async def test_what_is_refused_seals_nothing(four: Harness) -> None:
 # --- waiting --------------------------------------------------------------------------------------------------------
 
 
-async def test_waiting_ends_with_the_block(solo: Harness) -> None:
+async def test_waiting_ends_with_the_block(solo: ChainHarness) -> None:
     node = HostedNode(solo)
     submissions = node.submissions
     async with running(node):
@@ -129,7 +130,7 @@ async def test_waiting_ends_with_the_block(solo: Harness) -> None:
     assert len(node.waiters) == 0
 
 
-async def test_a_refusal_comes_with_what_was_said(four: Harness) -> None:
+async def test_a_refusal_comes_with_what_was_said(four: ChainHarness) -> None:
     node = HostedNode(four)
     submissions = node.submissions
     one = four.transaction(four.wallets[0], operation("consent.revoke", RevokeConsent(bytes(16))))
@@ -141,7 +142,7 @@ async def test_a_refusal_comes_with_what_was_said(four: Harness) -> None:
     assert (await submissions.transaction(one.id)).detail == found.detail
 
 
-async def test_many_wait_for_one_and_one_gives_up(four: Harness) -> None:
+async def test_many_wait_for_one_and_one_gives_up(four: ChainHarness) -> None:
     node = HostedNode(four)
     submissions = node.submissions
     one = four.transaction(four.wallets[0])
@@ -159,7 +160,7 @@ async def test_many_wait_for_one_and_one_gives_up(four: Harness) -> None:
 
 
 @pytest.mark.parametrize("timeout_s", [0.0, 0.01])
-async def test_waits_that_time_out_leave_nothing_behind(four: Harness, timeout_s: float) -> None:
+async def test_waits_that_time_out_leave_nothing_behind(four: ChainHarness, timeout_s: float) -> None:
     node = HostedNode(four)
     submissions = node.submissions
     known = four.transaction(four.wallets[0])
@@ -171,7 +172,7 @@ async def test_waits_that_time_out_leave_nothing_behind(four: Harness, timeout_s
     assert len(node.waiters) == 0
 
 
-async def test_certified_waits_for_the_next_block(four: Harness) -> None:
+async def test_certified_waits_for_the_next_block(four: ChainHarness) -> None:
     node = HostedNode(four)
     submissions = node.submissions
     one = four.transaction(four.wallets[0])
@@ -186,7 +187,7 @@ async def test_certified_waits_for_the_next_block(four: Harness) -> None:
     assert (await waiting).certified
 
 
-async def test_what_expires_unincluded_is_told(four: Harness) -> None:
+async def test_what_expires_unincluded_is_told(four: ChainHarness) -> None:
     node = HostedNode(four)
     submissions = node.submissions
     one = four.transaction(four.wallets[0], valid_until=START_MS + 5_000)
@@ -203,7 +204,7 @@ async def test_what_expires_unincluded_is_told(four: Harness) -> None:
 
 
 @pytest.mark.parametrize("is_sealed", [False, True])
-async def test_who_asks_only_when_it_has_expired_is_told_at_once(four: Harness, is_sealed: bool) -> None:
+async def test_who_asks_only_when_it_has_expired_is_told_at_once(four: ChainHarness, is_sealed: bool) -> None:
     """Between handing in and asking the time may have passed, and the pool has forgotten the transaction."""
     node = HostedNode(four)
     submissions = node.submissions
@@ -219,7 +220,7 @@ async def test_who_asks_only_when_it_has_expired_is_told_at_once(four: Harness, 
     assert code_of(refused) == "transaction.expired"
 
 
-async def test_what_was_included_is_found_after_its_time(four: Harness) -> None:
+async def test_what_was_included_is_found_after_its_time(four: ChainHarness) -> None:
     node = HostedNode(four)
     submissions = node.submissions
     one = four.transaction(four.wallets[0], valid_until=START_MS + 5_000)
@@ -229,7 +230,7 @@ async def test_what_was_included_is_found_after_its_time(four: Harness) -> None:
     assert (await submissions.wait(one.id, 20, certified=False)).height == 1
 
 
-async def test_what_a_block_skips_is_told_unless_it_is_a_repetition(four: Harness) -> None:
+async def test_what_a_block_skips_is_told_unless_it_is_a_repetition(four: ChainHarness) -> None:
     node = HostedNode(four)
     submissions = node.submissions
     early = four.transaction(four.wallets[0], valid_until=START_MS + 10 * VALIDITY_MAX_MS)
@@ -241,7 +242,7 @@ async def test_what_a_block_skips_is_told_unless_it_is_a_repetition(four: Harnes
     assert code_of(refused) == "transaction.too_far_ahead"
 
 
-async def test_what_was_included_is_found_though_a_later_batch_still_holds_it(four: Harness) -> None:
+async def test_what_was_included_is_found_though_a_later_batch_still_holds_it(four: ChainHarness) -> None:
     """A client that handed it to two nodes: one's batch was decided, the other's is still here."""
     node = HostedNode(four)
     submissions = node.submissions
@@ -254,7 +255,7 @@ async def test_what_was_included_is_found_though_a_later_batch_still_holds_it(fo
 
 
 async def test_a_transaction_committed_between_question_and_look_is_not_missed(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = HostedNode(four)
     submissions = node.submissions
@@ -279,7 +280,7 @@ async def test_a_transaction_committed_between_question_and_look_is_not_missed(
     assert found.height == 1
 
 
-async def test_settling_waits_for_all_that_can_be_decided(solo: Harness) -> None:
+async def test_settling_waits_for_all_that_can_be_decided(solo: ChainHarness) -> None:
     node = HostedNode(solo)
     submissions = node.submissions
     async with running(node):
@@ -299,7 +300,7 @@ async def test_settling_waits_for_all_that_can_be_decided(solo: Harness) -> None
     assert len(node.waiters) == 0
 
 
-async def test_settling_ends_with_its_time(four: Harness) -> None:
+async def test_settling_ends_with_its_time(four: ChainHarness) -> None:
     node = HostedNode(four)
     submissions = node.submissions
     one = four.transaction(four.wallets[0])

@@ -24,22 +24,22 @@ from consilium.node.stores.promises import (
     recall,
 )
 from consilium.storage.promise import MemoryPromises
-from tests.unit.node.harness import Harness
+from consilium.testkit.memory.chain import ChainHarness
 
 
-def proposal(four: Harness, *sizes: int) -> tuple[Block, dict[bytes, VerifiedBatch]]:
+def proposal(four: ChainHarness, *sizes: int) -> tuple[Block, dict[bytes, VerifiedBatch]]:
     batches = [four.batch([four.transaction(four.wallets[0]) for _ in range(size)]) for size in sizes]
     block = four.decide(four.executor().context, batches).block
     return block, {batch.digest: batch for batch in batches}
 
 
-def prepared(four: Harness, block: Block, view: int) -> PreparedCertificate:
+def prepared(four: ChainHarness, block: Block, view: int) -> PreparedCertificate:
     digest = prepare_digest(four.chain_id, block.height, view, block.hash)
     seals = [Seal(index, four.keys[index].sign(digest)) for index in range(four.validators.quorum)]
     return PreparedCertificate(view, block.hash, seals)
 
 
-def kept_and_recalled(four: Harness, promise: Promise, held: dict[bytes, VerifiedBatch]) -> None:
+def kept_and_recalled(four: ChainHarness, promise: Promise, held: dict[bytes, VerifiedBatch]) -> None:
     store = MemoryPromises()
     PromiseKeeper(store).keep(promise, held.get)
     again, batches = recall(store, four.chain_id)
@@ -49,11 +49,11 @@ def kept_and_recalled(four: Harness, promise: Promise, held: dict[bytes, Verifie
     assert all(batch.raw == held[batch.digest].raw for batch in batches)
 
 
-def test_nothing_promised_is_nothing_recalled(four: Harness) -> None:
+def test_nothing_promised_is_nothing_recalled(four: ChainHarness) -> None:
     assert recall(MemoryPromises(), four.chain_id) == (None, [])
 
 
-def test_what_is_kept_comes_back(four: Harness) -> None:
+def test_what_is_kept_comes_back(four: ChainHarness) -> None:
     block, held = proposal(four, 2, 1)
     promise = promise_prepare(no_promise(1), 0, block)
     kept_and_recalled(four, promise, held)
@@ -65,7 +65,7 @@ def test_what_is_kept_comes_back(four: Harness) -> None:
     kept_and_recalled(four, promise_prepare(promise, 2, other), {**held, **more})
 
 
-def test_two_proposals_may_share_a_batch(four: Harness) -> None:
+def test_two_proposals_may_share_a_batch(four: ChainHarness) -> None:
     block, held = proposal(four, 1)
     promise = promise_commit(promise_prepare(no_promise(1), 0, block), prepared(four, block, 0))
     promise = promise_view_change(promise, 1)
@@ -74,7 +74,7 @@ def test_two_proposals_may_share_a_batch(four: Harness) -> None:
     kept_and_recalled(four, promise_prepare(promise, 2, other), held)
 
 
-def test_a_proposal_is_written_once_and_goes_with_its_height(four: Harness) -> None:
+def test_a_proposal_is_written_once_and_goes_with_its_height(four: ChainHarness) -> None:
     block, held = proposal(four, 1)
     store = MemoryPromises()
     keeper = PromiseKeeper(store)
@@ -87,7 +87,7 @@ def test_a_proposal_is_written_once_and_goes_with_its_height(four: Harness) -> N
     assert store.kept == {}
 
 
-def test_a_proposal_without_its_batches_is_never_promised(four: Harness) -> None:
+def test_a_proposal_without_its_batches_is_never_promised(four: ChainHarness) -> None:
     block, held = proposal(four, 1, 1)
     store = MemoryPromises()
     held.pop(block.batches[1])
@@ -97,7 +97,7 @@ def test_a_proposal_without_its_batches_is_never_promised(four: Harness) -> None
 
 
 @pytest.mark.parametrize("harm", ["votes", "proposal", "fewer", "others", "forged", "name"])
-def test_what_is_not_what_was_kept_refuses_the_start(four: Harness, harm: str) -> None:
+def test_what_is_not_what_was_kept_refuses_the_start(four: ChainHarness, harm: str) -> None:
     block, held = proposal(four, 1, 1)
     store = MemoryPromises()
     PromiseKeeper(store).keep(promise_prepare(no_promise(1), 0, block), held.get)
@@ -123,7 +123,7 @@ def test_what_is_not_what_was_kept_refuses_the_start(four: Harness, harm: str) -
     assert refused.value.code == "promise.corrupt"
 
 
-def test_an_owner_is_one_validator_on_one_network(four: Harness) -> None:
+def test_an_owner_is_one_validator_on_one_network(four: ChainHarness) -> None:
     owners = {
         promise_owner(chain, key.public) for chain in (four.chain_id, b"\x00" * 32) for key in four.keys[:2]
     }

@@ -7,10 +7,10 @@ import pytest
 from consilium.node.sync import peer_tips
 from consilium.node.sync.peer_tips import PeerTips
 from consilium.runtime.retry import Retry
-from tests.unit.node.harness import Harness
+from consilium.testkit.memory.chain import ChainHarness
 
 
-def of(harness: Harness, *tips: int, observer: bytes | None = None) -> PeerTips:
+def of(harness: ChainHarness, *tips: int, observer: bytes | None = None) -> PeerTips:
     """Claims of the validators, in their order, all connected."""
     executor = harness.executor()
     made = PeerTips(lambda: frozenset(made.peers), lambda: executor.context, observer)
@@ -19,13 +19,13 @@ def of(harness: Harness, *tips: int, observer: bytes | None = None) -> PeerTips:
     return made
 
 
-async def test_peers_are_asked_in_turn(four: Harness) -> None:
+async def test_peers_are_asked_in_turn(four: ChainHarness) -> None:
     made = of(four, 5, 5, 5)
     keys = [key.public for key in four.keys]
     assert [made.next_peer(5) for _ in range(6)] == keys[:3] * 2
 
 
-async def test_nobody_is_asked_for_what_he_does_not_claim_or_is_asked_for_already(four: Harness) -> None:
+async def test_nobody_is_asked_for_what_he_does_not_claim_or_is_asked_for_already(four: ChainHarness) -> None:
     made = of(four, 5, 7, 7)
     keys = [key.public for key in four.keys]
     assert made.next_peer(6) == keys[1]
@@ -35,7 +35,7 @@ async def test_nobody_is_asked_for_what_he_does_not_claim_or_is_asked_for_alread
 
 
 async def test_who_fails_is_left_alone_and_loses_its_claim(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(peer_tips, "BACKOFF", Retry(first_s=600.0, max_s=600.0))
     made = of(four, 2**60)
@@ -50,7 +50,7 @@ async def test_who_fails_is_left_alone_and_loses_its_claim(
     assert made.next_peer(3) == liar
 
 
-async def test_pauses_grow_and_end_with_success(four: Harness) -> None:
+async def test_pauses_grow_and_end_with_success(four: ChainHarness) -> None:
     made = of(four, 5)
     peer = four.keys[0].public
     for _ in range(2 * peer_tips.FAILURES_MAX):
@@ -67,7 +67,7 @@ async def test_pauses_grow_and_end_with_success(four: Harness) -> None:
     [((), 0), ((9,), 0), ((2**60, 0, 0, 0), 0), ((2**60, 4), 4), ((2**60, 4, 5, 3), 5), ((7, 7, 7, 7), 7)],
 )
 def test_a_height_is_corroborated_that_one_more_validator_claims_than_may_lie(
-    four: Harness, tips: tuple[int, ...], corroborated: int
+    four: ChainHarness, tips: tuple[int, ...], corroborated: int
 ) -> None:
     made = of(four, *tips)
     made.hear(b"no validator" + bytes(20), 2**60)

@@ -19,7 +19,7 @@ from consilium.node.peers.messages import Kind
 from consilium.node.stores.disk import CHAIN_FOLDER, SYNCED_FOLDER, SYNCING_FOLDER, request_staging
 from consilium.node.sync.snapshots import Snapshots
 from consilium.testkit.cluster import folder
-from tests.unit.node.harness import FakePeers, until
+from consilium.testkit.memory.chain import FakePeers, until
 from tests.unit.node.sync.test_state_sync import World
 
 pytestmark = pytest.mark.integration

@@ -46,7 +46,7 @@ from consilium.node.sync.state_sync import StateSync
 from consilium.storage.kv import MemoryKV
 from consilium.storage.staging import Staging
 from consilium.storage.verify import check_chain
-from tests.unit.node.harness import FakePeers, Harness, enrolment, until, wallet_of
+from consilium.testkit.memory.chain import ChainHarness, FakePeers, enrolment, until, wallet_of
 
 Treatment = Callable[[int, bytes], list[bytes]]
 """What a peer makes of an answer (kind, body) before it is sent: nothing, itself, another, or several."""
@@ -74,7 +74,7 @@ class World:
     def __init__(self, monkeypatch: pytest.MonkeyPatch, peers: int = 3) -> None:
         # Small parts: a branch at the root, as a large state has.
         monkeypatch.setattr("consilium.storage.snapshot.PART_ROWS_MAX", 25)
-        self.harness = Harness(4, more=20)
+        self.harness = ChainHarness(4, more=20)
         self.enrolled = 0
         self.source = self.harness.executor()
         self.faults: list[tuple[bytes, PeerFault]] = []
@@ -375,7 +375,7 @@ def leaves_bent(kind: int, body: bytes) -> list[bytes]:
 def foreign(kind: int, body: bytes) -> list[bytes]:
     if kind != Kind.SNAPSHOT_OFFER:
         return [body]
-    other = Harness(4, network="another")
+    other = ChainHarness(4, network="another")
     executor = other.executor()
     for _ in range(3):
         other.commit(executor, [other.batch([other.transaction(other.wallets[0])])])

@@ -32,7 +32,7 @@ from consilium.node.sync import (
 )
 from consilium.node.sync.synchroniser import Synchroniser
 from consilium.runtime.retry import Retry
-from tests.unit.node.harness import BLOCK_MS, FakePeers, Harness, until
+from consilium.testkit.memory.chain import BLOCK_MS, ChainHarness, FakePeers, until
 
 Answer = Callable[[BlocksRequest], list[bytes]]
 
@@ -40,7 +40,7 @@ Answer = Callable[[BlocksRequest], list[bytes]]
 class Network:
     """A node that lags, and peers that answer its requests as a test wants."""
 
-    def __init__(self, harness: Harness, blocks: int = 0, observer: bytes | None = None) -> None:
+    def __init__(self, harness: ChainHarness, blocks: int = 0, observer: bytes | None = None) -> None:
         self.harness = harness
         self.source = harness.executor()
         """A node that has every block."""
@@ -137,14 +137,14 @@ def encoded(*blocks: DecidedBlock) -> bytes:
 # --- what is checked of a block -------------------------------------------------------------------------------------
 
 
-def reseal(harness: Harness, decided: DecidedBlock, **changes: object) -> DecidedBlock:
+def reseal(harness: ChainHarness, decided: DecidedBlock, **changes: object) -> DecidedBlock:
     """The same block with another header, and a certificate of a true quorum for it."""
     header = msgspec.structs.replace(decided.block.header, **changes)
     block = Block(header, decided.block.batches)
     return DecidedBlock(block, harness.certificate(block), decided.batches)
 
 
-def lies(four: Harness, executor: Executor) -> dict[str, DecidedBlock]:
+def lies(four: ChainHarness, executor: Executor) -> dict[str, DecidedBlock]:
     """One decided block, harmed in every way that needs no key of an honest validator."""
     batches = [four.batch([four.transaction(four.wallets[0])]) for _ in range(2)]
     good = four.decide(executor.context, batches)
@@ -152,7 +152,7 @@ def lies(four: Harness, executor: Executor) -> dict[str, DecidedBlock]:
     certificate, block = good.certificate, good.block
     change = msgspec.structs.replace
     forged = change(certificate.seals[0], signature=bytes(64))
-    foreign = Harness(4, network="another")
+    foreign = ChainHarness(4, network="another")
     return {
         "other block": DecidedBlock(four.decide(executor.context, [other]).block, certificate, [other.raw]),
         "height": reseal(four, good, height=2),
@@ -190,17 +190,17 @@ def lies(four: Harness, executor: Executor) -> dict[str, DecidedBlock]:
     }
 
 
-LIES = list(lies(Harness(4), Harness(4).executor()))
+LIES = list(lies(ChainHarness(4), ChainHarness(4).executor()))
 
 
 @pytest.mark.parametrize("lie", LIES)
-def test_a_block_that_is_not_what_was_decided_is_its_senders_fault(four: Harness, lie: str) -> None:
+def test_a_block_that_is_not_what_was_decided_is_its_senders_fault(four: ChainHarness, lie: str) -> None:
     executor = four.executor()
     with pytest.raises(PeerFault):
         verify_decided(lies(four, executor)[lie], executor.context)
 
 
-def test_what_was_decided_checks(four: Harness) -> None:
+def test_what_was_decided_checks(four: ChainHarness) -> None:
     executor = four.executor()
     batch = four.batch([four.transaction(four.wallets[0])])
     decided = four.decide(executor.context, [batch])
@@ -209,7 +209,7 @@ def test_what_was_decided_checks(four: Harness) -> None:
     assert [one.raw for one in verified.batches] == [batch.raw]
 
 
-def test_a_run_is_checked_against_the_set_that_its_headers_hand_on(four: Harness) -> None:
+def test_a_run_is_checked_against_the_set_that_its_headers_hand_on(four: ChainHarness) -> None:
     """Whoever seals a later block of the run must be the set that the header before it names: else it waits."""
     network = Network(four, blocks=6)
     opened = [open_decided(one, four.chain_id) for one in blocks_of(network, range(1, 7))]
@@ -231,7 +231,9 @@ def test_a_run_is_checked_against_the_set_that_its_headers_hand_on(four: Harness
     assert check_run(handing_over, context) == handing_over[:3]
 
 
-async def test_what_is_committed_together_is_bounded(four: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_what_is_committed_together_is_bounded(
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(synchroniser, "TOGETHER_TRANSACTIONS_MAX", 4)
     network = Network(four, blocks=11)
     runs: list[int] = []
@@ -248,7 +250,7 @@ async def test_what_is_committed_together_is_bounded(four: Harness, monkeypatch:
     assert runs == [4, 4, 3]
 
 
-async def test_the_next_blocks_travel_while_these_are_committed(four: Harness) -> None:
+async def test_the_next_blocks_travel_while_these_are_committed(four: ChainHarness) -> None:
     network = Network(four, blocks=140)
     deliver = network.sync._deliver
 
@@ -266,7 +268,7 @@ async def test_the_next_blocks_travel_while_these_are_committed(four: Harness) -
     assert [first for _, first in network.asked] == [1, 65, 129]
 
 
-async def test_it_can_be_closed_where_it_stands(four: Harness) -> None:
+async def test_it_can_be_closed_where_it_stands(four: ChainHarness) -> None:
     """As a simulated process is that is killed: whoever is closed may await nothing any more."""
     network = Network(four, blocks=2)
     network.peer(1, tip=5)
@@ -288,7 +290,7 @@ async def test_it_can_be_closed_where_it_stands(four: Harness) -> None:
 
 
 def test_the_limits_of_a_block_hold_for_its_batches_together(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     batches: tuple[VerifiedBatch, ...] = tuple(
         four.batch([four.transaction(four.wallets[0])] * 1) for _ in range(3)
@@ -309,7 +311,7 @@ def test_the_limits_of_a_block_hold_for_its_batches_together(
 # --- honest peers ---------------------------------------------------------------------------------------------------
 
 
-async def test_a_node_that_lags_catches_up(four: Harness) -> None:
+async def test_a_node_that_lags_catches_up(four: ChainHarness) -> None:
     network = Network(four, blocks=70)
     network.peer(1)
     async with network.running():
@@ -319,7 +321,7 @@ async def test_a_node_that_lags_catches_up(four: Harness) -> None:
     assert network.faults == []
 
 
-async def test_a_node_that_is_not_behind_asks_nobody(four: Harness) -> None:
+async def test_a_node_that_is_not_behind_asks_nobody(four: ChainHarness) -> None:
     network = Network(four, blocks=0)
     network.peer(1, tip=0)
     async with network.running():
@@ -328,7 +330,7 @@ async def test_a_node_that_is_not_behind_asks_nobody(four: Harness) -> None:
 
 
 async def test_votes_that_arrive_meanwhile_spare_the_question(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(synchroniser, "GRACE_S", 0.5)
     network = Network(four, blocks=1)
@@ -342,7 +344,7 @@ async def test_votes_that_arrive_meanwhile_spare_the_question(
     assert network.asked == []
 
 
-async def test_old_and_repeated_blocks_are_passed_over(four: Harness) -> None:
+async def test_old_and_repeated_blocks_are_passed_over(four: ChainHarness) -> None:
     network = Network(four, blocks=3)
     one, two, three = blocks_of(network, range(1, 4))
     network.peer(1, lambda request: [encoded(one, one, two, one, three)])
@@ -352,7 +354,7 @@ async def test_old_and_repeated_blocks_are_passed_over(four: Harness) -> None:
     assert network.faults == []
 
 
-async def test_a_gap_ends_a_response_without_fault(four: Harness) -> None:
+async def test_a_gap_ends_a_response_without_fault(four: ChainHarness) -> None:
     network = Network(four, blocks=3)
     one, _, three = blocks_of(network, range(1, 4))
     network.peer(1, lambda request: [encoded(one, three)] if request.first == 1 else network.honest(request))
@@ -362,7 +364,7 @@ async def test_a_gap_ends_a_response_without_fault(four: Harness) -> None:
 
 
 async def test_checking_may_take_longer_than_answering(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The time that a peer has is for its answer: what this node does with it is not the peer's to hurry."""
     network = Network(four, blocks=3)
@@ -379,7 +381,7 @@ async def test_checking_may_take_longer_than_answering(
     assert network.asked == [(peer, 1)]
 
 
-async def test_a_late_answer_counts(four: Harness) -> None:
+async def test_a_late_answer_counts(four: ChainHarness) -> None:
     network = Network(four, blocks=2)
     late: list[asyncio.TimerHandle] = []
 
@@ -405,7 +407,7 @@ def bystander(network: Network, name: bytes, answer: Answer | None = None) -> by
     return key
 
 
-async def test_an_observer_asks_other_observers_first(four: Harness) -> None:
+async def test_an_observer_asks_other_observers_first(four: ChainHarness) -> None:
     network = Network(four, blocks=140, observer=b"m" * 32)
     network.peer(1)
     other = bystander(network, b"a")
@@ -414,7 +416,7 @@ async def test_an_observer_asks_other_observers_first(four: Harness) -> None:
     assert {peer for peer, _ in network.asked} == {other}
 
 
-async def test_an_observer_asks_validators_where_the_others_have_nothing(four: Harness) -> None:
+async def test_an_observer_asks_validators_where_the_others_have_nothing(four: ChainHarness) -> None:
     network = Network(four, blocks=70, observer=b"m" * 32)
     validator = network.peer(1)
     liar = bystander(network, b"a", silent)
@@ -424,7 +426,7 @@ async def test_an_observer_asks_validators_where_the_others_have_nothing(four: H
     assert network.asked[-1][0] == validator
 
 
-def test_the_first_observers_do_not_wait_for_others(four: Harness) -> None:
+def test_the_first_observers_do_not_wait_for_others(four: ChainHarness) -> None:
     first = Network(four, blocks=1, observer=b"b" * 32)
     for name in (b"a", b"x", b"y", b"z"):
         first.answers[name * 32] = silent
@@ -438,7 +440,7 @@ def test_the_first_observers_do_not_wait_for_others(four: Harness) -> None:
 
 
 @pytest.mark.parametrize("lie", LIES)
-async def test_one_honest_peer_is_enough_whatever_the_others_send(four: Harness, lie: str) -> None:
+async def test_one_honest_peer_is_enough_whatever_the_others_send(four: ChainHarness, lie: str) -> None:
     network = Network(four, blocks=5)
     raw = encoded(lies(four, network.executor)[lie])
     for index in (1, 2):
@@ -453,7 +455,7 @@ async def test_one_honest_peer_is_enough_whatever_the_others_send(four: Harness,
 @pytest.mark.parametrize(
     "garbage", [b"", b"\xc1", b"\x91\x90" * 50, b"\x00" * 1_000, codec.encode(Blocks([]))]
 )
-async def test_garbage_and_empty_answers_delay_nobody_for_long(four: Harness, garbage: bytes) -> None:
+async def test_garbage_and_empty_answers_delay_nobody_for_long(four: ChainHarness, garbage: bytes) -> None:
     network = Network(four, blocks=5)
     liar = network.peer(1, lambda request: [garbage], tip=2**63 - 1)
     network.peer(2)
@@ -462,7 +464,7 @@ async def test_garbage_and_empty_answers_delay_nobody_for_long(four: Harness, ga
     assert all(peer == liar for peer, _ in network.faults)
 
 
-async def test_a_liar_is_at_fault_once_for_each_lie(four: Harness) -> None:
+async def test_a_liar_is_at_fault_once_for_each_lie(four: ChainHarness) -> None:
     network = Network(four, blocks=5)
     raw = encoded(lies(four, network.executor)["forged seal"])
     liar = network.peer(1, lambda request: [raw])
@@ -473,7 +475,7 @@ async def test_a_liar_is_at_fault_once_for_each_lie(four: Harness) -> None:
 
 
 async def test_who_claims_most_and_shows_nothing_is_asked_less_and_less(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A liar that repeats its claim every moment must not cost a timeout each time."""
     monkeypatch.setattr(peer_tips, "BACKOFF", Retry(first_s=600.0, max_s=600.0))
@@ -490,7 +492,7 @@ async def test_who_claims_most_and_shows_nothing_is_asked_less_and_less(
     assert [peer for peer, _ in network.asked].count(liar) == 1
 
 
-async def test_a_stingy_peer_does_not_set_the_pace(four: Harness) -> None:
+async def test_a_stingy_peer_does_not_set_the_pace(four: ChainHarness) -> None:
     network = Network(four, blocks=150)
 
     def one_at_a_time(request: BlocksRequest) -> list[bytes]:
@@ -504,7 +506,7 @@ async def test_a_stingy_peer_does_not_set_the_pace(four: Harness) -> None:
     assert [peer for peer, _ in network.asked].count(stingy) <= 5
 
 
-async def test_a_peer_that_goes_is_passed_over(four: Harness) -> None:
+async def test_a_peer_that_goes_is_passed_over(four: ChainHarness) -> None:
     network = Network(four, blocks=5)
     gone = network.peer(1, tip=100)
     network.absent.add(gone)
@@ -514,7 +516,7 @@ async def test_a_peer_that_goes_is_passed_over(four: Harness) -> None:
     assert {peer for peer, _ in network.asked} == {honest}
 
 
-async def test_with_nobody_to_ask_it_waits_without_spinning(four: Harness) -> None:
+async def test_with_nobody_to_ask_it_waits_without_spinning(four: ChainHarness) -> None:
     network = Network(four, blocks=5)
     network.sync.hint(four.keys[1].public, 5)
     looks = 0
@@ -533,7 +535,7 @@ async def test_with_nobody_to_ask_it_waits_without_spinning(four: Harness) -> No
         await until(lambda: network.height == 5)
 
 
-async def test_an_outbox_that_is_full_is_tried_again_later(four: Harness) -> None:
+async def test_an_outbox_that_is_full_is_tried_again_later(four: ChainHarness) -> None:
     network = Network(four, blocks=2)
     peer = network.peer(1)
     send = network.peers.sends
@@ -550,7 +552,7 @@ async def test_an_outbox_that_is_full_is_tried_again_later(four: Harness) -> Non
     assert network.faults == []
 
 
-async def test_a_contradiction_ends_the_task(four: Harness) -> None:
+async def test_a_contradiction_ends_the_task(four: ChainHarness) -> None:
     network = Network(four, blocks=2)
 
     async def halt(decisions: Sequence[VerifiedDecision]) -> None:
@@ -563,7 +565,7 @@ async def test_a_contradiction_ends_the_task(four: Harness) -> None:
     assert network.faults == []
 
 
-async def test_being_cancelled_leaves_nothing_asked(four: Harness) -> None:
+async def test_being_cancelled_leaves_nothing_asked(four: ChainHarness) -> None:
     network = Network(four, blocks=2)
     network.peer(1, silent)
     async with network.running():
@@ -574,7 +576,7 @@ async def test_being_cancelled_leaves_nothing_asked(four: Harness) -> None:
 
 
 async def test_ghsa_22qq_3xwm_r5x4_a_peer_that_claims_a_great_height_and_then_a_lower_one(
-    four: Harness,
+    four: ChainHarness,
 ) -> None:
     """The node waited for the great height for ever, and never left its catching up."""
     network = Network(four, blocks=5)
@@ -595,7 +597,7 @@ async def test_ghsa_22qq_3xwm_r5x4_a_peer_that_claims_a_great_height_and_then_a_
 
 
 async def test_ghsa_hg58_rf2h_6rr7_invalid_blocks_neither_end_nor_hold_a_node_that_catches_up(
-    four: Harness,
+    four: ChainHarness,
 ) -> None:
     """The node panicked, went on in an invalid state, or never left its catching up."""
     network = Network(four, blocks=5)
@@ -618,7 +620,9 @@ async def test_ghsa_hg58_rf2h_6rr7_invalid_blocks_neither_end_nor_hold_a_node_th
 # --- memory, and what others are told -------------------------------------------------------------------------------
 
 
-def test_claims_are_remembered_of_so_many_peers_only(four: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_claims_are_remembered_of_so_many_peers_only(
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(peer_tips, "PEERS_MAX", 3)
     network = Network(four)
     keys = [bytes([number]) * 32 for number in range(10)]
@@ -640,7 +644,7 @@ def no_decoding(*_: object) -> None:
 
 @pytest.mark.parametrize("size", [0, 1 << 20])
 async def test_blocks_that_nobody_asked_for_are_refused_before_they_are_decoded(
-    four: Harness, monkeypatch: pytest.MonkeyPatch, size: int
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch, size: int
 ) -> None:
     """Good ones too: a peer that sends what it was not asked for would have a core of this node's for nothing."""
     network = Network(four, blocks=2)
@@ -656,7 +660,7 @@ async def test_blocks_that_nobody_asked_for_are_refused_before_they_are_decoded(
     assert network.sync._late is None
 
 
-async def test_a_question_has_one_answer_and_a_few_echoes_which_nobody_reads(four: Harness) -> None:
+async def test_a_question_has_one_answer_and_a_few_echoes_which_nobody_reads(four: ChainHarness) -> None:
     network = Network(four, blocks=2)
 
     def again_and_again(request: BlocksRequest) -> list[bytes]:
@@ -668,7 +672,7 @@ async def test_a_question_has_one_answer_and_a_few_echoes_which_nobody_reads(fou
     assert [(who, fault.weight) for who, fault in network.faults] == [(peer, synchroniser.UNASKED_WEIGHT)] * 2
 
 
-async def test_what_comes_late_is_one_answer_and_no_fault(four: Harness) -> None:
+async def test_what_comes_late_is_one_answer_and_no_fault(four: ChainHarness) -> None:
     network = Network(four, blocks=2)
     peer = network.peer(1, silent)
     async with network.running():
@@ -683,7 +687,7 @@ async def test_what_comes_late_is_one_answer_and_no_fault(four: Harness) -> None
     assert network.faults == []
 
 
-async def test_as_many_answers_may_come_late_as_there_were_requests(four: Harness) -> None:
+async def test_as_many_answers_may_come_late_as_there_were_requests(four: ChainHarness) -> None:
     network = Network(four, blocks=2)
     peer = network.peer(1, silent)
     async with network.running():
@@ -697,7 +701,7 @@ async def test_as_many_answers_may_come_late_as_there_were_requests(four: Harnes
             network.sync.offer(peer, encoded())
 
 
-async def test_what_comes_late_is_not_decoded_while_others_are_asked(four: Harness) -> None:
+async def test_what_comes_late_is_not_decoded_while_others_are_asked(four: ChainHarness) -> None:
     network = Network(four, blocks=2)
     slow = network.peer(1, silent)
     async with network.running():
@@ -710,7 +714,7 @@ async def test_what_comes_late_is_not_decoded_while_others_are_asked(four: Harne
 
 
 async def test_answers_that_are_owed_are_remembered_of_so_many_only(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(synchroniser, "OWED_MAX", 2)
     follower = Network(four).sync
@@ -724,7 +728,7 @@ async def test_answers_that_are_owed_are_remembered_of_so_many_only(
 # --- heights that nobody has ----------------------------------------------------------------------------------------
 
 
-async def test_a_nonsense_height_holds_nobody_up(four: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_nonsense_height_holds_nobody_up(four: ChainHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     """One that boasts of 2^60 and says nothing is asked, and not waited for: the next block comes from whoever has it
     in the meantime, long before the time that an answer may take."""
     monkeypatch.setattr(synchroniser, "RESPONSE_TIMEOUT_S", 600.0)
@@ -743,7 +747,9 @@ async def test_a_nonsense_height_holds_nobody_up(four: Harness, monkeypatch: pyt
     assert network.faults == []
 
 
-async def test_who_is_silent_is_not_waited_for_alone(four: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_who_is_silent_is_not_waited_for_alone(
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(synchroniser, "RESPONSE_TIMEOUT_S", 600.0)
     monkeypatch.setattr(synchroniser, "HEDGE_S", 0.01)
     network = Network(four, blocks=3)
@@ -756,7 +762,7 @@ async def test_who_is_silent_is_not_waited_for_alone(four: Harness, monkeypatch:
     assert network.faults == []
 
 
-async def test_so_many_are_asked_at_a_time(four: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_so_many_are_asked_at_a_time(four: ChainHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(synchroniser, "RESPONSE_TIMEOUT_S", 0.1)
     monkeypatch.setattr(synchroniser, "HEDGE_S", 0.001)
     monkeypatch.setattr(synchroniser, "REQUESTS_MAX", 2)
@@ -781,7 +787,7 @@ def pruned(request: BlocksRequest) -> list[bytes]:
 
 
 async def test_one_liar_does_not_make_the_node_believe_that_all_have_pruned(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A node that thinks so gives up its blocks for a snapshot: one answer without blocks must not be enough."""
     monkeypatch.setattr(synchroniser, "STARVED_AFTER_S", 0.0)
@@ -803,7 +809,7 @@ async def test_one_liar_does_not_make_the_node_believe_that_all_have_pruned(
 
 
 async def test_what_an_honest_one_has_and_nobody_shows_is_to_be_had_from_nobody(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     network = Network(four, blocks=2)
     async with network.running():
@@ -823,7 +829,7 @@ async def test_what_an_honest_one_has_and_nobody_shows_is_to_be_had_from_nobody(
         await until(lambda: not starved_when_told_again() and network.height == 2)
 
 
-def test_one_liar_does_not_make_the_node_say_that_it_lags(four: Harness) -> None:
+def test_one_liar_does_not_make_the_node_say_that_it_lags(four: ChainHarness) -> None:
     network = Network(four)
     network.sync._chasing = True
     network.sync.hint(four.keys[1].public, 2**63 - 1)
@@ -835,7 +841,7 @@ def test_one_liar_does_not_make_the_node_say_that_it_lags(four: Harness) -> None
     assert network.sync.catching_up
 
 
-def test_a_node_that_waits_for_a_snapshot_says_that_it_lags(four: Harness) -> None:
+def test_a_node_that_waits_for_a_snapshot_says_that_it_lags(four: ChainHarness) -> None:
     network = Network(four)
     network.sync.pause(True)
     assert not network.sync.catching_up
@@ -844,7 +850,7 @@ def test_a_node_that_waits_for_a_snapshot_says_that_it_lags(four: Harness) -> No
     assert network.sync.catching_up
 
 
-def test_a_claim_never_falls_by_a_later_smaller_one(four: Harness) -> None:
+def test_a_claim_never_falls_by_a_later_smaller_one(four: ChainHarness) -> None:
     network = Network(four)
     for tip in (7, 3):
         for index in (1, 2):
@@ -852,7 +858,7 @@ def test_a_claim_never_falls_by_a_later_smaller_one(four: Harness) -> None:
     assert network.sync.best_known == 7
 
 
-def test_certificates_differ_and_blocks_do_not(four: Harness) -> None:
+def test_certificates_differ_and_blocks_do_not(four: ChainHarness) -> None:
     """Another quorum, another view: the same block."""
     executor = four.executor()
     decided = four.decide(executor.context, time_ms=executor.context.parent.time_ms + BLOCK_MS)
@@ -861,7 +867,7 @@ def test_certificates_differ_and_blocks_do_not(four: Harness) -> None:
     assert verify_decided(DecidedBlock(block, again, []), executor.context).block == block
 
 
-def test_seals_are_checked_ahead_by_the_set_that_the_header_names(four: Harness) -> None:
+def test_seals_are_checked_ahead_by_the_set_that_the_header_names(four: ChainHarness) -> None:
     """Nobody waits for them later; where another set is named, it is left to the moment at which that set is known."""
     network = Network(four, blocks=3)
     validators = network.executor.context.validators
@@ -874,7 +880,7 @@ def test_seals_are_checked_ahead_by_the_set_that_the_header_names(four: Harness)
     opened, fault = open_some(wrong, four.chain_id, decided_blocks.nothing_held, validators)
     assert fault is not None
     assert [one.block.height for one in opened] == [1]
-    other = Harness(5).genesis.validator_set
+    other = ChainHarness(5).genesis.validator_set
     opened, fault = open_some(wrong, four.chain_id, decided_blocks.nothing_held, other)
     assert fault is None
     assert not any(sealed_by(one, validators) for one in opened)
@@ -884,7 +890,7 @@ def test_seals_are_checked_ahead_by_the_set_that_the_header_names(four: Harness)
 
 
 def test_blocks_are_checked_in_pieces_that_are_worth_a_thread(
-    four: Harness, monkeypatch: pytest.MonkeyPatch
+    four: ChainHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     network = Network(four, blocks=6)
     blocks = blocks_of(network, range(1, 7))

@@ -27,14 +27,14 @@ from consilium.contracts.records import records
 from consilium.contracts.registry import operation
 from consilium.ledger.errors import Refused
 from consilium.node.custody import releasing
+from consilium.testkit.memory.chain import wallet_of
+from consilium.testkit.memory.network import HEADER, MemoryNetwork, empty_network, note
 from tests.compiled_path import needs_compiled
-from tests.unit.node.care import HEADER, Ward, note, ward
-from tests.unit.node.harness import wallet_of
 
 
 @pytest.fixture
-async def care() -> AsyncIterator[Ward]:
-    async with ward() as made:
+async def care() -> AsyncIterator[MemoryNetwork]:
+    async with empty_network() as made:
         await made.admit_petra()
         yield made
 
@@ -43,7 +43,7 @@ def code_of(refused: pytest.ExceptionInfo[Refused]) -> str:
     return refused.value.code
 
 
-async def permit(care: Ward, grantee: Session) -> bytes:
+async def permit(care: MemoryNetwork, grantee: Session) -> bytes:
     now_ms = care.node.clock.wall_ms
     consent, _ = await consenting.grant(
         care.patient, grantee.identity, ["TREAT"], not_before_ms=now_ms - 1, not_after_ms=now_ms + 10_000_000
@@ -51,7 +51,7 @@ async def permit(care: Ward, grantee: Session) -> bytes:
     return consent
 
 
-async def asked_for(care: Ward, count: int = 3) -> tuple[Imported, Asked]:
+async def asked_for(care: MemoryNetwork, count: int = 3) -> tuple[Imported, Asked]:
     imported = await care.import_notes(count)
     await permit(care, care.south)
     return imported, await access.request(care.south, "TREAT", record_ids=imported.records)
@@ -79,7 +79,7 @@ class Liar:
         return rpc.Released(seal_release(changed, self._asked.ephemeral.public), envelopes)
 
 
-async def lied_to(care: Ward, asked: Asked, lie: Callable[..., Any]) -> str:
+async def lied_to(care: MemoryNetwork, asked: Asked, lie: Callable[..., Any]) -> str:
     with pytest.raises(Refused) as refused:
         await access.fetch(care.south, asked, Liar(care.rpc, lie, asked))  # type: ignore[arg-type]
     return code_of(refused)
@@ -88,7 +88,7 @@ async def lied_to(care: Ward, asked: Asked, lie: Callable[..., Any]) -> str:
 # --- asking and fetching --------------------------------------------------------------------------------------------
 
 
-async def test_what_comes_out_is_what_went_in(care: Ward) -> None:
+async def test_what_comes_out_is_what_went_in(care: MemoryNetwork) -> None:
     imported, asked = await asked_for(care, 5)
     opened = await access.fetch(care.south, asked, care.rpc)  # type: ignore[arg-type]
     assert [one.record for one in opened] == list(imported.records)
@@ -98,7 +98,7 @@ async def test_what_comes_out_is_what_went_in(care: Ward) -> None:
 
 @needs_compiled
 async def test_the_proofs_of_several_records_are_computed_together(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     imported, asked = await asked_for(care, 5)
     page = await care.rpc.release(
@@ -117,7 +117,7 @@ async def test_the_proofs_of_several_records_are_computed_together(
     assert [one.record for one in opened] == list(imported.records)
 
 
-async def test_whole_compartments_can_be_asked_for(care: Ward) -> None:
+async def test_whole_compartments_can_be_asked_for(care: MemoryNetwork) -> None:
     imported = await care.import_notes(4)
     await permit(care, care.south)
     asked = await access.request(care.south, "TREAT", compartments=[imported.compartment])
@@ -125,7 +125,7 @@ async def test_whole_compartments_can_be_asked_for(care: Ward) -> None:
     assert [one.record for one in opened] == list(imported.records)
 
 
-async def test_a_denial_is_an_answer_and_fetching_it_is_refused(care: Ward) -> None:
+async def test_a_denial_is_an_answer_and_fetching_it_is_refused(care: MemoryNetwork) -> None:
     imported = await care.import_notes(1)
     asked = await access.request(care.south, "TREAT", record_ids=imported.records)
     assert not asked.allowed
@@ -134,7 +134,7 @@ async def test_a_denial_is_an_answer_and_fetching_it_is_refused(care: Ward) -> N
     assert code_of(refused) == "custodian.nothing_allowed"
 
 
-async def test_what_cannot_be_asked_is_refused_by_its_code(care: Ward) -> None:
+async def test_what_cannot_be_asked_is_refused_by_its_code(care: MemoryNetwork) -> None:
     imported = await care.import_notes(1)
     for question, code in (
         (
@@ -154,12 +154,12 @@ async def test_what_cannot_be_asked_is_refused_by_its_code(care: Ward) -> None:
         assert code_of(refused) == code
 
 
-async def test_too_many_are_refused_with_what_to_call_instead(care: Ward) -> None:
+async def test_too_many_are_refused_with_what_to_call_instead(care: MemoryNetwork) -> None:
     with pytest.raises(Refused, match=r"257 records; at most 256 .*`charts.read_records` reads any number"):
         await access.request(care.south, "TREAT", record_ids=[bytes(16)] * 257)
 
 
-async def test_each_request_has_its_own_ephemeral_key(care: Ward) -> None:
+async def test_each_request_has_its_own_ephemeral_key(care: MemoryNetwork) -> None:
     imported = await care.import_notes(1)
     first = await access.request(care.south, "TREAT", record_ids=imported.records)
     second = await access.request(care.south, "TREAT", record_ids=imported.records)
@@ -170,7 +170,7 @@ async def test_each_request_has_its_own_ephemeral_key(care: Ward) -> None:
 # --- custodians that lie --------------------------------------------------------------------------------------------
 
 
-async def test_a_partial_of_another_record_is_refused(care: Ward) -> None:
+async def test_a_partial_of_another_record_is_refused(care: MemoryNetwork) -> None:
     _, asked = await asked_for(care, 2)
 
     def swap(release: Release, envelopes: tuple[bytes, ...]) -> tuple[Release, tuple[bytes, ...]]:
@@ -183,7 +183,7 @@ async def test_a_partial_of_another_record_is_refused(care: Ward) -> None:
 
 
 @pytest.mark.parametrize("field", ["point", "proof", "index"])
-async def test_a_false_partial_is_refused(care: Ward, field: str) -> None:
+async def test_a_false_partial_is_refused(care: MemoryNetwork, field: str) -> None:
     _, asked = await asked_for(care, 1)
     change = msgspec.structs.replace
 
@@ -197,7 +197,7 @@ async def test_a_false_partial_is_refused(care: Ward, field: str) -> None:
 
 
 @pytest.mark.parametrize("how", ["missing", "another", "damaged", "cut"])
-async def test_a_wrong_envelope_is_refused(care: Ward, how: str) -> None:
+async def test_a_wrong_envelope_is_refused(care: MemoryNetwork, how: str) -> None:
     imported, asked = await asked_for(care, 1)
     other = await care.import_notes(1, "other")
     stored = await care.north.state(records.RECORDS, other.records[0])
@@ -218,7 +218,7 @@ async def test_a_wrong_envelope_is_refused(care: Ward, how: str) -> None:
     assert imported
 
 
-async def test_a_record_that_was_not_decided_on_is_refused(care: Ward) -> None:
+async def test_a_record_that_was_not_decided_on_is_refused(care: MemoryNetwork) -> None:
     imported = await care.import_notes(3)
     await permit(care, care.south)
     wide = await access.request(care.south, "TREAT", record_ids=imported.records)
@@ -235,11 +235,11 @@ async def test_a_record_that_was_not_decided_on_is_refused(care: Ward) -> None:
     assert await lied_to(care, asked, add) == "sealing.wrong_request"
 
 
-def sign(care: Ward, asked: Asked) -> bytes:
+def sign(care: MemoryNetwork, asked: Asked) -> bytes:
     return care.south.wallet.signing.sign(access.release_digest(care.harness.chain_id, asked.transaction, 0))
 
 
-async def test_a_record_that_comes_twice_is_refused(care: Ward) -> None:
+async def test_a_record_that_comes_twice_is_refused(care: MemoryNetwork) -> None:
     _, asked = await asked_for(care, 2)
 
     def repeat(release: Release, envelopes: tuple[bytes, ...]) -> tuple[Release, tuple[bytes, ...]]:
@@ -249,7 +249,7 @@ async def test_a_record_that_comes_twice_is_refused(care: Ward) -> None:
 
 
 @pytest.mark.parametrize("left", [0, 1])
-async def test_a_record_that_is_left_out_is_noticed(care: Ward, left: int) -> None:
+async def test_a_record_that_is_left_out_is_noticed(care: MemoryNetwork, left: int) -> None:
     """A reader must not take a part of the chart for the whole."""
     _, asked = await asked_for(care, 2)
 
@@ -277,7 +277,7 @@ class Holding:
         return rpc.Released(sealed, true.envelopes, withheld, true.next)
 
 
-async def test_what_one_custodian_holds_back_another_releases(care: Ward) -> None:
+async def test_what_one_custodian_holds_back_another_releases(care: MemoryNetwork) -> None:
     imported, asked = await asked_for(care, 3)
     for whole, held in ((False, imported.records[:1]), (True, imported.records)):
         holding = Holding(care.rpc, asked, held, whole=whole)
@@ -288,7 +288,7 @@ async def test_what_one_custodian_holds_back_another_releases(care: Ward) -> Non
 
 
 async def test_what_all_custodians_hold_back_is_named_with_the_reason(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("consilium.client.operations.charts.access.COPIED_S", 0.0)
     imported, asked = await asked_for(care, 3)
@@ -309,7 +309,9 @@ async def test_what_all_custodians_hold_back_is_named_with_the_reason(
 
 
 @pytest.mark.parametrize("lacking", [1, 3])
-async def test_a_read_waits_for_a_custodian_that_is_copying_a_new_record(care: Ward, lacking: int) -> None:
+async def test_a_read_waits_for_a_custodian_that_is_copying_a_new_record(
+    care: MemoryNetwork, lacking: int
+) -> None:
     imported, asked = await asked_for(care, 3)
     answers = iter([Holding(care.rpc, asked, imported.records[:lacking]), care.rpc])
     copying: Any = SimpleNamespace(release=lambda *given: next(answers).release(*given))
@@ -317,7 +319,7 @@ async def test_a_read_waits_for_a_custodian_that_is_copying_a_new_record(care: W
     assert [one.record for one in found] == list(imported.records)
 
 
-async def test_a_read_does_not_wait_for_an_old_record(care: Ward) -> None:
+async def test_a_read_does_not_wait_for_an_old_record(care: MemoryNetwork) -> None:
     imported, asked = await asked_for(care, 1)
     record = await care.north.state(records.RECORDS, imported.records[0])
     later = msgspec.structs.replace(asked.decision, time_ms=asked.decision.time_ms + 15_000)
@@ -325,12 +327,12 @@ async def test_a_read_does_not_wait_for_an_old_record(care: Ward) -> None:
     assert not access.is_being_copied(replace(asked, decision=later), [record])
 
 
-async def test_without_custodians_a_read_finds_them_through_the_sessions_node(care: Ward) -> None:
+async def test_without_custodians_a_read_finds_them_through_the_sessions_node(care: MemoryNetwork) -> None:
     imported, asked = await asked_for(care, 2)
     assert [one.record for one in await access.fetch(care.south, asked)] == list(imported.records)
 
 
-async def test_a_custodian_that_refuses_does_no_harm_beside_one_that_does_not(care: Ward) -> None:
+async def test_a_custodian_that_refuses_does_no_harm_beside_one_that_does_not(care: MemoryNetwork) -> None:
     imported, asked = await asked_for(care, 2)
 
     class Refusing:
@@ -361,7 +363,7 @@ class _Silent:
         return dataclasses.replace(await self._holding.release(*given), withheld=())
 
 
-async def test_a_custodian_that_goes_round_in_circles_is_refused(care: Ward) -> None:
+async def test_a_custodian_that_goes_round_in_circles_is_refused(care: MemoryNetwork) -> None:
     _, asked = await asked_for(care, 1)
 
     class Circling:
@@ -378,7 +380,7 @@ async def test_a_custodian_that_goes_round_in_circles_is_refused(care: Ward) -> 
 
 
 async def test_one_that_lies_does_no_harm_beside_one_that_does_not(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whatever one custodian answers, it does not keep a reader from what the others release."""
     imported, wide = await asked_for(care, 3)
@@ -450,7 +452,7 @@ class Frozen:
 
 @pytest.mark.parametrize("whole", [False, True])
 async def test_a_frozen_custodian_that_is_not_needed_is_not_waited_for(
-    care: Ward, monkeypatch: pytest.MonkeyPatch, whole: bool
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch, whole: bool
 ) -> None:
     monkeypatch.setattr(access, "LATE_S", 0.01)
     imported, asked = await asked_for(care, 3)
@@ -466,7 +468,7 @@ async def test_a_frozen_custodian_that_is_not_needed_is_not_waited_for(
 
 
 async def test_the_first_release_is_told_once_while_others_are_still_waited_for(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("consilium.client.operations.charts.access.COPIED_S", 0.0)
     imported, asked = await asked_for(care, 3)
@@ -491,7 +493,7 @@ async def test_the_first_release_is_told_once_while_others_are_still_waited_for(
 
 
 async def test_the_first_release_is_told_while_the_ledger_is_still_asked(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _, asked = await asked_for(care, 1)
     told, states = asyncio.Event(), care.rpc.states
@@ -506,7 +508,7 @@ async def test_the_first_release_is_told_while_the_ledger_is_still_asked(
 
 
 async def test_of_whole_compartments_a_late_custodian_is_waited_for_where_records_are_missing(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(access, "LATE_S", 0.01)
     imported, _ = await asked_for(care, 3)
@@ -523,7 +525,7 @@ async def test_of_whole_compartments_a_late_custodian_is_waited_for_where_record
 
 
 async def test_a_frozen_custodian_that_is_needed_is_named_soon(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(releases, "SILENCE_S", 0.01)
     _, asked = await asked_for(care, 1)
@@ -532,7 +534,7 @@ async def test_a_frozen_custodian_that_is_needed_is_named_soon(
 
 
 async def test_what_does_not_fit_into_memory_is_not_fetched(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _, asked = await asked_for(care, 3)
     monkeypatch.setattr(releasing, "PAGE_PARTIALS_MAX", 1)
@@ -541,7 +543,9 @@ async def test_what_does_not_fit_into_memory_is_not_fetched(
         await access.fetch(care.south, asked, care.rpc)  # type: ignore[arg-type]
 
 
-async def test_names_and_reasons_fill_memory_as_well(care: Ward, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_names_and_reasons_fill_memory_as_well(
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
+) -> None:
     _, asked = await asked_for(care, 1)
 
     class Talkative:
@@ -563,7 +567,7 @@ async def test_names_and_reasons_fill_memory_as_well(care: Ward, monkeypatch: py
 
 
 async def test_a_custodian_that_takes_for_ever_is_given_up(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _, asked = await asked_for(care, 1)
 
@@ -579,7 +583,7 @@ async def test_a_custodian_that_takes_for_ever_is_given_up(
         await access.fetch(care.south, asked, Waiting())  # type: ignore[arg-type]
 
 
-async def test_the_answer_to_another_decision_is_refused(care: Ward) -> None:
+async def test_the_answer_to_another_decision_is_refused(care: MemoryNetwork) -> None:
     imported, asked = await asked_for(care, 1)
     other = await access.request(care.south, "TREAT", record_ids=imported.records)
 
@@ -596,7 +600,7 @@ async def test_the_answer_to_another_decision_is_refused(care: Ward) -> None:
     assert code_of(refused) == "sealing.wrong_key"
 
 
-async def test_a_header_that_another_signed_for_the_author_is_refused(care: Ward) -> None:
+async def test_a_header_that_another_signed_for_the_author_is_refused(care: MemoryNetwork) -> None:
     """West anchors a record whose header some key of nobody's signed."""
     imported = await care.import_notes(1)
     await permit(care, care.south)
@@ -631,7 +635,7 @@ async def test_a_header_that_another_signed_for_the_author_is_refused(care: Ward
     ]
 
 
-async def test_an_old_key_of_the_author_still_vouches_for_what_it_signed(care: Ward) -> None:
+async def test_an_old_key_of_the_author_still_vouches_for_what_it_signed(care: MemoryNetwork) -> None:
     from consilium.contracts.people import identity
 
     _, asked = await asked_for(care, 1)
@@ -648,7 +652,7 @@ async def test_an_old_key_of_the_author_still_vouches_for_what_it_signed(care: W
     assert opened.payload == note("note", 0)
 
 
-async def test_an_author_may_seal_to_itself_what_it_likes_but_not_break_others(care: Ward) -> None:
+async def test_an_author_may_seal_to_itself_what_it_likes_but_not_break_others(care: MemoryNetwork) -> None:
     """An envelope whose stream is not what the head says: nothing of it is presented."""
     compartment, number, epoch = await recording.general_compartment(care.north, care.petra.identity)
     context = Context(care.harness.chain_id, new_id(), compartment, number, care.north.identity)
@@ -676,7 +680,7 @@ async def test_an_author_may_seal_to_itself_what_it_likes_but_not_break_others(c
     assert code_of(refused) == "sealing.damaged"
 
 
-async def test_payloads_of_every_size_come_back(care: Ward) -> None:
+async def test_payloads_of_every_size_come_back(care: MemoryNetwork) -> None:
     payloads = [Payload(b"", HEADER), Payload(b"\x00", HEADER), Payload(b"z" * 200_000, HEADER)]
     imported = await recording.import_records(care.north, care.petra.identity, payloads)
     await permit(care, care.south)

@@ -33,18 +33,18 @@ from consilium.contracts.registry import operation
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.node.custody.release_reporter import ReleaseReporter
-from tests.unit.node.care import Ward, ward
+from consilium.testkit.memory.network import MemoryNetwork, empty_network
 from tests.unit.node.custody.test_release_reporter import submitter_of
 
 
 @pytest.fixture
-async def care() -> AsyncIterator[Ward]:
-    async with ward() as made:
+async def care() -> AsyncIterator[MemoryNetwork]:
+    async with empty_network() as made:
         await made.admit_petra()
         yield made
 
 
-async def permit(care: Ward) -> None:
+async def permit(care: MemoryNetwork) -> None:
     now_ms = care.node.clock.wall_ms
     await consent.grant(
         care.patient,
@@ -55,7 +55,7 @@ async def permit(care: Ward) -> None:
     )
 
 
-async def history(care: Ward) -> access.Asked:
+async def history(care: MemoryNetwork) -> access.Asked:
     """South is denied, then allowed, and reads; North attests."""
     imported = await care.import_notes(2)
     await access.request(care.south, "TREAT", record_ids=imported.records)
@@ -66,7 +66,7 @@ async def history(care: Ward) -> access.Asked:
     return asked
 
 
-async def class_map(care: Ward) -> classes.ClassMap:
+async def class_map(care: MemoryNetwork) -> classes.ClassMap:
     opened = await care.patient.state(records.PATIENTS, care.petra.identity)
     assert opened is not None
     found = {one: await care.patient.state(records.COMPARTMENTS, one) for one in opened.compartments}
@@ -74,14 +74,16 @@ async def class_map(care: Ward) -> classes.ClassMap:
     return classes.class_map_of(care.harness.chain_id, care.petra, known)
 
 
-async def consult(care: Ward, who: Session | None = None, credential: bytes | None = None) -> Accounting:
+async def consult(
+    care: MemoryNetwork, who: Session | None = None, credential: bytes | None = None
+) -> Accounting:
     return await disclosures.consult(who or care.patient, care.petra.identity, credential)
 
 
 # --- asking ---------------------------------------------------------------------------------------------------------
 
 
-async def test_the_patient_sees_everything_in_order(care: Ward) -> None:
+async def test_the_patient_sees_everything_in_order(care: MemoryNetwork) -> None:
     asked = await history(care)
     found = await disclosures.consult(care.patient, care.petra.identity, class_map=await class_map(care))
     kinds = [type(line.content) for line in found.lines]
@@ -107,14 +109,14 @@ async def test_the_patient_sees_everything_in_order(care: Ward) -> None:
 
 
 async def test_it_comes_in_pages_and_other_events_do_not_matter(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await history(care)
     monkeypatch.setattr(disclosures, "LINES_PER_CALL", 1)
     assert (await consult(care)).head.lines == 4
 
 
-async def test_nobody_else_gets_it_and_the_attempt_is_a_line(care: Ward) -> None:
+async def test_nobody_else_gets_it_and_the_attempt_is_a_line(care: MemoryNetwork) -> None:
     await history(care)
     for who in (care.north, care.south, care.west):
         with pytest.raises(Refused, match=r"accounting\.denied"):
@@ -129,7 +131,9 @@ async def test_nobody_else_gets_it_and_the_attempt_is_a_line(care: Ward) -> None
     ]
 
 
-async def test_a_representative_sees_the_general_class_and_the_digests_of_the_rest(care: Ward) -> None:
+async def test_a_representative_sees_the_general_class_and_the_digests_of_the_rest(
+    care: MemoryNetwork,
+) -> None:
     await history(care)
     opened = await care.patient.state(records.PATIENTS, care.petra.identity)
     assert opened is not None
@@ -185,7 +189,7 @@ def cut(rows: Rows) -> Rows:
 
 @pytest.mark.parametrize("lie", [dropped, renumbered, swapped, hidden, forged, cut])
 async def test_a_node_that_leaves_out_or_changes_a_line_is_found_out(
-    care: Ward, monkeypatch: pytest.MonkeyPatch, lie: Callable[[Rows], Rows]
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch, lie: Callable[[Rows], Rows]
 ) -> None:
     await history(care)
     honest = care.rpc.accounting
@@ -201,7 +205,7 @@ async def test_a_node_that_leaves_out_or_changes_a_line_is_found_out(
 
 
 async def test_a_receipt_of_another_patient_proves_nothing(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await history(care)
     honest = care.rpc.state_receipt
@@ -214,7 +218,7 @@ async def test_a_receipt_of_another_patient_proves_nothing(
         await consult(care)
 
 
-async def test_only_the_key_that_asked_gets_an_answer_and_only_for_a_while(care: Ward) -> None:
+async def test_only_the_key_that_asked_gets_an_answer_and_only_for_a_while(care: MemoryNetwork) -> None:
     await history(care)
     seen: list[tuple[Any, ...]] = []
     honest = care.rpc.accounting
@@ -245,13 +249,13 @@ async def test_only_the_key_that_asked_gets_an_answer_and_only_for_a_while(care:
 # --- offline --------------------------------------------------------------------------------------------------------
 
 
-async def exported(care: Ward) -> tuple[Accounting, bytes]:
+async def exported(care: MemoryNetwork) -> tuple[Accounting, bytes]:
     await history(care)
     found = await disclosures.consult(care.patient, care.petra.identity, class_map=await class_map(care))
     return found, found.to_json()
 
 
-async def test_the_proof_verifies_with_the_genesis_document_alone(care: Ward) -> None:
+async def test_the_proof_verifies_with_the_genesis_document_alone(care: MemoryNetwork) -> None:
     found, raw = await exported(care)
     proved = disclosures.verify(raw, care.harness.genesis)
     assert (proved.patient, proved.head, proved.lines) == (found.patient, found.head, found.lines)
@@ -264,7 +268,7 @@ def _without(entries: list[Any], index: int) -> list[Any]:
     return entries[:index] + entries[index + 1 :]
 
 
-async def test_a_proof_that_was_changed_proves_nothing(care: Ward) -> None:
+async def test_a_proof_that_was_changed_proves_nothing(care: MemoryNetwork) -> None:
     _, raw = await exported(care)
     proof = json.loads(raw)
     entries = proof["entries"]
@@ -289,7 +293,7 @@ async def test_a_proof_that_was_changed_proves_nothing(care: Ward) -> None:
             disclosures.verify(text, care.harness.genesis)
 
 
-async def test_what_a_later_program_adds_is_not_called_broken(care: Ward) -> None:
+async def test_what_a_later_program_adds_is_not_called_broken(care: MemoryNetwork) -> None:
     """A member more is passed over; another version says so itself."""
     found, raw = await exported(care)
     proof = json.loads(raw)
@@ -317,7 +321,9 @@ def test_a_line_that_only_newer_rules_know_is_proved_and_not_shown() -> None:
         disclosures._entry(1, known.digest, raw, None)
 
 
-async def test_a_proof_that_is_too_long_is_not_read(care: Ward, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_proof_that_is_too_long_is_not_read(
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
+) -> None:
     _, raw = await exported(care)
     monkeypatch.setattr(disclosures, "PROOF_BYTES_MAX", len(raw) - 1)
     with pytest.raises(Refused, match=r"codec\.oversized"):
@@ -331,7 +337,7 @@ def rows_of(raw: bytes) -> list[dict[str, str]]:
     return list(csv.DictReader(io.StringIO(raw.decode(), newline="")))
 
 
-async def test_a_row_of_the_csv_says_decided_and_released(care: Ward) -> None:
+async def test_a_row_of_the_csv_says_decided_and_released(care: MemoryNetwork) -> None:
     found, _ = await exported(care)
     raw = accounting_export.to_csv(found, {care.south.identity: "=South, the hospital"})
     assert raw.splitlines()[0].decode() == ",".join(accounting_export.COLUMNS)

@@ -29,10 +29,9 @@ from consilium.node.rpc.server import RpcServer
 from consilium.node.rpc.streams import VaultStreams
 from consilium.storage.vault import disk as vaults, rows, streams as vault_streams
 from consilium.storage.vault.disk import Vault
+from consilium.testkit.memory.network import MemoryNetwork, code_of, network
 from tests.certificates import self_signed
-from tests.unit.client.acting import code_of, network
 from tests.unit.client.rpc.test_failover import silent
-from tests.unit.node.care import Ward
 from tests.unit.node.fake_node import FakeNode
 
 pytestmark = pytest.mark.integration
@@ -48,7 +47,7 @@ class Killed(Exception):
 
 
 class Hospital(NamedTuple):
-    care: Ward
+    care: MemoryNetwork
     vault: Vault
     custodian: RpcClient
 

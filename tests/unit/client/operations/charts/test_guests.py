@@ -17,29 +17,28 @@ from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.classes import GENERAL, HIV
 from consilium.contracts.people.guests import GUESTS, door_id
 from consilium.gateway.consent.actors import called
-from tests.unit.client.acting import DAY_MS, code_of, later, network
-from tests.unit.node.care import Ward, note
+from consilium.testkit.memory.network import DAY_MS, MemoryNetwork, code_of, later, network, note
 
 
 @pytest.fixture
-async def care() -> AsyncIterator[Ward]:
+async def care() -> AsyncIterator[MemoryNetwork]:
     async with network() as made:
         await made.import_notes(2)
         yield made
 
 
-async def invite(care: Ward, **options: Any) -> guests.Invited:
+async def invite(care: MemoryNetwork, **options: Any) -> guests.Invited:
     made = await guests.invite(care.patient, "Dr Miller", not_after_ms=later(care), **options)
     await care.tick()
     return made
 
 
-async def read(care: Ward, opened: guests.Opened) -> list[bytes]:
+async def read(care: MemoryNetwork, opened: guests.Opened) -> list[bytes]:
     parts = [part async for part in guests.read(care.south, care.rpc, opened)]
     return [one.payload for part in parts for one in part.opened]
 
 
-async def test_a_guest_reads_what_was_shared_and_the_patient_sees_it(care: Ward) -> None:
+async def test_a_guest_reads_what_was_shared_and_the_patient_sees_it(care: MemoryNetwork) -> None:
     link = await invite(care, name="Petra")
     page = f"https://hospital.example/#/open/{link.token}\n"
     spoken = f"{link.passcode[:3]} {link.passcode[3:]}"
@@ -62,7 +61,7 @@ async def test_a_guest_reads_what_was_shared_and_the_patient_sees_it(care: Ward)
     assert known.own == share_link.Own(share_link.secret_in(link.token), link.passcode, "Dr Miller")
 
 
-async def test_a_sensitive_class_is_shared_by_choice_alone(care: Ward) -> None:
+async def test_a_sensitive_class_is_shared_by_choice_alone(care: MemoryNetwork) -> None:
     both = await guests.open_link(
         care.south, (link := await invite(care, classes=(HIV, GENERAL))).token, link.passcode
     )
@@ -71,7 +70,7 @@ async def test_a_sensitive_class_is_shared_by_choice_alone(care: Ward) -> None:
     assert consents[link.guest] == tuple(sorted(one.compartment for one in both.shared.compartments))
 
 
-async def test_wrong_passcodes_run_out(care: Ward) -> None:
+async def test_wrong_passcodes_run_out(care: MemoryNetwork) -> None:
     link = await invite(care, passcode="000000")
     for number in range(1, TRIES_MAX):
         assert await code_of(guests.open_link(care.south, link.token, f"{number}")) == "letters.wrong_answer"
@@ -82,12 +81,12 @@ async def test_wrong_passcodes_run_out(care: Ward) -> None:
     assert known.own is not None
 
 
-async def test_a_link_without_a_passcode_opens_by_itself(care: Ward) -> None:
+async def test_a_link_without_a_passcode_opens_by_itself(care: MemoryNetwork) -> None:
     link = await invite(care, passcode="")
     assert await guests.open_link(care.south, link.token)
 
 
-async def test_ending_a_link_ends_everything_but_its_name(care: Ward) -> None:
+async def test_ending_a_link_ends_everything_but_its_name(care: MemoryNetwork) -> None:
     link = await invite(care)
     opened = await guests.open_link(care.south, link.token, link.passcode)
     await guests.dismiss(care.patient, link.guest)
@@ -102,7 +101,7 @@ async def test_ending_a_link_ends_everything_but_its_name(care: Ward) -> None:
 
 
 async def test_a_link_is_called_over_before_its_end_is_certified(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     link = await invite(care)
     place = door_id(share_link.door_of(share_link.secret_in(link.token)).public)
@@ -119,7 +118,7 @@ async def test_a_link_is_called_over_before_its_end_is_certified(
     assert await code_of(guests.open_link(session, link.token, link.passcode)) == "guest.over"
 
 
-async def test_a_link_whose_consent_alone_was_revoked_is_not_called_open(care: Ward) -> None:
+async def test_a_link_whose_consent_alone_was_revoked_is_not_called_open(care: MemoryNetwork) -> None:
     link = await invite(care)
     (granted,) = await consents_of(care.rpc, care.petra.identity)
     await consent.revoke(care.patient, granted.consent)
@@ -130,7 +129,7 @@ async def test_a_link_whose_consent_alone_was_revoked_is_not_called_open(care: W
     assert known.made_ms == granted.granted_ms
 
 
-async def test_a_take_over_ends_the_links_from_before(care: Ward) -> None:
+async def test_a_take_over_ends_the_links_from_before(care: MemoryNetwork) -> None:
     await invite(care)
     taken = await representation.take_over(care.patient, Wallet.create("own"), lambda kept: None)
     await care.tick()
@@ -143,7 +142,7 @@ async def test_a_take_over_ends_the_links_from_before(care: Ward) -> None:
 
 
 @pytest.mark.integration
-async def test_the_day_ends_a_link(care: Ward) -> None:
+async def test_the_day_ends_a_link(care: MemoryNetwork) -> None:
     link = await invite(care)
     await care.pass_time(DAY_MS)
     assert await code_of(guests.open_link(care.south, link.token, link.passcode)) == "guest.over"
@@ -151,7 +150,7 @@ async def test_the_day_ends_a_link(care: Ward) -> None:
     assert known.standing == "over"
 
 
-async def test_a_link_ends_with_all_else_of_an_erased_patient(care: Ward) -> None:
+async def test_a_link_ends_with_all_else_of_an_erased_patient(care: MemoryNetwork) -> None:
     link = await invite(care)
     await erasure.request(care.patient, "consent-withdrawn")
     await care.tick()
@@ -160,18 +159,20 @@ async def test_a_link_ends_with_all_else_of_an_erased_patient(care: Ward) -> Non
     assert known.standing == "ended"
 
 
-async def test_what_is_no_link_or_of_no_such_network(care: Ward) -> None:
+async def test_what_is_no_link_or_of_no_such_network(care: MemoryNetwork) -> None:
     for text in ("", "abc", "https://hospital.example/#/open/", "A" * 21 + "B"):
         assert await code_of(guests.open_link(care.south, text)) == "guest.bad_link"
     assert await code_of(guests.open_link(care.south, "A" * 22)) == "guest.unknown"
 
 
-async def test_a_text_that_nobody_could_open_is_refused_before_the_ledger_hears_of_it(care: Ward) -> None:
+async def test_a_text_that_nobody_could_open_is_refused_before_the_ledger_hears_of_it(
+    care: MemoryNetwork,
+) -> None:
     assert await code_of(invite(care, name="x" * 101)) == "guest.bad_text"
     assert await guests.links(care.patient) == []
 
 
-async def test_a_link_whose_letter_no_node_takes_is_ended(care: Ward) -> None:
+async def test_a_link_whose_letter_no_node_takes_is_ended(care: MemoryNetwork) -> None:
     care.service.letters._index.add = _full
     assert await code_of(invite(care)) == "letters.full"
     await care.tick()

@@ -22,8 +22,8 @@ from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.classes import GENERAL, HIV, PSYCHIATRY
 from consilium.contracts.records import records as entries
 from consilium.ledger.errors import Refused
-from tests.unit.node.care import HEADER, Ward, note, ward
-from tests.unit.node.harness import wallet_of
+from consilium.testkit.memory.chain import wallet_of
+from consilium.testkit.memory.network import HEADER, MemoryNetwork, empty_network, note
 
 pytestmark = pytest.mark.integration
 
@@ -34,7 +34,7 @@ DAY_MS = 24 * 60 * 60 * 1000
 class Two:
     """`ada` was enrolled by the north, `eve` by the south: one person."""
 
-    care: Ward
+    care: MemoryNetwork
     ada: Wallet
     eve: Wallet
 
@@ -93,7 +93,7 @@ class Two:
 
 @pytest.fixture
 async def two() -> AsyncIterator[Two]:
-    async with ward() as care:
+    async with empty_network() as care:
         made = []
         for name, hospital in (("ada", care.north), ("eve", care.south)):
             wallet = wallet_of(name)

@@ -19,8 +19,8 @@ from consilium.contracts.erasure import erasure as erasure_rules
 from consilium.contracts.kernel.classes import GENERAL, HIV, PSYCHIATRY
 from consilium.contracts.records import records as entries
 from consilium.ledger.errors import Refused
-from tests.unit.node.care import HEADER, Ward, note, ward
-from tests.unit.node.harness import wallet_of
+from consilium.testkit.memory.chain import wallet_of
+from consilium.testkit.memory.network import HEADER, MemoryNetwork, empty_network, note
 
 pytestmark = pytest.mark.integration
 
@@ -32,13 +32,13 @@ class Cut(Exception):
 
 
 @pytest.fixture
-async def care() -> AsyncIterator[Ward]:
-    async with ward() as made:
+async def care() -> AsyncIterator[MemoryNetwork]:
+    async with empty_network() as made:
         await made.admit_petra()
         yield made
 
 
-async def record(care: Ward, *classes: int) -> bytes:
+async def record(care: MemoryNetwork, *classes: int) -> bytes:
     class_map = await records.class_map_from(care.north, care.petra)
     payload = Payload(note("note", 1), HEADER, classes or (GENERAL,))
     done = await records.import_records(care.north, care.petra.identity, [payload], class_map=class_map)
@@ -46,7 +46,7 @@ async def record(care: Ward, *classes: int) -> bytes:
     return done.records[0]
 
 
-async def second_account(care: Ward) -> Wallet:
+async def second_account(care: MemoryNetwork) -> Wallet:
     other = wallet_of("petra elsewhere")
     await records.enrol(care.north, "patient", other)
     return await records.open_compartments(
@@ -54,13 +54,13 @@ async def second_account(care: Ward) -> Wallet:
     )
 
 
-async def move(care: Ward, one: bytes, classes: Sequence[int] | None, **given: object) -> Moved:
+async def move(care: MemoryNetwork, one: bytes, classes: Sequence[int] | None, **given: object) -> Moved:
     moved = await moving.move(care.north, one, classes, **given)  # type: ignore[arg-type]
     await care.tick()
     return moved
 
 
-async def chart(care: Ward, wallet: Wallet) -> dict[bytes, bytes]:
+async def chart(care: MemoryNetwork, wallet: Wallet) -> dict[bytes, bytes]:
     """What a chart has, without the notes: by record."""
     opened = []
     for line in await records_of(care.rpc, wallet.identity):  # type: ignore[arg-type]
@@ -76,7 +76,7 @@ async def chart(care: Ward, wallet: Wallet) -> dict[bytes, bytes]:
     }
 
 
-async def classes_of(care: Ward, wallet: Wallet, one: bytes) -> set[int | None]:
+async def classes_of(care: MemoryNetwork, wallet: Wallet, one: bytes) -> set[int | None]:
     class_map = await records.class_map_from(care.north, wallet)
     known = await care.north.state(entries.RECORDS, one)
     assert known is not None
@@ -87,11 +87,11 @@ def refused(code: str) -> pytest.RaisesExc[Refused]:
     return pytest.RaisesExc(Refused, check=lambda refusal: refusal.code == code)
 
 
-async def allowed(session: Session, one: bytes, care: Ward) -> bool:
+async def allowed(session: Session, one: bytes, care: MemoryNetwork) -> bool:
     return (await access.request(session, "TREAT", record_ids=[one])).allowed
 
 
-async def test_a_record_goes_to_another_class_with_every_byte(care: Ward) -> None:
+async def test_a_record_goes_to_another_class_with_every_byte(care: MemoryNetwork) -> None:
     old = await record(care)
     moved = await move(care, old, [HIV], wallet=care.petra)
     assert moved.is_done
@@ -99,7 +99,7 @@ async def test_a_record_goes_to_another_class_with_every_byte(care: Ward) -> Non
     assert await chart(care, care.petra) == {moved.record: note("note", 1)}
 
 
-async def test_what_a_laboratory_delivered_gets_its_own_class_and_no_second_copy(care: Ward) -> None:
+async def test_what_a_laboratory_delivered_gets_its_own_class_and_no_second_copy(care: MemoryNetwork) -> None:
     payload = Payload(note("reactive", 1), HEADER, (HIV,))
     delivered = await records.deliver(care.south, care.petra.identity, [payload])
     await care.tick()
@@ -110,7 +110,7 @@ async def test_what_a_laboratory_delivered_gets_its_own_class_and_no_second_copy
     assert await chart(care, care.petra) == {moved.record: payload.raw}
 
 
-async def test_who_read_the_old_one_is_named(care: Ward) -> None:
+async def test_who_read_the_old_one_is_named(care: MemoryNetwork) -> None:
     old, other = await record(care), await record(care)
     now_ms = care.node.clock.wall_ms
     await consent.grant(
@@ -126,7 +126,9 @@ async def test_who_read_the_old_one_is_named(care: Ward) -> None:
     ]
 
 
-async def test_the_chain_does_not_connect_old_and_new(care: Ward, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_chain_does_not_connect_old_and_new(
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
+) -> None:
     old, sent = await record(care), []
     submit = care.rpc.submit
 
@@ -141,7 +143,7 @@ async def test_the_chain_does_not_connect_old_and_new(care: Ward, monkeypatch: p
 
 
 async def test_an_author_alone_leaves_the_patient_time_to_contest(
-    care: Ward, monkeypatch: pytest.MonkeyPatch
+    care: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(erasure_rules, "CONTEST_MS", DAY_MS // 100)
     old = await record(care, PSYCHIATRY)
@@ -156,14 +158,14 @@ async def test_an_author_alone_leaves_the_patient_time_to_contest(
     assert (again.record, again.is_done) == (moved.record, True)
 
 
-async def test_with_the_patients_wallet_a_pending_move_ends_at_once(care: Ward) -> None:
+async def test_with_the_patients_wallet_a_pending_move_ends_at_once(care: MemoryNetwork) -> None:
     old = await record(care, PSYCHIATRY)
     first = await move(care, old, [GENERAL])
     again = await move(care, old, [GENERAL], wallet=care.petra)
     assert (again.record, again.is_done) == (first.record, True)
 
 
-async def test_a_record_goes_to_another_account_in_its_class(care: Ward) -> None:
+async def test_a_record_goes_to_another_account_in_its_class(care: MemoryNetwork) -> None:
     other = await second_account(care)
     for classes in ((GENERAL,), (HIV, PSYCHIATRY)):
         old = await record(care, *classes)
@@ -174,7 +176,7 @@ async def test_a_record_goes_to_another_account_in_its_class(care: Ward) -> None
     assert await chart(care, care.petra) == {}
 
 
-async def test_only_readers_of_both_accounts_learn_where_a_record_stood(care: Ward) -> None:
+async def test_only_readers_of_both_accounts_learn_where_a_record_stood(care: MemoryNetwork) -> None:
     """The accounts may be two people's, taken for one."""
     other, old = await second_account(care), await record(care)
     moved = await move(care, old, None, to=other.identity)
@@ -192,7 +194,7 @@ async def test_only_readers_of_both_accounts_learn_where_a_record_stood(care: Wa
     assert await moving.replaced(care.north, [*opened.values()]) == {old: moved.record}
 
 
-async def test_what_another_recorded_is_opened_by_the_patient(care: Ward) -> None:
+async def test_what_another_recorded_is_opened_by_the_patient(care: MemoryNetwork) -> None:
     old = await record(care)
     with refused("erasure.not_yours"):
         await moving.move(care.south, old, [HIV])
@@ -204,7 +206,7 @@ async def test_what_another_recorded_is_opened_by_the_patient(care: Ward) -> Non
     assert moved.is_done
 
 
-async def test_refusals_leave_the_old_record_as_it_was(care: Ward) -> None:
+async def test_refusals_leave_the_old_record_as_it_was(care: MemoryNetwork) -> None:
     old, other = await record(care), await second_account(care)
     for code, given in (
         ("erasure.unknown_record", {"wallet": other, "classes": [HIV]}),
@@ -232,7 +234,7 @@ async def test_refusals_leave_the_old_record_as_it_was(care: Ward) -> None:
     assert await chart(care, care.petra) == {moved.record: note("note", 1)}
 
 
-async def test_a_strangers_note_hides_nothing(care: Ward) -> None:
+async def test_a_strangers_note_hides_nothing(care: MemoryNetwork) -> None:
     """Any author may say in a chart that a record was replaced: readers believe the record's own author."""
     old = await record(care)
     new = await record(care)
@@ -251,7 +253,7 @@ def test_a_note_that_is_none_says_nothing(garbage: bytes) -> None:
 
 
 @pytest.mark.parametrize("at", range(30))
-async def test_what_is_cut_off_goes_on(care: Ward, at: int) -> None:
+async def test_what_is_cut_off_goes_on(care: MemoryNetwork, at: int) -> None:
     """Cut off at any call to the node: the patient still reads the record, once, and the same call ends it."""
     old = await record(care)
     calls = 0

@@ -12,12 +12,12 @@ from consilium.client.operations.consent import consent as consenting
 from consilium.client.operations.records import records
 from consilium.contracts.access import consent
 from consilium.ledger.errors import Refused
-from tests.unit.node.care import Ward, ward
+from consilium.testkit.memory.network import MemoryNetwork, empty_network
 
 
 @pytest.fixture
-async def care() -> AsyncIterator[Ward]:
-    async with ward() as made:
+async def care() -> AsyncIterator[MemoryNetwork]:
+    async with empty_network() as made:
         await made.admit_petra()
         yield made
 
@@ -26,18 +26,18 @@ def code_of(refused: pytest.ExceptionInfo[Refused]) -> str:
     return refused.value.code
 
 
-def period(care: Ward) -> tuple[int, int]:
+def period(care: MemoryNetwork) -> tuple[int, int]:
     return care.node.clock.wall_ms - 1, care.node.clock.wall_ms + 1_000_000
 
 
-async def decided(care: Ward, purpose: str = "TREAT", compartment: bytes | None = None) -> bool:
+async def decided(care: MemoryNetwork, purpose: str = "TREAT", compartment: bytes | None = None) -> bool:
     """Whether South may read, by the ledger's word; the general class where none is named."""
     general, _, _ = await records.general_compartment(care.patient, care.petra.identity)
     named = [compartment or general]
     return (await access.request(care.south, purpose, compartments=named)).allowed
 
 
-async def test_a_grant_means_on_the_chain_what_the_patient_said(care: Ward) -> None:
+async def test_a_grant_means_on_the_chain_what_the_patient_said(care: MemoryNetwork) -> None:
     start, end = period(care)
     first, second, third = (kept.compartment for kept in care.petra.compartments[:3])
     assert not await decided(care, compartment=first)
@@ -65,7 +65,7 @@ async def test_a_grant_means_on_the_chain_what_the_patient_said(care: Ward) -> N
 
 
 async def test_without_compartments_a_grant_opens_the_general_class_and_a_denial_closes_all(
-    care: Ward,
+    care: MemoryNetwork,
 ) -> None:
     start, end = period(care)
     general, _, _ = await records.general_compartment(care.patient, care.petra.identity)
@@ -84,7 +84,7 @@ async def test_without_compartments_a_grant_opens_the_general_class_and_a_denial
     assert [await decided(care, compartment=one) for one in (general, sensitive)] == [False, False]
 
 
-async def test_what_is_passed_on_reaches_as_far_as_the_consent(care: Ward) -> None:
+async def test_what_is_passed_on_reaches_as_far_as_the_consent(care: MemoryNetwork) -> None:
     start, end = period(care)
     given, _ = await consenting.grant(
         care.patient,
@@ -106,7 +106,7 @@ async def test_what_is_passed_on_reaches_as_far_as_the_consent(care: Ward) -> No
         assert stored.provisions[0].compartments == parent.provisions[0].compartments
 
 
-async def test_a_denial_is_stronger_than_a_permit(care: Ward) -> None:
+async def test_a_denial_is_stronger_than_a_permit(care: MemoryNetwork) -> None:
     start, end = period(care)
     for effect in ("permit", "deny"):
         await consenting.grant(
@@ -120,7 +120,7 @@ async def test_a_denial_is_stronger_than_a_permit(care: Ward) -> None:
     assert not await decided(care)
 
 
-async def test_a_consent_ends_when_it_says(care: Ward) -> None:
+async def test_a_consent_ends_when_it_says(care: MemoryNetwork) -> None:
     start, _ = period(care)
     end = care.node.clock.wall_ms + 60_000
     await consenting.grant(
@@ -132,7 +132,7 @@ async def test_a_consent_ends_when_it_says(care: Ward) -> None:
     assert not await decided(care)
 
 
-async def test_a_revocation_is_kept_with_its_time(care: Ward) -> None:
+async def test_a_revocation_is_kept_with_its_time(care: MemoryNetwork) -> None:
     start, end = period(care)
     identifier, _ = await consenting.grant(
         care.patient, care.south.identity, ["TREAT"], not_before_ms=start, not_after_ms=end
@@ -148,7 +148,7 @@ async def test_a_revocation_is_kept_with_its_time(care: Ward) -> None:
     assert code_of(refused) == "consent.already_revoked"
 
 
-async def test_nobody_grants_or_revokes_for_the_patient(care: Ward) -> None:
+async def test_nobody_grants_or_revokes_for_the_patient(care: MemoryNetwork) -> None:
     start, end = period(care)
     identifier, _ = await consenting.grant(
         care.patient, care.south.identity, ["TREAT"], not_before_ms=start, not_after_ms=end
@@ -169,7 +169,7 @@ async def test_nobody_grants_or_revokes_for_the_patient(care: Ward) -> None:
     assert stored.revoked_ms is None
 
 
-async def test_what_makes_no_sense_is_refused_by_its_code(care: Ward) -> None:
+async def test_what_makes_no_sense_is_refused_by_its_code(care: MemoryNetwork) -> None:
     start, end = period(care)
     south = care.south.identity
     for grantee, purposes, first, last, code in (

@@ -11,8 +11,9 @@ from consilium.client.rpc import Cursor, EventAt
 from consilium.contracts.access import emergency as contract
 from consilium.contracts.kernel import settings
 from consilium.ledger.execution import Event
-from tests.unit.contracts import care, summarising, world as w
-from tests.unit.contracts.world import DORA, PETRA, SOUTH, WEST, World
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DORA, PETRA, SOUTH, WEST, ContractHarness
+from tests.unit.contracts import care, summarising
 
 
 class Node:
@@ -33,7 +34,7 @@ class Node:
 @pytest.fixture
 def node() -> Node:
     """Four emergencies: one is read in and reviewed, one closed, one overdue; and an opened summary."""
-    world, node = care.with_licence(summarising.switch_on(World().populate())), Node()
+    world, node = care.with_licence(summarising.switch_on(ContractHarness().populate())), Node()
 
     def did(who: w.Actor, body: object) -> None:
         world.ok(who, body)  # type: ignore[arg-type]

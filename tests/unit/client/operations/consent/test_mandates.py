@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from consilium.client.operations.charts import access
 from consilium.client.operations.consent import mandates
-from tests.unit.client.acting import DAY_MS, code_of, later, network
+from consilium.testkit.memory.network import DAY_MS, code_of, later, network
 
 
 async def test_a_mandate_opens_what_it_names_until_it_is_withdrawn() -> None:

@@ -9,7 +9,7 @@ import pytest
 from consilium.client.operations.consent import preferences
 from consilium.contracts.people.preferences import Preferences
 from consilium.ledger import codec
-from tests.unit.client.acting import code_of, network
+from consilium.testkit.memory.network import code_of, network
 
 
 async def test_one_preference_is_changed_at_a_time() -> None:

@@ -9,7 +9,7 @@ from consilium.client.operations.identity import identity
 from consilium.client.operations.records import records
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.classes import CLASSES
-from tests.unit.client.acting import code_of, later, network, staff
+from consilium.testkit.memory.network import code_of, later, network, staff
 
 
 async def test_a_delegate_is_appointed_and_dismissed() -> None:

@@ -7,11 +7,10 @@ import pytest
 from consilium.client.operations.charts import access
 from consilium.client.operations.consent import treatment
 from consilium.client.wallet import Wallet
-from tests.unit.client.acting import code_of, later, network, staff
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.network import MemoryNetwork, code_of, later, network, staff
 
 
-async def allowed(care: Ward, record: bytes) -> tuple[bool, str]:
+async def allowed(care: MemoryNetwork, record: bytes) -> tuple[bool, str]:
     asked = await access.request(care.south, "TREAT", record_ids=[record])
     (verdict,) = asked.decision.verdicts
     return verdict.allow, verdict.basis

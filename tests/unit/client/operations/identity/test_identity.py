@@ -5,7 +5,7 @@ from __future__ import annotations
 from consilium.client.operations.consent import preferences
 from consilium.client.operations.identity import identity
 from consilium.client.wallet import Wallet
-from tests.unit.client.acting import code_of, network, staff
+from consilium.testkit.memory.network import code_of, network, staff
 
 
 async def test_a_second_key_speaks_until_it_is_revoked() -> None:

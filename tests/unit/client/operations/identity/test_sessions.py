@@ -6,7 +6,7 @@ from consilium.client.operations.charts import access
 from consilium.client.operations.identity import sessions
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
-from tests.unit.client.acting import code_of, later, network, staff
+from consilium.testkit.memory.network import code_of, later, network, staff
 
 HOUR_MS = 3_600_000
 

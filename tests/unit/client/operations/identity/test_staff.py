@@ -10,7 +10,7 @@ import pytest
 from consilium.client.operations.identity import staff
 from consilium.client.rpc.staff_names import Question, SignedNames, StaffName, names_digest
 from consilium.client.wallet import Wallet
-from tests.unit.client.acting import network, staff as employed
+from consilium.testkit.memory.network import network, staff as employed
 
 
 async def test_only_the_employers_signature_gives_a_name(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consilium.client.operations.identity import teams
-from tests.unit.client.acting import code_of, network, staff
+from consilium.testkit.memory.network import code_of, network, staff
 
 
 async def test_own_staff_is_admitted_others_join_and_leave() -> None:

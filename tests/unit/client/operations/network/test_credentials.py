@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consilium.client.operations.network import credentials
-from tests.unit.client.acting import code_of, later, network, staff
+from consilium.testkit.memory.network import code_of, later, network, staff
 
 
 async def test_a_credential_is_issued_and_taken_back() -> None:

@@ -8,13 +8,13 @@ from consilium.client.operations.network import documents
 from consilium.contracts.network.documents import DOCUMENT_BYTES_MAX, PIECES, Piece
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from tests.unit.client.acting import code_of, network
-from tests.unit.node.care import DirectRpc, Ward
+from consilium.testkit.memory.network import MemoryNetwork, code_of, network
+from consilium.testkit.memory.rpc import MemoryRpcClient
 
 RULES = bytes(range(256)) * 300
 
 
-class Lying(DirectRpc):
+class Lying(MemoryRpcClient):
     """A node that changes a byte of every piece."""
 
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
@@ -24,7 +24,7 @@ class Lying(DirectRpc):
         return value, height
 
 
-async def published(care: Ward, content: bytes, version: int = 1) -> bytes:
+async def published(care: MemoryNetwork, content: bytes, version: int = 1) -> bytes:
     digest, _ = await documents.publish(care.north, content, "claims.rules", version, "text/plain")
     await care.tick()
     return digest

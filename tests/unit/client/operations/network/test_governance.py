@@ -21,7 +21,7 @@ from consilium.contracts.network.ballot import (
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import Event
-from tests.unit.node.care import ward
+from consilium.testkit.memory.network import empty_network
 
 ANNA, BERT = bytes([1]) * 16, bytes([2]) * 16
 
@@ -69,7 +69,7 @@ async def test_an_open_proposal_lapses() -> None:
 
 
 async def test_a_member_is_not_proposed_for_admission() -> None:
-    async with ward() as care:
+    async with empty_network() as care:
         member = governance.admission(care.harness.chain_id, care.harness.wallets[1], ["author"])
         with pytest.raises(Refused, match=r"governance\.already_member"):
             await governance.propose(care.north, member)
@@ -77,7 +77,7 @@ async def test_a_member_is_not_proposed_for_admission() -> None:
 
 
 async def test_what_is_decided_is_not_withdrawn() -> None:
-    async with ward() as care:
+    async with empty_network() as care:
         proposal, counted = await governance.propose(care.north, SuspendInstitution(care.south.identity))
         assert counted.outcome == "accepted"
         with pytest.raises(Refused, match=r"governance\.proposal_closed"):

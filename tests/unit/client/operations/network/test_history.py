@@ -24,7 +24,7 @@ from consilium.contracts.records import (
 )
 from consilium.ledger import codec
 from consilium.ledger.execution import Event
-from tests.unit.client.acting import later, network, staff
+from consilium.testkit.memory.network import later, network, staff
 
 ADA, ANNA, BERT = bytes([1]) * 16, bytes([2]) * 16, bytes([3]) * 16
 COMPARTMENT, CUSTODIAN = bytes([9]) * 16, bytes([8]) * 16

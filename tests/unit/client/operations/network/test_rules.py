@@ -6,7 +6,7 @@ import asyncio
 
 from consilium.client.operations.network import rules
 from consilium.contracts.network.rules import SHARED, Rules
-from tests.unit.client.acting import code_of, later, network
+from consilium.testkit.memory.network import code_of, later, network
 
 
 async def test_a_network_of_the_first_release_agrees_before_it_switches() -> None:

@@ -8,7 +8,7 @@ from typing import Any
 from consilium.client.operations.records import copies, records
 from consilium.client.operations.records.copies import said_in
 from consilium.client.operations.records.records import Payload
-from tests.unit.node.care import HEADER, ward
+from consilium.testkit.memory.network import HEADER, empty_network
 
 
 def letter(**other: Any) -> bytes:
@@ -49,7 +49,7 @@ def test_what_is_no_resource_is_compared_as_it_is() -> None:
 
 
 async def test_two_hospitals_recorded_one_letter() -> None:
-    async with ward() as care:
+    async with empty_network() as care:
         await care.admit_petra()
         made = []
         for by, raw in (

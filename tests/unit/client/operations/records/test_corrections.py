@@ -14,31 +14,31 @@ from consilium.client.operations.records.corrections import newest_of
 from consilium.client.operations.records.records import Payload
 from consilium.contracts.kernel.classes import HIV
 from consilium.ledger.errors import Refused
-from tests.unit.node.care import HEADER, Ward, note, ward
+from consilium.testkit.memory.network import HEADER, MemoryNetwork, empty_network, note
 
 DAY_MS = 24 * 60 * 60 * 1000
 
 
 @pytest.fixture
-async def care() -> AsyncIterator[Ward]:
-    async with ward() as made:
+async def care() -> AsyncIterator[MemoryNetwork]:
+    async with empty_network() as made:
         await made.admit_petra()
         yield made
 
 
-async def record(care: Ward, value: int) -> bytes:
+async def record(care: MemoryNetwork, value: int) -> bytes:
     payload = Payload(note("potassium", value), HEADER)
     done = await records.import_records(care.north, care.petra.identity, [payload])
     await care.tick()
     return done.records[0]
 
 
-async def chart(care: Ward, *, older: bool = False) -> list[bytes]:
+async def chart(care: MemoryNetwork, *, older: bool = False) -> list[bytes]:
     read = await charts.read_chart(care.patient, care.rpc, "PATRQT", care.petra.identity, older=older)
     return [one.payload for one in read.opened]
 
 
-async def test_who_reads_some_compartments_gets_nothing_outdated(care: Ward) -> None:
+async def test_who_reads_some_compartments_gets_nothing_outdated(care: MemoryNetwork) -> None:
     old, kept = await record(care, 7), await record(care, 5)
     sensitive = Payload(note("potassium", 4), HEADER, (HIV,))
     class_map = await records.class_map_from(care.north, care.petra)
@@ -53,7 +53,7 @@ async def test_who_reads_some_compartments_gets_nothing_outdated(care: Ward) -> 
     assert [one.payload async for part in parts for one in part.opened] == [note("potassium", 5)]
 
 
-async def test_readers_get_the_newest_version_and_are_told(care: Ward) -> None:
+async def test_readers_get_the_newest_version_and_are_told(care: MemoryNetwork) -> None:
     old = await record(care, 7)
     now_ms = care.node.clock.wall_ms
     await consent.grant(

@@ -7,7 +7,7 @@ import pytest
 from consilium.client.operations.records import epochs, records
 from consilium.client.wallet import Wallet
 from consilium.contracts.classes import CLASSES
-from tests.unit.client.acting import code_of, network
+from consilium.testkit.memory.network import code_of, network
 
 
 async def test_a_new_epoch_is_saved_first_and_then_sealed_to() -> None:

@@ -30,15 +30,15 @@ from consilium.client.session import Session
 from consilium.contracts.erasure.forgetting import AttestErasure
 from consilium.contracts.registry import operation
 from consilium.ledger.errors import Refused
-from tests.unit.node.care import HEADER, Ward, ward
-from tests.unit.node.harness import Harness
+from consilium.testkit.memory.chain import ChainHarness
+from consilium.testkit.memory.network import HEADER, MemoryNetwork, empty_network
 
 DAY_MS = 24 * 60 * 60 * 1000
 
 
 @pytest.fixture
-async def care() -> AsyncIterator[Ward]:
-    async with ward() as made:
+async def care() -> AsyncIterator[MemoryNetwork]:
+    async with empty_network() as made:
         await made.admit_petra()
         rpc: Any = made.rpc
 
@@ -50,14 +50,14 @@ async def attest(session: Session, erasure: bytes) -> None:
     await session.submit([operation("erasure.attest", AttestErasure(erasure))], certified=True)
 
 
-async def permit(care: Ward, who: Session) -> None:
+async def permit(care: MemoryNetwork, who: Session) -> None:
     now_ms = care.node.clock.wall_ms
     await consent.grant(
         care.patient, who.identity, ["TREAT"], not_before_ms=now_ms - 1, not_after_ms=now_ms + DAY_MS
     )
 
 
-async def erased_world(care: Ward) -> tuple[bytes, bytes]:
+async def erased_world(care: MemoryNetwork) -> tuple[bytes, bytes]:
     """An erased patient whom South had read, attested by North: the erasure, and its certificate."""
     imported = await care.import_notes(2)
     await permit(care, care.south)
@@ -76,7 +76,7 @@ def test_a_certificate_of_a_newer_program_is_called_newer(raw: bytes) -> None:
         decode_certificate(raw)
 
 
-async def test_a_record_is_ordered_certified_and_proved(care: Ward) -> None:
+async def test_a_record_is_ordered_certified_and_proved(care: MemoryNetwork) -> None:
     imported = await care.import_notes(2)
     verdict, committed = await erasing.request(care.patient, "objected", record_ids=imported.records[:1])
     assert verdict.outcome == "carried-out"
@@ -105,7 +105,7 @@ async def test_a_record_is_ordered_certified_and_proved(care: Ward) -> None:
     assert {one.basis for one in denied.decision.verdicts} == {"erased", "representative"}
 
 
-async def test_a_patient_with_keys_and_past_recipients(care: Ward) -> None:
+async def test_a_patient_with_keys_and_past_recipients(care: MemoryNetwork) -> None:
     erasure, raw = await erased_world(care)
     proved = verify_certificate(raw, care.harness.genesis)
     assert (proved.outcome, proved.records, proved.compartment) == ("carried-out", None, None)
@@ -121,13 +121,13 @@ async def test_a_patient_with_keys_and_past_recipients(care: Ward) -> None:
     assert (listed[0], listed[1].attested) == (erasure, [care.north.identity])
 
 
-async def listed(care: Ward, who: bytes) -> list[tuple[bool, bool]]:
+async def listed(care: MemoryNetwork, who: bytes) -> list[tuple[bool, bool]]:
     """Of each record of a patient, or of an author, whether it is erased, and whether it is visible."""
     await care.catch_up()
     return [(line.erased, line.visible) for line in await records_of(care.south.rpc, who)]
 
 
-async def test_records_of_an_erased_patient_are_not_listed_as_visible(care: Ward) -> None:
+async def test_records_of_an_erased_patient_are_not_listed_as_visible(care: MemoryNetwork) -> None:
     await care.import_notes(2)
     assert await listed(care, care.petra.identity) == [(False, True)] * 2
     await erasing.request(care.patient, "consent-withdrawn")
@@ -143,7 +143,7 @@ async def test_records_of_an_erased_patient_are_not_listed_as_visible(care: Ward
         await care.import_notes(1)
 
 
-async def test_records_that_went_with_a_compartment_are_not_listed_as_visible(care: Ward) -> None:
+async def test_records_that_went_with_a_compartment_are_not_listed_as_visible(care: MemoryNetwork) -> None:
     imported = await care.import_notes(2)
     await erasing.request(care.patient, "objected", record_ids=imported.records[:1])
     await erasing.request(care.patient, "objected", compartment=imported.compartment)
@@ -159,7 +159,7 @@ async def test_records_that_went_with_a_compartment_are_not_listed_as_visible(ca
         assert await listed(care, who) == [(True, False), (True, False), (False, True)]
 
 
-async def test_what_a_hold_spares_is_listed_as_kept(care: Ward) -> None:
+async def test_what_a_hold_spares_is_listed_as_kept(care: MemoryNetwork) -> None:
     await care.import_notes(1)
     await records.import_records(care.south, care.petra.identity, [Payload(b"{}", HEADER)])
     ends_ms = care.node.clock.wall_ms + DAY_MS
@@ -177,7 +177,7 @@ async def test_what_a_hold_spares_is_listed_as_kept(care: Ward) -> None:
     assert [one.basis for one in asked.decision.verdicts] == ["erased"]
 
 
-async def test_a_compartment_is_erased_through_its_current_epoch(care: Ward) -> None:
+async def test_a_compartment_is_erased_through_its_current_epoch(care: MemoryNetwork) -> None:
     imported = await care.import_notes(1)
     verdict, _ = await erasing.request(care.patient, "objected", compartment=imported.compartment)
     raw = await erasing.certificate(care.patient, verdict.erasure)
@@ -189,7 +189,7 @@ async def test_a_compartment_is_erased_through_its_current_epoch(care: Ward) -> 
     assert refused.value.code == "records.unknown_compartment"
 
 
-async def test_a_hold_is_in_the_certificate_with_its_basis(care: Ward) -> None:
+async def test_a_hold_is_in_the_certificate_with_its_basis(care: MemoryNetwork) -> None:
     imported = await care.import_notes(1)
     ends_ms = care.node.clock.wall_ms + DAY_MS
     held, _ = await erasing.hold(care.north, care.petra.identity, "legal-obligation", not_after_ms=ends_ms)
@@ -205,7 +205,7 @@ async def test_a_hold_is_in_the_certificate_with_its_basis(care: Ward) -> None:
     assert again.outcome == "carried-out"
 
 
-async def test_what_an_author_orders_is_contested(care: Ward) -> None:
+async def test_what_an_author_orders_is_contested(care: MemoryNetwork) -> None:
     imported = await care.import_notes(1)
     verdict, _ = await erasing.request(
         care.north, "recorded-in-error", patient=care.petra.identity, record_ids=imported.records
@@ -223,14 +223,14 @@ async def test_what_an_author_orders_is_contested(care: Ward) -> None:
     assert (proved.outcome, proved.complete) == ("pending", False)
 
 
-async def test_nothing_is_certified_of_nothing(care: Ward) -> None:
+async def test_nothing_is_certified_of_nothing(care: MemoryNetwork) -> None:
     for call in (erasing.status(care.patient, bytes(16)), erasing.certificate(care.patient, bytes(16))):
         with pytest.raises(Refused) as refused:
             await call
         assert refused.value.code == "erasure.unknown"
 
 
-async def test_a_changed_byte_anywhere_fails(care: Ward) -> None:
+async def test_a_changed_byte_anywhere_fails(care: MemoryNetwork) -> None:
     """Every byte of the frame and the recipients, and every 11th of the receipts, whose own tests look at each."""
     _, raw = await erased_world(care)
     verify_certificate(raw, care.harness.genesis)
@@ -245,7 +245,7 @@ async def test_a_changed_byte_anywhere_fails(care: Ward) -> None:
             verify_certificate(short, care.harness.genesis)
 
 
-async def test_parts_that_do_not_belong_together_fail(care: Ward) -> None:
+async def test_parts_that_do_not_belong_together_fail(care: MemoryNetwork) -> None:
     """Each with the checksum put right, as somebody would who lies."""
     erasure, raw = await erased_world(care)
     certificate = decode_certificate(raw)
@@ -263,7 +263,7 @@ async def test_parts_that_do_not_belong_together_fail(care: Ward) -> None:
         with pytest.raises(Refused) as refused:
             verify_certificate(encode_certificate(lie), care.harness.genesis)
         assert refused.value.code in ("erasure.bad_certificate", "receipt.invalid"), number
-    other = Harness(2).genesis
+    other = ChainHarness(2).genesis
     with pytest.raises(Refused) as refused:
         verify_certificate(raw, other)
     assert refused.value.code == "receipt.wrong_chain"

@@ -26,8 +26,8 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.storage import schema
 from consilium.storage.chain import Place
-from tests.unit.node.care import HEADER, Ward, note, ward
-from tests.unit.node.harness import wallet_of
+from consilium.testkit.memory.chain import wallet_of
+from consilium.testkit.memory.network import HEADER, MemoryNetwork, empty_network, note
 
 
 class Crash(Exception):
@@ -35,13 +35,13 @@ class Crash(Exception):
 
 
 @pytest.fixture
-async def care() -> AsyncIterator[Ward]:
-    async with ward() as made:
+async def care() -> AsyncIterator[MemoryNetwork]:
+    async with empty_network() as made:
         yield made
 
 
 @pytest.fixture
-async def admitted(care: Ward) -> Ward:
+async def admitted(care: MemoryNetwork) -> MemoryNetwork:
     await care.admit_petra()
     return care
 
@@ -54,7 +54,7 @@ def payloads(count: int, size: int = 20) -> list[Payload]:
     return [Payload(note("p", index)[:size], HEADER) for index in range(count)]
 
 
-async def visible(care: Ward, patient: bytes) -> list[bytes]:
+async def visible(care: MemoryNetwork, patient: bytes) -> list[bytes]:
     """The patient's records that a reader could be allowed to see."""
     store = care.node.executor.store
     found = []
@@ -69,7 +69,7 @@ async def visible(care: Ward, patient: bytes) -> list[bytes]:
 # --- enrolling ------------------------------------------------------------------------------------------------------
 
 
-async def test_enrolling_again_is_no_error(care: Ward) -> None:
+async def test_enrolling_again_is_no_error(care: MemoryNetwork) -> None:
     doctor = wallet_of("doctor")
     for _ in range(2):
         assert await recording.enrol(care.north, "practitioner", doctor) == doctor.identity
@@ -81,7 +81,7 @@ async def test_enrolling_again_is_no_error(care: Ward) -> None:
     )
 
 
-async def test_what_another_enrolled_is_not_taken_over(care: Ward) -> None:
+async def test_what_another_enrolled_is_not_taken_over(care: MemoryNetwork) -> None:
     doctor = wallet_of("doctor")
     await recording.enrol(care.north, "practitioner", doctor)
     for who, kind in ((care.south, "practitioner"), (care.north, "patient")):
@@ -90,7 +90,7 @@ async def test_what_another_enrolled_is_not_taken_over(care: Ward) -> None:
         assert code_of(refused) == "identity.key_taken"
 
 
-async def test_an_enrolment_proves_the_newcomers_key_for_this_sponsor(care: Ward) -> None:
+async def test_an_enrolment_proves_the_newcomers_key_for_this_sponsor(care: MemoryNetwork) -> None:
     doctor = wallet_of("doctor")
     norths = recording.enrolment(care.north, "practitioner", doctor)
     with pytest.raises(Refused) as refused:
@@ -102,13 +102,13 @@ async def test_an_enrolment_proves_the_newcomers_key_for_this_sponsor(care: Ward
 # --- opening compartments -------------------------------------------------------------------------------------------
 
 
-async def open_for(care: Ward, patient: Wallet, saved: list[Wallet]) -> Wallet:
+async def open_for(care: MemoryNetwork, patient: Wallet, saved: list[Wallet]) -> Wallet:
     return await recording.open_compartments(
         care.session(patient), patient, care.harness.wallets[0].identity, saved.append
     )
 
 
-async def test_every_class_is_opened_with_a_secret_that_the_patient_keeps(care: Ward) -> None:
+async def test_every_class_is_opened_with_a_secret_that_the_patient_keeps(care: MemoryNetwork) -> None:
     patient = wallet_of("paul")
     await recording.enrol(care.north, "patient", patient)
     saved: list[Wallet] = []
@@ -126,7 +126,7 @@ async def test_every_class_is_opened_with_a_secret_that_the_patient_keeps(care: 
 
 
 async def test_each_custodian_is_looked_up_once_for_all_shares(
-    admitted: Ward, monkeypatch: pytest.MonkeyPatch
+    admitted: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     patient, asked = admitted.patient, []
     identity_of = patient.identity_of
@@ -138,7 +138,7 @@ async def test_each_custodian_is_looked_up_once_for_all_shares(
     assert len(asked) == len(set(asked))
 
 
-async def test_nothing_is_published_that_the_patient_could_lose(care: Ward) -> None:
+async def test_nothing_is_published_that_the_patient_could_lose(care: MemoryNetwork) -> None:
     """A crash while the wallet is being saved: nothing is on the chain, and it can be begun again."""
     patient = wallet_of("paul")
     await recording.enrol(care.north, "patient", patient)
@@ -153,7 +153,7 @@ async def test_nothing_is_published_that_the_patient_could_lose(care: Ward) -> N
 
 
 @pytest.mark.parametrize("at", range(12))
-async def test_opening_goes_on_where_a_crash_stopped_it(care: Ward, at: int) -> None:
+async def test_opening_goes_on_where_a_crash_stopped_it(care: MemoryNetwork, at: int) -> None:
     """Cut off at any call to the node, with the wallet as it was saved last, and begun again."""
     patient = wallet_of("paul")
     await recording.enrol(care.north, "patient", patient)
@@ -185,7 +185,7 @@ async def test_opening_goes_on_where_a_crash_stopped_it(care: Ward, at: int) -> 
 # --- importing ------------------------------------------------------------------------------------------------------
 
 
-async def test_an_import_is_one_bundle_in_the_order_of_the_payloads(admitted: Ward) -> None:
+async def test_an_import_is_one_bundle_in_the_order_of_the_payloads(admitted: MemoryNetwork) -> None:
     progress: list[tuple[int, int]] = []
     imported = await recording.import_records(
         admitted.north,
@@ -210,7 +210,7 @@ async def test_an_import_is_one_bundle_in_the_order_of_the_payloads(admitted: Wa
     assert [done for done, _ in progress] == sorted(done for done, _ in progress)
 
 
-async def test_no_byte_of_a_payload_reaches_chain_or_vault_in_the_clear(admitted: Ward) -> None:
+async def test_no_byte_of_a_payload_reaches_chain_or_vault_in_the_clear(admitted: MemoryNetwork) -> None:
     secret = b"a canary that must not be found anywhere"
     await recording.import_records(
         admitted.north, admitted.petra.identity, [Payload(secret, HEADER), Payload(secret, HEADER)]
@@ -223,7 +223,7 @@ async def test_no_byte_of_a_payload_reaches_chain_or_vault_in_the_clear(admitted
 @pytest.mark.integration
 @pytest.mark.parametrize("at", range(10))
 async def test_an_import_that_is_cut_off_leaves_nothing_visible_and_can_be_repeated(
-    admitted: Ward, monkeypatch: pytest.MonkeyPatch, at: int
+    admitted: MemoryNetwork, monkeypatch: pytest.MonkeyPatch, at: int
 ) -> None:
     monkeypatch.setattr(session, "OPERATIONS_MAX", 3)
     monkeypatch.setattr(recording, "ENVELOPES_PER_CALL_MAX", 3)
@@ -252,7 +252,7 @@ async def test_an_import_that_is_cut_off_leaves_nothing_visible_and_can_be_repea
     assert (await visible(admitted, admitted.petra.identity))[len(seen) :] == list(again.records)
 
 
-async def test_envelopes_are_durable_before_anything_names_them(admitted: Ward) -> None:
+async def test_envelopes_are_durable_before_anything_names_them(admitted: MemoryNetwork) -> None:
     admitted.rpc.calls.clear()
     await recording.import_records(admitted.north, admitted.petra.identity, payloads(3))
     calls = admitted.rpc.calls
@@ -262,7 +262,7 @@ async def test_envelopes_are_durable_before_anything_names_them(admitted: Ward) 
 
 
 async def test_other_vaults_get_theirs_in_full_calls_and_all_before_any_anchor(
-    admitted: Ward, monkeypatch: pytest.MonkeyPatch
+    admitted: MemoryNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(recording, "ENVELOPES_PER_CALL_MAX", 3)
     given_at_once: list[int] = []
@@ -287,14 +287,14 @@ async def test_other_vaults_get_theirs_in_full_calls_and_all_before_any_anchor(
     assert given_at_once == [3, 2]
 
 
-async def test_a_vault_that_refuses_stops_the_import(admitted: Ward) -> None:
+async def test_a_vault_that_refuses_stops_the_import(admitted: MemoryNetwork) -> None:
     admitted.rpc.fail["put_envelopes"] = [Refused("vault.oversized")]
     with pytest.raises(Refused):
         await recording.import_records(admitted.north, admitted.petra.identity, payloads(2))
     assert await visible(admitted, admitted.petra.identity) == []
 
 
-async def test_what_cannot_be_imported_is_refused_before_anything_is_stored(admitted: Ward) -> None:
+async def test_what_cannot_be_imported_is_refused_before_anything_is_stored(admitted: MemoryNetwork) -> None:
     nobody = wallet_of("nobody").identity
     sensitive = [Payload(b"x", HEADER, (HIV, PSYCHIATRY))]
     for patient, given_payloads, code in (

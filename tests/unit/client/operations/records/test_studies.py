@@ -19,8 +19,7 @@ from consilium.node.rpc.server import RpcServer
 from consilium.node.rpc.streams import VaultStreams
 from consilium.storage.kv import MemoryKV
 from consilium.storage.vault.disk import Vault
-from tests.unit.client.acting import code_of, network
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.network import MemoryNetwork, code_of, network
 from tests.unit.node.fake_node import FakeNode
 
 pytestmark = pytest.mark.integration
@@ -44,7 +43,7 @@ def same(one: Path, other: Path) -> bool:
 
 
 @asynccontextmanager
-async def recorder(care: Ward) -> AsyncIterator[tuple[Session, Vault]]:
+async def recorder(care: MemoryNetwork) -> AsyncIterator[tuple[Session, Vault]]:
     """`north`, with a vault that takes streams, and that vault."""
     vault = Vault(MemoryKV(), envelope_digest, create=True, hasher=envelope_hasher)
     broken: list[InvariantBroken] = []

@@ -13,8 +13,7 @@ from consilium.client.operations.records import records, writing
 from consilium.client.operations.records.records import Payload
 from consilium.client.session import Session
 from consilium.contracts.kernel.classes import GENERAL, HIV
-from tests.unit.client.acting import code_of, later, network, staff
-from tests.unit.node.care import Ward
+from consilium.testkit.memory.network import MemoryNetwork, code_of, later, network, staff
 
 
 def note(text: str, code: int = GENERAL) -> Payload:
@@ -22,12 +21,12 @@ def note(text: str, code: int = GENERAL) -> Payload:
 
 
 @pytest.fixture
-async def care() -> AsyncIterator[Ward]:
+async def care() -> AsyncIterator[MemoryNetwork]:
     async with network() as found:
         yield found
 
 
-async def read(care: Ward, by: Session, **more: bool) -> list[tuple[bytes, str, bool]]:
+async def read(care: MemoryNetwork, by: Session, **more: bool) -> list[tuple[bytes, str, bool]]:
     found = []
     async for part in charts.read_patient(by, care.north.rpc, "PATRQT", care.petra.identity, **more):
         found += [
@@ -36,7 +35,7 @@ async def read(care: Ward, by: Session, **more: bool) -> list[tuple[bytes, str, 
     return found
 
 
-async def test_a_stranger_is_read_last_and_not_at_all_when_hidden(care: Ward) -> None:
+async def test_a_stranger_is_read_last_and_not_at_all_when_hidden(care: MemoryNetwork) -> None:
     patient = care.petra.identity
     strange = await records.deliver(care.south, patient, [note("none known")])
     await records.import_records(care.north, patient, [note("penicillin")])
@@ -60,7 +59,7 @@ async def test_a_stranger_is_read_last_and_not_at_all_when_hidden(care: Ward) ->
     assert [one[2] for one in await read(care, care.patient)] == [True, True]
 
 
-async def test_what_was_ordered_is_confirmed(care: Ward) -> None:
+async def test_what_was_ordered_is_confirmed(care: MemoryNetwork) -> None:
     patient = care.petra.identity
     assert (
         await code_of(writing.order(care.south, patient, care.north.identity, later(care)))
@@ -72,7 +71,7 @@ async def test_what_was_ordered_is_confirmed(care: Ward) -> None:
     assert await read(care, care.patient) == [(b"potassium", "order", True)]
 
 
-async def test_a_practitioner_records_for_the_employer(care: Ward) -> None:
+async def test_a_practitioner_records_for_the_employer(care: MemoryNetwork) -> None:
     wallet = await staff(care.north, "nora")
     nora = care.session(wallet)
     await care.tick()
@@ -85,7 +84,7 @@ async def test_a_practitioner_records_for_the_employer(care: Ward) -> None:
     assert line.written.practitioner == wallet.identity
 
 
-async def test_what_is_sensitive_is_delivered_without_a_class_map_and_sorted(care: Ward) -> None:
+async def test_what_is_sensitive_is_delivered_without_a_class_map_and_sorted(care: MemoryNetwork) -> None:
     patient = care.petra.identity
     assert await code_of(records.import_records(care.south, patient, [note("reactive", HIV)])) == (
         "records.class_map_missing"

@@ -18,8 +18,8 @@ from consilium.ledger.transaction import Operation
 from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.node.custody.emergency.api import Alarms
 from consilium.node.custody.emergency.oversight import FORGET_LOOKS, TURN_MS, Oversight
+from consilium.testkit.contracts import DORA, NORTH, PETRA, SOUTH, WEST, Actor
 from tests.unit.contracts import care, summarising
-from tests.unit.contracts.world import DORA, NORTH, PETRA, SOUTH, WEST, Actor
 from tests.unit.node.summarised import Tip, Ward
 
 KEYS = [SigningKey(bytes([number]) * 32) for number in range(4)]

@@ -14,9 +14,10 @@ from consilium.contracts.people import (
 )
 from consilium.ledger.errors import Refused
 from consilium.runtime import files
-from tests.unit.contracts import care, summarising, world as w
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import DAN, DORA, PETRA, SOUTH, some
+from tests.unit.contracts import care, summarising
 from tests.unit.contracts.golden_erasure_cases import erasing
-from tests.unit.contracts.world import DAN, DORA, PETRA, SOUTH, some
 from tests.unit.node.summarised import Ward
 
 

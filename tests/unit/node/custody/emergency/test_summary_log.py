@@ -13,23 +13,23 @@ from consilium.contracts.access.summaries import (
 from consilium.ledger.errors import Refused
 from consilium.node.custody.emergency import summary_log
 from consilium.node.custody.emergency.summary_log import SummaryLog
+from consilium.testkit.contracts import NORTH, SOUTH, ContractHarness
 from tests.unit.contracts import summarising
-from tests.unit.contracts.world import NORTH, SOUTH, World
 
 
 @pytest.fixture
-def world() -> World:
-    return World().populate()
+def world() -> ContractHarness:
+    return ContractHarness().populate()
 
 
-def filled(folder: Path, world: World, count: int = 3) -> SummaryLog:
+def filled(folder: Path, world: ContractHarness, count: int = 3) -> SummaryLog:
     log = SummaryLog(folder, SOUTH.id)
     for _ in range(count):
         log.write(summarising.opening(world), SOUTH.key, NOTHING_REPORTED)
     return log
 
 
-def test_entries_are_numbered_chained_and_signed(tmp_path: Path, world: World) -> None:
+def test_entries_are_numbered_chained_and_signed(tmp_path: Path, world: ContractHarness) -> None:
     log = filled(tmp_path, world)
     entries = [log.entry(number).entry for number in (1, 2, 3)]
     assert [one.sequence for one in entries] == [1, 2, 3]
@@ -42,7 +42,7 @@ def test_entries_are_numbered_chained_and_signed(tmp_path: Path, world: World) -
 
 
 @pytest.mark.parametrize("number", [1, 2, 3])
-def test_no_byte_of_it_changes_unseen(tmp_path: Path, world: World, number: int) -> None:
+def test_no_byte_of_it_changes_unseen(tmp_path: Path, world: ContractHarness, number: int) -> None:
     filled(tmp_path, world)
     file = tmp_path / f"{number:08d}.opening"
     raw = file.read_bytes()
@@ -56,7 +56,7 @@ def test_no_byte_of_it_changes_unseen(tmp_path: Path, world: World, number: int)
     assert SummaryLog(tmp_path, SOUTH.id).damage == ""
 
 
-def test_a_missing_entry_and_anothers_log_show(tmp_path: Path, world: World) -> None:
+def test_a_missing_entry_and_anothers_log_show(tmp_path: Path, world: ContractHarness) -> None:
     filled(tmp_path, world)
     assert SummaryLog(tmp_path, NORTH.id).damage
     (tmp_path / "00000002.opening").unlink()
@@ -64,7 +64,7 @@ def test_a_missing_entry_and_anothers_log_show(tmp_path: Path, world: World) -> 
 
 
 def test_so_many_that_nobody_reported_are_enough(
-    tmp_path: Path, world: World, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, world: ContractHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(summary_log, "UNREPORTED_MAX", 2)
     log = filled(tmp_path, world, 2)
@@ -73,7 +73,7 @@ def test_so_many_that_nobody_reported_are_enough(
     log.write(summarising.opening(world), SOUTH.key, Openings(1, log.entry(1).entry.hash, 0))
 
 
-def test_a_log_that_was_lost_goes_on_where_the_chain_has_it(tmp_path: Path, world: World) -> None:
+def test_a_log_that_was_lost_goes_on_where_the_chain_has_it(tmp_path: Path, world: ContractHarness) -> None:
     last = filled(tmp_path / "lost", world).entry(3).entry
     reported = Openings(3, last.hash, 0)
     fresh = SummaryLog(tmp_path / "fresh", SOUTH.id)

@@ -18,10 +18,10 @@ from consilium.ledger.transaction import Operation
 from consilium.node.custody.local_reads.committer import GATHER_MS, Owed, ReadingsCommitter
 from consilium.node.custody.local_reads.log import OwnReadingLog
 from consilium.storage.kv import MemoryKV
-from tests.unit.contracts.world import DORA, PAUL, PETRA, SOUTH, Actor, World, some
+from consilium.testkit.contracts import DORA, PAUL, PETRA, SOUTH, Actor, ContractHarness, some
 
 
-def with_rules(world: World) -> World:
+def with_rules(world: ContractHarness) -> ContractHarness:
     """Shared version 3 is in force from the beginning."""
     overlay = Overlay(world.state)
     rules.SWITCHES.put(overlay, rules.Switches([rules.Switched(rules.SHARED, 3, 0, True)], []))
@@ -32,8 +32,8 @@ def with_rules(world: World) -> World:
 class Hospital:
     """South's node: its log, its clock, and a network that may not answer."""
 
-    def __init__(self, world: World | None = None) -> None:
-        self.world = world or with_rules(World())
+    def __init__(self, world: ContractHarness | None = None) -> None:
+        self.world = world or with_rules(ContractHarness())
         self.store = MemoryKV()
         self.clock_ms = self.world.time_ms
         self.reach = "whole"
@@ -148,7 +148,7 @@ async def test_a_reading_waits_for_others_and_is_overdue_after_an_hour() -> None
 
 async def test_in_a_network_without_the_rules_the_log_waits_and_says_so() -> None:
     """A network of the first release, until it agrees on others."""
-    hospital = Hospital(World(registry=Registry(SHARED[1])))
+    hospital = Hospital(ContractHarness(registry=Registry(SHARED[1])))
     hospital.read()
     hospital.clock_ms += GATHER_MS
     await hospital.committer.look()

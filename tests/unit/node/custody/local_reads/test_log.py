@@ -8,7 +8,7 @@ import pytest
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.storage import schema
-from tests.unit.contracts.world import PAUL, PETRA
+from consilium.testkit.contracts import PAUL, PETRA
 from tests.unit.node.custody.local_reads.test_committer import Hospital
 
 

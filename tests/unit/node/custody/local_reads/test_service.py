@@ -23,14 +23,14 @@ from consilium.node.custody.local_reads.log import OwnReadingLog
 from consilium.node.custody.local_reads.service import CLOCK_MS_MAX, OwnRecordsDesk
 from consilium.runtime.clock import NodeClock
 from consilium.storage.kv import MemoryKV
-from tests.unit.node.care import Ward, note, ward
-from tests.unit.node.harness import wallet_of
+from consilium.testkit.memory.chain import wallet_of
+from consilium.testkit.memory.network import MemoryNetwork, empty_network, note
 
 
 class Clinic:
     """North's desk, and Lee, who works there."""
 
-    def __init__(self, care: Ward, record: bytes) -> None:
+    def __init__(self, care: MemoryNetwork, record: bytes) -> None:
         self.care, self.record, self.lee = care, record, wallet_of("lee")
         self.store, self.ephemeral = MemoryKV(), boxes.new_box_key()
         self.start()
@@ -74,7 +74,7 @@ class Clinic:
 
 @pytest.fixture
 async def clinic() -> AsyncIterator[Clinic]:
-    async with ward() as care:
+    async with empty_network() as care:
         await care.admit_petra()
         await recording.enrol(care.north, "practitioner", wallet_of("lee"))
         imported = await care.import_notes(2)

@@ -26,7 +26,7 @@ from consilium.node.membership.invitations import invitee_store
 from consilium.node.membership.invitations.handler import Answer, Reception
 from consilium.node.membership.invitations.invitee_store import Arrival, Visitor, VisitorsBook
 from consilium.node.membership.invitations.progress import Ledger
-from tests.unit.contracts import world as w
+from consilium.testkit import contracts as w
 from tests.unit.contracts.network.test_governance import A, B, C, Council
 from tests.unit.node.membership.invitations.conftest import DAY_MS, invited
 

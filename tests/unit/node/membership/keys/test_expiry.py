@@ -17,7 +17,7 @@ from consilium.ledger import codec
 from consilium.node.membership.keys import expiry
 from consilium.node.membership.keys.expiry import Ending, EndingWatch
 from consilium.storage.chain import ChainStore
-from tests.unit.contracts import world as w
+from consilium.testkit import contracts as w
 from tests.unit.contracts.network.test_governance import NEW_NODE, A, B, C, Council
 
 DAY_MS = 24 * 60 * 60 * 1000
@@ -53,7 +53,7 @@ def test_votes_proposals_and_candidates() -> None:
 class Chain:
     """The rows of a world's state."""
 
-    def __init__(self, world: w.World) -> None:
+    def __init__(self, world: w.ContractHarness) -> None:
         self._world = world
 
     @property
@@ -80,7 +80,7 @@ def credential(subject: w.Actor, days: int, **more: Any) -> credentials.Credenti
 
 
 async def test_the_last_credential_of_each_kind_counts() -> None:
-    world = w.World()
+    world = w.ContractHarness()
     world.ok(w.NORTH, world.enrolment(w.DAN, w.NORTH, "practitioner"))
     for number, one in enumerate(
         (
@@ -105,7 +105,7 @@ async def test_the_last_credential_of_each_kind_counts() -> None:
 def test_what_is_near_is_said_and_all_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
     near, far = replace(YEAR, ends_ms=40 * DAY_MS, detail="one"), replace(YEAR, detail="two", name="gateway")
     monkeypatch.setattr(expiry, "certificates", lambda config: [far, near])
-    world = w.World()
+    world = w.ContractHarness()
     chain = cast(ChainStore, Chain(world))
     config, day_39 = cast(Config, None), 39 * DAY_MS
     watch = EndingWatch(lambda: config, chain, lambda: world.validators, None, wall_ms=lambda: day_39)
@@ -119,7 +119,7 @@ def test_what_is_near_is_said_and_all_is_measured(monkeypatch: pytest.MonkeyPatc
 
 
 async def test_the_status_says_so_until_the_first_search_has_told(monkeypatch: pytest.MonkeyPatch) -> None:
-    world, through, looked = w.World(), asyncio.Event(), asyncio.Queue[dict[str, Any]]()
+    world, through, looked = w.ContractHarness(), asyncio.Event(), asyncio.Queue[dict[str, Any]]()
     loop = asyncio.get_running_loop()
 
     async def slowly(*_: object) -> list[Ending]:

@@ -15,16 +15,17 @@ from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.node.services.patient_index.service import PatientDesk
 from consilium.runtime.clock import NodeClock
-from tests.unit.node.care import DirectRpc, Ward
+from consilium.testkit.memory.network import MemoryNetwork
+from consilium.testkit.memory.rpc import MemoryRpcClient
 from tests.unit.node.fake_node import TOKEN, FakeNode, served
 
 QUESTIONS_PER_DAY = 20
 
 
-class OwnNode(DirectRpc):
+class OwnNode(MemoryRpcClient):
     """The ward's node to a session, and the desk of the session's institution."""
 
-    def __init__(self, ward: Ward, desk: RpcClient) -> None:
+    def __init__(self, ward: MemoryNetwork, desk: RpcClient) -> None:
         super().__init__(ward.service, ward.rpc.view)
         self.ask = desk.ask
 
@@ -33,7 +34,7 @@ class OwnNode(DirectRpc):
 class Founders:
     """`desks`, `members` and `sessions` of north, south and west, in this order."""
 
-    ward: Ward
+    ward: MemoryNetwork
     folder: Path
     desks: list[PatientDesk]
     members: list[Member]
@@ -58,7 +59,7 @@ class Founders:
             await patients.install(session, deals)
 
 
-def desk_of(ward: Ward, folder: Path, index: int) -> PatientDesk:
+def desk_of(ward: MemoryNetwork, folder: Path, index: int) -> PatientDesk:
     return PatientDesk(
         folder=folder / str(index),
         wallet=ward.harness.wallets[index],
@@ -70,7 +71,7 @@ def desk_of(ward: Ward, folder: Path, index: int) -> PatientDesk:
 
 
 @asynccontextmanager
-async def founders(ward: Ward, folder: Path) -> AsyncIterator[Founders]:
+async def founders(ward: MemoryNetwork, folder: Path) -> AsyncIterator[Founders]:
     async with AsyncExitStack() as stack:
         found = Founders(ward, folder, [], [], [])
         for index, wallet in enumerate(ward.harness.wallets[:3]):

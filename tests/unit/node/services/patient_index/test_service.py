@@ -20,8 +20,8 @@ from consilium.node.services.patient_index import service as desks
 from consilium.node.services.patient_index.api import Question
 from consilium.node.services.patient_index.service import QUESTION_AGE_MS_MAX, PatientDesk
 from consilium.runtime.clock import NodeClock
-from tests.unit.client import acting
-from tests.unit.client.acting import code_of, network, staff
+from consilium.testkit.memory import network as acting
+from consilium.testkit.memory.network import code_of, network, staff
 from tests.unit.node.services.patient_index.founders import QUESTIONS_PER_DAY, Founders, founders
 
 pytestmark = pytest.mark.integration

@@ -24,16 +24,16 @@ from consilium.runtime.clock import NodeClock
 from consilium.storage.kv import MemoryKV
 from consilium.storage.vault.disk import Vault
 from consilium.storage.vault.private_data import LetterIndex
+from consilium.testkit.contracts import Actor, ContractHarness
 from tests.unit.contracts.samples import slips
 from tests.unit.contracts.samples.nodes import WorldNode
-from tests.unit.contracts.world import Actor, World
 
 
 class PostNode(WorldNode):
     """What an `RpcClient` is to whoever leaves and fetches letters. `behind` is certified state, where the newest block
     is not certified yet, and `kinds` are the letters that are kept."""
 
-    def __init__(self, world: World, kinds: Sequence[LetterKind] = (slips.LETTER,)) -> None:
+    def __init__(self, world: ContractHarness, kinds: Sequence[LetterKind] = (slips.LETTER,)) -> None:
         super().__init__(world)
         self.behind: StateReader | None = None
         self.store = MemoryKV()

@@ -19,20 +19,22 @@ from consilium.node.peers.messages import LIMITS, Kind, LetterAnswer, LetterAsk,
 from consilium.node.services.private_data import forwarding
 from consilium.node.services.private_data.forwarding import PASSES_ON, LetterPost
 from consilium.storage.schema import ENVELOPE
+from consilium.testkit.contracts import NORTH, PETRA, SOUTH, ContractHarness, actor
 from tests.unit.contracts import care
 from tests.unit.contracts.samples import slips
 from tests.unit.contracts.samples.test_samples import REGISTRY, SLIP, TEXT, issuing
-from tests.unit.contracts.world import NORTH, PETRA, SOUTH, World, actor
 from tests.unit.node.services.private_data.post import PostNode
 
 
 class Net:
     """Nodes that know some of the others; the first ones are validators."""
 
-    def __init__(self, links: dict[int, set[int]], validators: int, world: World | None = None) -> None:
+    def __init__(
+        self, links: dict[int, set[int]], validators: int, world: ContractHarness | None = None
+    ) -> None:
         kinds = (slips.LETTER,) if world is None else (guests.LETTER,)
         if world is None:
-            world = World(registry=REGISTRY)
+            world = ContractHarness(registry=REGISTRY)
             world.ok(NORTH, issuing())
         self.keys = [bytes([number]) * 32 for number in range(len(links))]
         self.nodes: list[Any] = [PostNode(world, kinds) for _ in links]
@@ -69,7 +71,7 @@ async def nets() -> AsyncIterator[Any]:
     """Makes nets whose nodes run."""
     running: list[asyncio.Task[None]] = []
 
-    def make(links: dict[int, set[int]], validators: int, world: World | None = None) -> Net:
+    def make(links: dict[int, set[int]], validators: int, world: ContractHarness | None = None) -> Net:
         net = Net(links, validators, world)
         running.extend(asyncio.create_task(node.desk.run()) for node in net.nodes)
         return net
@@ -110,7 +112,7 @@ async def test_an_observer_reads_what_another_one_left(nets: Any) -> None:
 
 
 async def test_a_node_passes_on_what_others_say_of_an_answer(nets: Any) -> None:
-    world = World().populate()
+    world = ContractHarness().populate()
     right, door = bytes(32), actor("door").key
     letter, place = check_of(right) + b"for the guest", guests.door_id(door.public)
     world.ok(PETRA, care.inviting(world, letter=letter))

@@ -13,9 +13,9 @@ from consilium.contracts.people import guests
 from consilium.ledger.errors import Refused
 from consilium.node.services.private_data import service as desks
 from consilium.storage.vault.private_data import LetterIndex
+from consilium.testkit.contracts import DAY_MS, NORTH, PAUL, PETRA, ContractHarness, actor, some
 from tests.unit.contracts import care
 from tests.unit.contracts.golden_erasure_cases import erasing
-from tests.unit.contracts.world import DAY_MS, NORTH, PAUL, PETRA, World, actor, some
 from tests.unit.node.services.private_data.post import PostNode
 
 RIGHT = some("the right answer", 32)
@@ -28,7 +28,7 @@ THING = guests.LETTER.key(guests.door_id(DOOR.public))
 def node(monkeypatch: pytest.MonkeyPatch) -> Any:
     """One that has Petra's letter for her guest."""
     monkeypatch.setattr(desks, "NAMED_WAIT_S", 0.05)
-    world = World().populate()
+    world = ContractHarness().populate()
     world.ok(PETRA, care.inviting(world, letter=LETTER))
     return PostNode(world, (guests.LETTER,))
 

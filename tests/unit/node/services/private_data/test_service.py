@@ -14,9 +14,9 @@ from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
 from consilium.node.services.private_data import service as desks
 from consilium.node.services.private_data.service import CLOCK_MS_MAX
+from consilium.testkit.contracts import DAY_MS, NORTH, PETRA, SOUTH, WEST, ContractHarness, some
 from tests.unit.contracts.samples import slips
 from tests.unit.contracts.samples.test_samples import PATIENTS, REGISTRY, SLIP, TEXT, claiming, issuing
-from tests.unit.contracts.world import DAY_MS, NORTH, PETRA, SOUTH, WEST, World, some
 from tests.unit.node.services.private_data.post import PostNode
 
 DESKS = SigningKey(some("another thing's secret", 32))
@@ -27,7 +27,7 @@ DIGEST = rpc.letter_digest(TEXT)
 @pytest.fixture
 def node(monkeypatch: pytest.MonkeyPatch) -> Any:
     monkeypatch.setattr(desks, "NAMED_WAIT_S", 0.05)
-    world = World(registry=REGISTRY)
+    world = ContractHarness(registry=REGISTRY)
     world.ok(NORTH, issuing())
     return PostNode(world)
 

@@ -7,16 +7,16 @@ from typing import Any
 import pytest
 
 from consilium.client.private_data import leave
+from consilium.testkit.contracts import DAY_MS, NORTH, ContractHarness
 from tests.unit.contracts.samples import slips
 from tests.unit.contracts.samples.test_samples import REGISTRY, SLIP, TEXT, issuing
-from tests.unit.contracts.world import DAY_MS, NORTH, World
 from tests.unit.node.services.private_data.post import PostNode
 
 
 @pytest.fixture
 async def node() -> Any:
     """It has the letter of a slip."""
-    world = World(registry=REGISTRY)
+    world = ContractHarness(registry=REGISTRY)
     world.ok(NORTH, issuing())
     node: Any = PostNode(world)
     await leave(node.session(NORTH), [], slips.LETTER, SLIP, TEXT)

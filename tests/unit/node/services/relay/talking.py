@@ -20,10 +20,10 @@ from consilium.node.consensus.executor import Executor
 from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc.server import RpcServer
 from consilium.storage.kv import MemoryKV
+from consilium.testkit.memory.chain import ChainHarness, HostedNode, some
+from consilium.testkit.memory.rpc import MemoryRpcClient, NodeView
+from consilium.testkit.memory.service import running, service_of
 from tests.unit.contracts.samples import talks
-from tests.unit.node.care import DirectRpc, NodeView
-from tests.unit.node.harness import Harness, HostedNode, some
-from tests.unit.node.hosting import running, service_of
 
 HOUR_MS = 3_600_000
 DESK, HOME = SigningKey(some("desk", 32)), SigningKey(some("at home", 32))
@@ -39,7 +39,7 @@ class _Rules:
         return self._all
 
 
-class TalkingHarness(Harness):
+class TalkingHarness(ChainHarness):
     """A network of two institutions, whose rules include talks."""
 
     def __init__(self) -> None:
@@ -56,7 +56,7 @@ class Network:
         self.harness = TalkingHarness()
         self.node = HostedNode(self.harness)
         self.service = service_of(self.node)
-        self.rpc: Any = DirectRpc(self.service, NodeView(self.node))
+        self.rpc: Any = MemoryRpcClient(self.service, NodeView(self.node))
         self.clinic, self.other = self.harness.wallets
 
     @property

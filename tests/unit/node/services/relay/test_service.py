@@ -16,9 +16,9 @@ from consilium.ledger.crypto import SigningKey
 from consilium.ledger.errors import Refused
 from consilium.node.services.relay import service
 from consilium.node.services.relay.api import HomeAct
-from tests.unit.client.acting import code_of
-from tests.unit.node.harness import BLOCK_MS, some
-from tests.unit.node.hosting import carrying_of
+from consilium.testkit.memory.chain import BLOCK_MS, some
+from consilium.testkit.memory.network import code_of
+from consilium.testkit.memory.service import carrying_of
 from tests.unit.node.services.relay.talking import HOME, Network, talking
 
 

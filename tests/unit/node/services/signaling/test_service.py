@@ -23,10 +23,10 @@ from consilium.node.services.signaling.api import Asked
 from consilium.node.services.signaling.relays import RelayServers
 from consilium.node.services.signaling.service import RoomDesk
 from consilium.runtime.files import create_secret
-from tests.unit.client.acting import code_of
+from consilium.testkit.memory.chain import some, until
+from consilium.testkit.memory.network import code_of
+from consilium.testkit.memory.service import rooms_of
 from tests.unit.contracts.samples import talks
-from tests.unit.node.harness import some, until
-from tests.unit.node.hosting import rooms_of
 from tests.unit.node.services.relay.talking import DESK, HOME, HOUR_MS, Network, talking
 
 

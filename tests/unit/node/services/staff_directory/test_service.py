@@ -19,14 +19,14 @@ from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
 from consilium.node.services.staff_directory.service import CLOCK_MS_MAX, StaffDesk
 from consilium.runtime.clock import NodeClock
-from tests.unit.node.care import Ward, ward
-from tests.unit.node.harness import wallet_of
+from consilium.testkit.memory.chain import wallet_of
+from consilium.testkit.memory.network import MemoryNetwork, empty_network
 
 
 class Clinic:
     """North's desk, and Lee and Kim, who work there."""
 
-    def __init__(self, care: Ward, folder: Path) -> None:
+    def __init__(self, care: MemoryNetwork, folder: Path) -> None:
         self.care, self.lee, self.kim = care, wallet_of("lee"), wallet_of("kim")
         self.own = care.harness.wallets[0]
         self.desk = StaffDesk(
@@ -56,7 +56,7 @@ class Clinic:
 
 @pytest.fixture
 async def clinic(tmp_path: Path) -> AsyncIterator[Clinic]:
-    async with ward() as care:
+    async with empty_network() as care:
         await care.admit_petra()
         found = Clinic(care, tmp_path)
         for one, name in ((found.lee, "Dr. Lee"), (found.kim, "Kim")):

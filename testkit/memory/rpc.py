@@ -1,44 +1,24 @@
-"""A ward in memory: institutions, a patient with sealed records, a custodian, and sessions that talk to a real node.
-
-`DirectRpc` answers as the RPC client does, without a socket. One validator decides alone; time moves when told.
-"""
+"""An RPC client for the in-memory network. It needs no socket, and its node lags as real nodes do."""
 
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import json
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
-from dataclasses import dataclass, field, replace
+from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any
 
 from consilium.client import rpc
-from consilium.client.crypto.envelope import HeaderFields, envelope_digest
-from consilium.client.operations.records import records
-from consilium.client.operations.records.records import Imported, Payload
 from consilium.client.rpc.own_writes import NEVER_WAIT, OwnWrites
 from consilium.client.rpc.values import decode_json, encode_json, from_json_value
-from consilium.client.session import Session
-from consilium.client.wallet import Wallet
-from consilium.contracts.people.identity import Roles
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
-from consilium.node.custody.custodian import Custodian
-from consilium.node.custody.ledger_reader import LedgerReader
 from consilium.node.rpc.dispatch import Caller, Context
 from consilium.node.rpc.methods import METHODS
 from consilium.node.rpc.service import Service
-from consilium.storage.kv import MemoryKV
-from consilium.storage.releases import ReleaseJournal
-from consilium.storage.shares import ShareVault
-from consilium.storage.vault.disk import Vault
+from consilium.testkit.memory.chain import HostedNode
 from consilium.testkit.virtual_time import VirtualTimeLoop
-from tests.unit.node.harness import ORDINARY_ROLES, Harness, HostedNode, wallet_of
-from tests.unit.node.hosting import running, service_of
 
-HEADER = HeaderFields("Observation", "o", "application/fhir+json")
-STALENESS_MS = 60_000
 CERTIFY_S = 0.05
 """How long certified state trails the events of a block."""
 LAG_S = 0.25
@@ -97,7 +77,7 @@ class NodeView:
         self._tip = max(self._tip, height)
 
 
-class DirectRpc:
+class MemoryRpcClient:
     """A stand-in for `RpcClient` that calls a service in this process.
 
     Like `RpcClient`, it waits for its own writes before it reads. It sees the writes of other clients only when they
@@ -193,7 +173,7 @@ class DirectRpc:
     def note_write(self, committed: rpc.Committed) -> None:
         self._own.require(committed.height)
 
-    def share_writes(self, other: DirectRpc) -> None:
+    def share_writes(self, other: MemoryRpcClient) -> None:
         self._own = other._own
 
     async def certified_height(self, at_least: int = 0) -> int:
@@ -251,11 +231,11 @@ class DirectRpc:
         return list(page.rows), page.next, not page.is_last
 
 
-class LaggingRpcClient(DirectRpc):
+class LaggingRpcClient(MemoryRpcClient):
     """The client of the lagging node. It reports its calls to the other client and submits through it, so that a test
     records calls and injects faults in one place."""
 
-    def __init__(self, leading: DirectRpc, view: NodeView) -> None:
+    def __init__(self, leading: MemoryRpcClient, view: NodeView) -> None:
         super().__init__(leading.service, view)
         self._leading = leading
 
@@ -264,114 +244,3 @@ class LaggingRpcClient(DirectRpc):
 
     async def submit(self, transactions: Sequence[bytes]) -> list[rpc.Submission]:
         return await self._leading.submit(transactions)
-
-
-@dataclass
-class Ward:
-    """`north` keeps the records of `petra` and is their custodian; `south` wants to read; `west` is a third.
-
-    The sessions of `south` use `lagging_rpc`, whose node trails by LAG_S. All other sessions share `rpc`.
-    """
-
-    harness: Harness
-    node: HostedNode
-    service: Service
-    custodian: Custodian
-    rpc: DirectRpc
-    lagging_rpc: DirectRpc
-    journal: ReleaseJournal
-    petra: Wallet = field(default_factory=lambda: wallet_of("petra"))
-
-    @property
-    def north(self) -> Session:
-        return self.session(self.harness.wallets[0])
-
-    @property
-    def south(self) -> Session:
-        return self.session(self.harness.wallets[1])
-
-    @property
-    def west(self) -> Session:
-        return self.session(self.harness.wallets[2])
-
-    @property
-    def patient(self) -> Session:
-        return self.session(self.petra)
-
-    def session(self, who: Wallet, client: Any = None) -> Session:
-        client = client or (
-            self.lagging_rpc if who.identity == self.harness.wallets[1].identity else self.rpc
-        )
-        return Session(client, self.harness.genesis, who, clock_ms=self.node.clock.now_ms)
-
-    async def admit_petra(self) -> None:
-        """Enrol the patient and open the compartments."""
-        await records.enrol(self.north, "patient", self.petra)
-        self.petra = await records.open_compartments(
-            self.patient, self.petra, self.harness.wallets[0].identity, lambda wallet: None
-        )
-
-    async def import_notes(self, count: int, label: str = "note") -> Imported:
-        payloads = [Payload(note(label, index), HEADER) for index in range(count)]
-        imported = await records.import_records(self.north, self.petra.identity, payloads)
-        await self.catch_up()
-        return imported
-
-    async def pass_time(self, ms: int) -> None:
-        """Let block time pass, in steps that no transaction outlives."""
-        while ms > 0:
-            step_ms = min(ms, 240_000)
-            ms -= step_ms
-            self.node.clock.wall_ms += step_ms
-            await self.tick()
-
-    async def tick(self) -> None:
-        """A block, and the one that certifies it."""
-        tip_ms = self.node.executor.store.tip.time_ms
-        one = self.harness.transaction(self.harness.wallets[0], valid_until=tip_ms + 500_000)
-        await self.service.submit([one.raw])
-        await self.service.wait(one.id, 20, certified=True)
-        await self.catch_up()
-
-    def share_writes(self) -> None:
-        """Make both clients wait for each other's later writes, as a program does that acts for several parties."""
-        self.lagging_rpc.share_writes(self.rpc)
-
-    async def catch_up(self) -> None:
-        """Wait until both nodes have certified every committed transaction."""
-        tip = self.node.height
-        needed = tip + bool(self.node.executor.store.block(tip).batches)
-        for client in (self.rpc, self.lagging_rpc):
-            await client.view.reach(needed)
-
-
-def note(label: str, index: int) -> bytes:
-    """The bytes of a record."""
-    return hashlib.sha256(f"{label}/{index}".encode()).hexdigest().encode() * (1 + index % 3)
-
-
-@asynccontextmanager
-async def ward(roles: Roles = ORDINARY_ROLES, *, by_first_release: bool = False) -> AsyncIterator[Ward]:
-    """A running node with a custodian; its founders are institutions 0, 1 and 2, all with these roles."""
-    harness = Harness(1, more=2, roles=roles, by_first_release=by_first_release)
-    node = HostedNode(harness)
-    vault = Vault(MemoryKV(), envelope_digest, create=True)
-    store = MemoryKV()
-    shares = ShareVault(store, create=True)
-    journal = ReleaseJournal(store)
-    custodian = Custodian(
-        wallet=harness.wallets[0],
-        chain_id=harness.chain_id,
-        ledger=LedgerReader(node.executor.store),
-        shares=shares,
-        envelopes=vault,
-        journal=journal,
-        staleness_max_ms=STALENESS_MS,
-        clock_ms=node.clock.now_ms,
-    )
-    keeper = service_of(node, vault, custodian)
-    async with running(node):
-        client = DirectRpc(keeper, NodeView(node))
-        is_virtual = isinstance(asyncio.get_running_loop(), VirtualTimeLoop)
-        lagging = LaggingRpcClient(client, NodeView(node, LAG_S)) if is_virtual else client
-        yield Ward(harness, node, keeper, custodian, client, lagging, journal)

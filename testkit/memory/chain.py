@@ -1,8 +1,7 @@
-"""A chain in memory, with real blocks, seals and contracts: what the tests of the node floor build on.
+"""A chain in memory, with real blocks, seals and contracts.
 
-`Harness` is the network as an outside observer sees it: its founders, their keys, and blocks made to order, each with
-a certificate of a true quorum. `HostedNode` is one node of it: store, executor, pool, replica and driver, with an
-outlet that only remembers. No sockets, no disks; time stands still unless a test moves it.
+`ChainHarness` holds the founders' keys, and builds certified blocks on request. `HostedNode` is one node of that
+chain: store, executor, mempool, replica and driver. It records outgoing messages instead of sending them.
 """
 
 from __future__ import annotations
@@ -132,7 +131,7 @@ class FakeOutlet:
 ORDINARY_ROLES: identity.Roles = ["author", "custodian", "manager"]
 
 
-class Harness:
+class ChainHarness:
     """A network of `n` institutions, each with a wallet and a validator, and `more` institutions without."""
 
     def __init__(
@@ -237,7 +236,7 @@ class Harness:
 
 
 def enrolment(
-    harness: Harness, sponsor: Wallet, kind: identity.EnrolledKind, newcomer: Wallet
+    harness: ChainHarness, sponsor: Wallet, kind: identity.EnrolledKind, newcomer: Wallet
 ) -> identity.Enrol:
     """The body with which `sponsor` enrols the owner of a wallet."""
     digest = identity.enrolment_digest(
@@ -255,7 +254,7 @@ def _founding(who: Wallet, roles: identity.Roles) -> identity.FoundInstitution:
     return identity.FoundInstitution(who.signing.public, who.encryption_public, who.point, roles)
 
 
-def contradiction(harness: Harness, of: int, height: int, view: int = 0) -> Evidence:
+def contradiction(harness: ChainHarness, of: int, height: int, view: int = 0) -> Evidence:
     one, other = (
         sign_commit(harness.keys[of], harness.chain_id, height, view, bytes([label]) * 32) for label in (1, 2)
     )
@@ -312,7 +311,7 @@ class HostedNode:
 
     def __init__(
         self,
-        harness: Harness,
+        harness: ChainHarness,
         index: int | None = 0,
         *,
         limits: MempoolLimits | None = None,

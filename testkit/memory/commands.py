@@ -1,4 +1,4 @@
-"""A node in memory for commands that are run by themselves: `node.run(app, "list")`."""
+"""Runs commands against the in-memory network: `MemoryNode().run(app, "list")`."""
 
 from __future__ import annotations
 
@@ -12,19 +12,18 @@ from typer.testing import CliRunner
 
 from consilium.client.wallet import Wallet
 from consilium.ledger.genesis import Genesis
-from tests.unit.client.acting import network
-from tests.unit.node.care import Ward
-from tests.unit.node.harness import wallet_of
+from consilium.testkit.memory.chain import wallet_of
+from consilium.testkit.memory.network import MemoryNetwork, network
 
 
-async def as_it_is(care: Ward) -> None:
+async def as_it_is(care: MemoryNetwork) -> None:
     """Nothing more happened before the command."""
 
 
 class MemoryNode:
     """Implements `appkit.cli.nodes.Node`. Each command finds the network as `prepare` leaves it."""
 
-    def __init__(self, prepare: Callable[[Ward], Awaitable[object]] = as_it_is) -> None:
+    def __init__(self, prepare: Callable[[MemoryNetwork], Awaitable[object]] = as_it_is) -> None:
         self.prepare = prepare
         self.asked: list[str] = []
 
@@ -44,9 +43,11 @@ class MemoryNode:
         """What a command of this node's institution answers with `--json`."""
         asked_before = len(self.asked)
         done = CliRunner().invoke(app, [*arguments, "--node", "there", "--json"], obj=self.find)
-        assert done.exit_code == status, done.output
+        if done.exit_code != status:
+            raise AssertionError(f"the command exited with {done.exit_code}, not {status}: {done.output}")
         # A command may reject its arguments before it looks for the node.
-        assert self.asked[asked_before:][-1:] in ([], ["there"])
+        if self.asked[asked_before:][-1:] not in ([], ["there"]):
+            raise AssertionError(f"the command ignored --node and asked for {self.asked[-1]}")
         return json.loads(done.stdout)
 
     def institution(self) -> Wallet:

@@ -1,6 +1,6 @@
-"""A small network for contract tests: three institutions, two patients, two practitioners and an application.
+"""A harness for contract tests: three institutions, two patients, two practitioners and an application.
 
-Every transaction is signed and executed as in a block of its own, one second after the last.
+Each transaction is signed and executed in a block of its own, one second after the previous block.
 """
 
 from __future__ import annotations
@@ -65,6 +65,11 @@ for _kind in [one.kind for one in _everything.slots.values()] + [
 _POINT = Tag("test/point")
 
 
+def _expect(condition: bool, message: str) -> None:
+    if not condition:
+        raise AssertionError(message)
+
+
 def some_point(label: str) -> bytes:
     """A point of the group, the same for the same label."""
     return group.multiply_base(group.hash_to_scalar(_POINT, label.encode()))
@@ -112,7 +117,7 @@ def found(who: Actor) -> identity.FoundInstitution:
 
 
 @dataclass
-class World:
+class ContractHarness:
     """The network's state, and a block for each transaction."""
 
     state: MemoryState = field(default_factory=MemoryState)
@@ -161,7 +166,7 @@ class World:
             validators=self.validators,
             ancestor=self.ancestor,
         )
-        assert outcome.skipped == ()
+        _expect(not outcome.skipped, f"the block skipped {outcome.skipped}")
         self._apply(outcome)
         return outcome
 
@@ -180,15 +185,15 @@ class World:
 
     def ok(self, who: Actor, *bodies: codec.Wire, sender: bytes | None = None) -> ReceiptLeaf:
         leaf, why = self._done(who, bodies, sender)
-        assert leaf.code == "ok", why
+        _expect(leaf.code == "ok", f"the transaction was refused: {why}")
         return leaf
 
     def refused(self, who: Actor, *bodies: codec.Wire, sender: bytes | None = None) -> str:
         before = dict(self.state.values)
         leaf = self.leaf(who, *bodies, sender=sender)
-        assert leaf.code != "ok"
-        assert self.state.values == before
-        assert self.events == []
+        _expect(leaf.code != "ok", "the transaction was accepted")
+        _expect(self.state.values == before, "a refused transaction changed the state")
+        _expect(not self.events, "a refused transaction emitted events")
         return leaf.code
 
     def _done(
@@ -211,7 +216,7 @@ class World:
         )
         return identity.Enrol(kind, who.key.public, who.encryption_key, who.key.sign(digest))
 
-    def populate(self) -> World:
+    def populate(self) -> ContractHarness:
         """Enrol everybody, and open Petra's and Paul's compartments."""
         self.ok(NORTH, self.enrolment(PETRA, NORTH, "patient"))
         self.ok(SOUTH, self.enrolment(PAUL, SOUTH, "patient"))
@@ -228,13 +233,13 @@ class World:
         *,
         records_: Sequence[bytes] = (),
         compartments: Sequence[bytes] = (),
-        purpose="TREAT",
+        purpose: str = "TREAT",
     ) -> access.Decision:
         leaf = self.ok(who, asking(records_=records_, compartments=compartments, purpose=purpose))
         return codec.decode(leaf.results[0], access.Decision, 1 << 16)
 
 
-def settle(world: World, who: Actor, status: identity.Status = "active") -> None:
+def settle(world: ContractHarness, who: Actor, status: identity.Status = "active") -> None:
     """An institution as governance admits it, or in another state."""
     known = identity.Identity(
         kind="institution",
@@ -252,7 +257,7 @@ def settle(world: World, who: Actor, status: identity.Status = "active") -> None
 
 
 def sign_operations(
-    world: World, who: Actor, operations: list[Operation], time_ms: int
+    world: ContractHarness, who: Actor, operations: list[Operation], time_ms: int
 ) -> Verified[Transaction]:
     """A transaction of operations that the world need not know, valid at this time."""
     return sign_transaction(
@@ -383,7 +388,12 @@ def provision(
 
 
 def attested(
-    world: World, sender: Actor, body: codec.Wire, field_name: str, who: Actor, key: Actor | None = None
+    world: ContractHarness,
+    sender: Actor,
+    body: codec.Wire,
+    field_name: str,
+    who: Actor,
+    key: Actor | None = None,
 ) -> codec.Wire:
     """The body with somebody's attestation in its field."""
     (name,) = (name for name, spec in world.registry.operations.items() if spec.body is type(body))
@@ -414,7 +424,7 @@ def voting(label: str, *, approve: bool = True) -> ballot.Vote:
     return ballot.Vote(some(f"proposal/{label}"), approve)
 
 
-def admitting(world: World, who: Actor, validator: Actor | None) -> Admit:
+def admitting(world: ContractHarness, who: Actor, validator: Actor | None) -> Admit:
     key = None if validator is None else validator.key.public
     return Admit(some("proposal/admit"), ballot.AdmitMember(who.name, admission(world, who), key))
 
@@ -423,14 +433,14 @@ def withdrawing(label: str) -> WithdrawProposal:
     return WithdrawProposal(some(f"proposal/{label}"))
 
 
-def replacing(world: World, institution: Actor, old: Actor, new: Actor) -> ReplaceKey:
+def replacing(world: ContractHarness, institution: Actor, old: Actor, new: Actor) -> ReplaceKey:
     digest = replacement_digest(
         chain_id=world.chain_id, institution=institution.id, old=old.key.public, new=new.key.public
     )
     return ReplaceKey(old.key.public, new.key.public, old.key.sign(digest), new.key.sign(digest))
 
 
-def ready(world: World, candidate: Actor, institution: Actor, height: int) -> ballot.Ready:
+def ready(world: ContractHarness, candidate: Actor, institution: Actor, height: int) -> ballot.Ready:
     block_hash = some(f"block/{height}", 32)
     digest = ballot.ready_digest(
         chain_id=world.chain_id,
@@ -442,7 +452,7 @@ def ready(world: World, candidate: Actor, institution: Actor, height: int) -> ba
     return ballot.Ready(candidate.key.public, height, block_hash, candidate.key.sign(digest))
 
 
-def evidence(world: World, validator: Actor, height: int, view: int = 0) -> Evidence:
+def evidence(world: ContractHarness, validator: Actor, height: int, view: int = 0) -> Evidence:
     one, other = (
         sign_commit(validator.key, world.chain_id, height, view, some(f"block/{label}", 32))
         for label in ("one", "other")
@@ -450,7 +460,7 @@ def evidence(world: World, validator: Actor, height: int, view: int = 0) -> Evid
     return make_evidence(one, other)
 
 
-def admission(world: World, who: Actor) -> ballot.AdmitInstitution:
+def admission(world: ContractHarness, who: Actor) -> ballot.AdmitInstitution:
     point = some_point(f"point/{who.name}")
     roles: list[identity.Role] = ["author"]
     digest = ballot.admission_digest(

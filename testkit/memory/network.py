@@ -1,0 +1,180 @@
+"""A network in memory: three institutions, a patient and a custodian, served by the product's own node code.
+
+One validator decides alone, and block time moves only when a test moves it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import AsyncIterator, Awaitable
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+from typing import Any
+
+from consilium.client.crypto.envelope import HeaderFields, envelope_digest
+from consilium.client.operations.records import records
+from consilium.client.operations.records.records import Imported, Payload
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.contracts.people.identity import Roles
+from consilium.ledger.errors import Refused
+from consilium.node.custody.custodian import Custodian
+from consilium.node.custody.ledger_reader import LedgerReader
+from consilium.node.rpc.service import Service
+from consilium.storage.kv import MemoryKV
+from consilium.storage.releases import ReleaseJournal
+from consilium.storage.shares import ShareVault
+from consilium.storage.vault.disk import Vault
+from consilium.testkit.memory.chain import ORDINARY_ROLES, ChainHarness, HostedNode, wallet_of
+from consilium.testkit.memory.rpc import LAG_S, LaggingRpcClient, MemoryRpcClient, NodeView
+from consilium.testkit.memory.service import running, service_of
+from consilium.testkit.virtual_time import VirtualTimeLoop
+
+HEADER = HeaderFields("Observation", "o", "application/fhir+json")
+STALENESS_MS = 60_000
+EVERY_ROLE: Roles = ["author", "authority", "custodian", "issuer", "manager"]
+DAY_MS = 86_400_000
+
+
+@dataclass
+class MemoryNetwork:
+    """`north` keeps the records of `petra` and is their custodian; `south` wants to read; `west` is a third.
+
+    The sessions of `south` use `lagging_rpc`, whose node trails by LAG_S. All other sessions share `rpc`.
+    """
+
+    harness: ChainHarness
+    node: HostedNode
+    service: Service
+    custodian: Custodian
+    rpc: MemoryRpcClient
+    lagging_rpc: MemoryRpcClient
+    journal: ReleaseJournal
+    petra: Wallet = field(default_factory=lambda: wallet_of("petra"))
+
+    @property
+    def north(self) -> Session:
+        return self.session(self.harness.wallets[0])
+
+    @property
+    def south(self) -> Session:
+        return self.session(self.harness.wallets[1])
+
+    @property
+    def west(self) -> Session:
+        return self.session(self.harness.wallets[2])
+
+    @property
+    def patient(self) -> Session:
+        return self.session(self.petra)
+
+    def session(self, who: Wallet, client: Any = None) -> Session:
+        client = client or (
+            self.lagging_rpc if who.identity == self.harness.wallets[1].identity else self.rpc
+        )
+        return Session(client, self.harness.genesis, who, clock_ms=self.node.clock.now_ms)
+
+    async def admit_petra(self) -> None:
+        """Enrol the patient and open the compartments."""
+        await records.enrol(self.north, "patient", self.petra)
+        self.petra = await records.open_compartments(
+            self.patient, self.petra, self.harness.wallets[0].identity, lambda wallet: None
+        )
+
+    async def import_notes(self, count: int, label: str = "note") -> Imported:
+        payloads = [Payload(note(label, index), HEADER) for index in range(count)]
+        imported = await records.import_records(self.north, self.petra.identity, payloads)
+        await self.catch_up()
+        return imported
+
+    async def pass_time(self, ms: int) -> None:
+        """Let block time pass, in steps that no transaction outlives."""
+        while ms > 0:
+            step_ms = min(ms, 240_000)
+            ms -= step_ms
+            self.node.clock.wall_ms += step_ms
+            await self.tick()
+
+    async def tick(self) -> None:
+        """A block, and the one that certifies it."""
+        tip_ms = self.node.executor.store.tip.time_ms
+        one = self.harness.transaction(self.harness.wallets[0], valid_until=tip_ms + 500_000)
+        await self.service.submit([one.raw])
+        await self.service.wait(one.id, 20, certified=True)
+        await self.catch_up()
+
+    def share_writes(self) -> None:
+        """Make both clients wait for each other's later writes, as a program does that acts for several parties."""
+        self.lagging_rpc.share_writes(self.rpc)
+
+    async def catch_up(self) -> None:
+        """Wait until both nodes have certified every committed transaction."""
+        tip = self.node.height
+        needed = tip + bool(self.node.executor.store.block(tip).batches)
+        for client in (self.rpc, self.lagging_rpc):
+            await client.view.reach(needed)
+
+
+def note(label: str, index: int) -> bytes:
+    """The bytes of a record."""
+    return hashlib.sha256(f"{label}/{index}".encode()).hexdigest().encode() * (1 + index % 3)
+
+
+@asynccontextmanager
+async def empty_network(
+    roles: Roles = ORDINARY_ROLES, *, by_first_release: bool = False
+) -> AsyncIterator[MemoryNetwork]:
+    """A running node with a custodian; its founders are institutions 0, 1 and 2, all with these roles."""
+    harness = ChainHarness(1, more=2, roles=roles, by_first_release=by_first_release)
+    node = HostedNode(harness)
+    vault = Vault(MemoryKV(), envelope_digest, create=True)
+    store = MemoryKV()
+    shares = ShareVault(store, create=True)
+    journal = ReleaseJournal(store)
+    custodian = Custodian(
+        wallet=harness.wallets[0],
+        chain_id=harness.chain_id,
+        ledger=LedgerReader(node.executor.store),
+        shares=shares,
+        envelopes=vault,
+        journal=journal,
+        staleness_max_ms=STALENESS_MS,
+        clock_ms=node.clock.now_ms,
+    )
+    keeper = service_of(node, vault, custodian)
+    async with running(node):
+        client = MemoryRpcClient(keeper, NodeView(node))
+        is_virtual = isinstance(asyncio.get_running_loop(), VirtualTimeLoop)
+        lagging = LaggingRpcClient(client, NodeView(node, LAG_S)) if is_virtual else client
+        yield MemoryNetwork(harness, node, keeper, custodian, client, lagging, journal)
+
+
+@asynccontextmanager
+async def network(*, by_first_release: bool = False) -> AsyncIterator[MemoryNetwork]:
+    """`petra` is enrolled by `north`, with compartments."""
+    async with empty_network(EVERY_ROLE, by_first_release=by_first_release) as care:
+        await care.admit_petra()
+        await care.tick()
+        yield care
+
+
+async def staff(session: Session, name: str, kind: Any = "practitioner") -> Wallet:
+    """Somebody whom the session's institution enrolled."""
+    wallet = Wallet.create(name, kind)
+    await records.enrol(session, kind, wallet)
+    return wallet
+
+
+async def code_of(call: Awaitable[object]) -> str:
+    """With which code it is refused; "ok" where it is not."""
+    try:
+        await call
+    except Refused as refusal:
+        return refusal.code
+    return "ok"
+
+
+def later(care: MemoryNetwork, ms: int = DAY_MS) -> int:
+    """So long after now, by the network's clock."""
+    return int(care.node.clock.wall_ms) + ms

@@ -1,0 +1,202 @@
+"""The RPC service of an in-memory node, with stand-ins for the parts that need peers or disks."""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+from consilium.client.crypto.envelope import envelope_digest
+from consilium.client.wallet import Wallet
+from consilium.config.sections import CarryingSection, RoomsSection
+from consilium.ledger.errors import InvariantBroken, Refused
+from consilium.node.app.institution import letter_kinds
+from consilium.node.custody.custodian import Custodian
+from consilium.node.custody.ledger_reader import LedgerReader
+from consilium.node.metrics.registry import Metrics
+from consilium.node.rpc.accountant import Accountant
+from consilium.node.rpc.institutions import SealedAnswers
+from consilium.node.rpc.methods import METHODS
+from consilium.node.rpc.service import Service
+from consilium.node.rpc.status import NodeIdentity, NodeStatus
+from consilium.node.services.private_data.service import LetterDesk
+from consilium.node.services.relay.service import CarryingDesk
+from consilium.node.services.signaling.relays import RelayServers
+from consilium.node.services.signaling.service import RoomDesk
+from consilium.runtime.clock import NodeClock
+from consilium.storage.kv import MemoryKV
+from consilium.storage.vault.disk import Vault
+from consilium.storage.vault.port import EnvelopeStore
+from consilium.storage.vault.private_data import LetterIndex
+from consilium.testkit.memory.chain import HostedNode
+
+
+@asynccontextmanager
+async def running(node: HostedNode) -> AsyncIterator[asyncio.Task[None]]:
+    task = asyncio.create_task(node.driver.run())
+    try:
+        yield task
+    finally:
+        task.cancel()
+        with suppress(asyncio.CancelledError, InvariantBroken):
+            await task
+
+
+class FakeMesh:
+    """The mesh as the service sees it."""
+
+    def __init__(self, node: HostedNode) -> None:
+        self._node = node
+        self.about = self.others = "shared=2"
+
+    def connected(self) -> frozenset[bytes]:
+        return self._node.outlet.connected()
+
+    def peers(self) -> list[Any]:
+        return [
+            SimpleNamespace(key=key, connected=True, about=self.others, away_s=0.0)
+            for key in sorted(self.connected())
+        ]
+
+
+@dataclass
+class FakeCustody:
+    """A custodian's stores and rules, without what runs beside them."""
+
+    vault: EnvelopeStore
+    custodian: Custodian | None
+    alone: int = 0
+    unattested: int = 0
+    outcomes: list[str] = field(default_factory=list)
+    confirmations: int = 0
+
+    async def confirm(self) -> None:
+        self.confirmations += 1
+
+    def released(self, outcome: str) -> None:
+        self.outcomes.append(outcome)
+
+
+def service_of(node: HostedNode, vault: Vault | None = None, custodian: Custodian | None = None) -> Service:
+    """The node as its faces see it."""
+    custody: Any = FakeCustody(vault or Vault(MemoryKV(), envelope_digest, create=True), custodian)
+    genesis, store = node.harness.genesis, node.executor.store
+    calls = CallsHere(node)
+    service = Service(
+        genesis=genesis,
+        store=store,
+        submissions=node.submissions,
+        waiters=node.waiters,
+        custody=custody,
+        accountant=Accountant(store.chain_id, store, node.clock.now_ms),
+        desk=SimpleNamespace(),
+        patients=SimpleNamespace(),
+        letters=_letters(node, custody.vault),
+        calls=calls,
+        carrying=carrying_of(node, node.harness.wallets[0]),
+        rooms=rooms_of(node, node.harness.wallets[0].identity),
+        status=NodeStatus(
+            node=NodeIdentity("test", "validator", node.key.public, genesis),
+            executor=node.executor,
+            replica=node.replica,
+            mempool=node.mempool,
+            mesh=FakeMesh(node),  # type: ignore[arg-type]
+            synchroniser=node.synchroniser,
+            custody=custody,
+            sections={
+                "rules": dict,
+                "rpc": dict,
+                "storage": dict,
+                "sync": dict,
+                "emergencies": dict,
+                "ending": lambda: {"soon": [], "note": ""},
+                "own_readings": dict,
+                "letters": dict,
+                "evidence": lambda: node.evidence.seen,
+                "voting": lambda: {"silent": ""},
+                "standing": lambda: {"removed": False, "doubled": False, "reason": ""},
+                "clock": lambda: {"time_ms": node.clock.now_ms(), "confirmed_age_ms": 0, "note": ""},
+            },
+            clock_ms=node.clock.now_ms,
+        ),
+    )
+    calls.service = service
+    return service
+
+
+def carrying_of(node: HostedNode, wallet: Wallet | None, **section: Any) -> CarryingDesk:
+    """What hands in acts from home in the name of this wallet's institution."""
+    return CarryingDesk(
+        CarryingSection(**section),
+        wallet=wallet,
+        executor=node.executor,
+        rules=lambda: node.executor.contracts,  # type: ignore[arg-type, return-value]
+        ledger=node.submissions,
+        clock_ms=node.clock.now_ms,
+    )
+
+
+def rooms_of(node: HostedNode, own: bytes | None, **section: Any) -> RoomDesk:
+    """The rooms that an institution's node has."""
+    rules: Any = node.executor
+    return RoomDesk(
+        own=own,
+        is_first=lambda: True,
+        chain_id=node.harness.chain_id,
+        state=lambda: node.executor.store.state,
+        kinds=lambda: [kind for one in rules.contracts.contracts for kind in one.rooms],
+        clock=NodeClock(node.clock.now_ms),
+        relays=RelayServers(RoomsSection(**section), Path.cwd()),
+        rooms_max=section.get("rooms_max", 10),
+    )
+
+
+class CallsHere:
+    """Every institution's own node is this one: it answers sealed calls in the name of whom they are for."""
+
+    def __init__(self, node: HostedNode) -> None:
+        self.service: Service | None = None
+        self._node = node
+        self._answers: dict[bytes, SealedAnswers] = {}
+
+    async def ask(self, institution: bytes, sealed: bytes) -> bytes:
+        wallet = next((one for one in self._node.harness.wallets if one.identity == institution), None)
+        if wallet is None:
+            raise Refused("institutions.unreached", institution.hex())
+        if institution not in self._answers:
+            own: Any = copy.copy(self.service)
+            own._carrying = carrying_of(self._node, wallet)
+            if own._rooms._own != institution:
+                own._rooms = rooms_of(self._node, institution)
+            self._answers[institution] = SealedAnswers(
+                wallet.encryption, own, METHODS, metrics=Metrics(), on_broken=_break
+            )
+        said = await self._answers[institution].answer(sealed)
+        if said is None:
+            raise Refused("institutions.unreached", institution.hex())
+        return said
+
+
+def _break(broken: InvariantBroken) -> None:
+    raise broken
+
+
+def _letters(node: HostedNode, vault: EnvelopeStore) -> LetterDesk:
+    async def confirm() -> None:
+        """This node decides alone."""
+
+    return LetterDesk(
+        chain_id=node.harness.chain_id,
+        ledger=LedgerReader(node.executor.store),
+        kinds=lambda: letter_kinds(node.executor.store),
+        vault=vault,
+        index=LetterIndex(MemoryKV()),
+        clock=NodeClock(node.clock.now_ms),
+        confirm=confirm,
+        next_block=lambda: node.waiters.next_block,
+    )
