@@ -46,6 +46,7 @@ from consilium.node.rpc.submissions import Submissions
 from consilium.node.stores.promises import PromiseKeeper
 from consilium.p2p.frame import Lane
 from consilium.runtime.clock import monotonic_s
+from consilium.runtime.retry import Retry
 from consilium.storage.chain import ChainStore, create_chain
 from consilium.storage.kv import MemoryKV
 from consilium.storage.promise import MemoryPromises
@@ -67,10 +68,13 @@ def wallet_of(name: str) -> Wallet:
 
 
 async def until(condition: Callable[[], object], timeout_s: float = 20.0) -> None:
-    """Wait for what threads and tasks bring about, and no event announces."""
+    """Poll a condition that no event announces. Raises TimeoutError after `timeout_s`."""
+
+    async def is_met() -> bool:
+        return bool(condition())
+
     async with asyncio.timeout(timeout_s):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.001)
+        await Retry(first_s=0.001).poll(is_met)
 
 
 def kv_of(executor: Executor) -> MemoryKV:
