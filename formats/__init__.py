@@ -115,6 +115,7 @@ MODULE_MEMBERS: Final[dict[str, tuple[str, ...]]] = {
         "NotText",
         "SAMPLE_CHARS",
         "TooManyRows",
+        "UNNAMED_VALUE",
         "column_key",
         "read_exact",
         "read_sheet",
