@@ -38,7 +38,7 @@ IMPORTED = (
     "consilium.cli.node.commands",
     "consilium.gateway.app.endpoint_process",
     "consilium.cli.gateway.commands",
-    "consilium.applications",
+    "consilium.appkit.contract_digests",
 )
 
 
@@ -144,7 +144,7 @@ def _main():
 def _rehearse():
     """What each node works out once, and always alike: what rules it knows, what its settings may be, and how its
     commands are typed."""
-    sys.modules["consilium.applications"].about()
+    sys.modules["consilium.appkit.contract_digests"].about()
     typer = sys.modules["typer.main"]
     typer.get_group = functools.cache(typer.get_group)
     for name in ("node", "gateway"):
