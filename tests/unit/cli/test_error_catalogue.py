@@ -5,7 +5,8 @@ import sys
 
 import pytest
 
-from consilium.cli.error_catalogue import complete_code, load_all
+from consilium.appkit import plugins
+from consilium.cli.error_catalogue import MODULES, complete_code, load_all
 from consilium.ledger.errors import Refused
 from tests.plugin_packages import install_scaffold, site  # noqa: F401
 
@@ -14,7 +15,10 @@ from tests.plugin_packages import install_scaffold, site  # noqa: F401
 def test_a_new_process_loads_every_code() -> None:
     program = "from consilium.cli.error_catalogue import load_all; print(*load_all())"
     codes = subprocess.check_output([sys.executable, "-c", program], text=True).split()
-    assert set(codes) == set(load_all())
+    # This process's catalogue also has the codes of the sample contracts that other tests import.
+    built_in = {code for module in MODULES for area in module.AREAS.values() for code in area}
+    of_applications = {error.code for name in plugins.names() for error in plugins.refusals(name)}
+    assert set(codes) == built_in | of_applications
 
 
 def test_completion_offers_the_codes_of_packages_and_applications(site) -> None:  # noqa: F811

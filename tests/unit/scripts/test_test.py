@@ -1,10 +1,9 @@
-"""The runner of the tests: several runs, one status, one last line."""
+"""The test runner runs each tier once, and reports one status and one summary line."""
 
 from __future__ import annotations
 
 import subprocess
 import sys
-from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -16,95 +15,73 @@ pytestmark = pytest.mark.integration
 PROJECT = Path(__file__).resolve().parents[3]
 
 
-@pytest.mark.parametrize(
-    ("arguments", "kept"),
-    [
-        (["-n", "2", "tests"], ["tests"]),
-        (["-n2", "-k", "codec"], ["-k", "codec"]),
-        (["--dist", "loadfile", "--maxprocesses=2"], []),
-        (["--no-header", "-x"], ["--no-header", "-x"]),
-    ],
-)
-def test_the_serial_run_does_not_get_the_arguments_of_xdist(arguments: list[str], kept: list[str]) -> None:
-    assert _test._serial(arguments) == kept
+@pytest.fixture
+def run(monkeypatch):
+    """Call the runner with a pytest that exits with the given statuses. Return the status and pytest's commands."""
+
+    def run(arguments, statuses):
+        commands, remaining = [], iter(statuses)
+
+        def fake_pytest(command, **options):
+            commands.append(command)
+            return subprocess.CompletedProcess(command, next(remaining))
+
+        monkeypatch.setattr(_test, "_compile_tests", lambda: None)
+        monkeypatch.setattr(_test.subprocess, "run", fake_pytest)
+        return _test.main(arguments), commands
+
+    return run
 
 
-def test_the_last_line_reads_as_pytest_writes_it() -> None:
-    line = _test._summary(Counter(failure=1, passed=20, skipped=3, error=2), 61.234)
-    assert line.strip("=").strip() == "1 failed, 20 passed, 3 skipped, 2 errors in 61.23s"
-    assert _test._summary(Counter(), 0).strip("=").strip() == "no tests ran in 0.00s"
-
-
-def test_outcomes_are_counted_over_all_runs(tmp_path: Path) -> None:
+def test_the_last_line_adds_up_all_tiers_in_the_format_of_pytest(tmp_path):
     first, second = tmp_path / "1.xml", tmp_path / "2.xml"
-    first.write_text(
-        "<testsuites><testsuite><testcase/><testcase><failure/></testcase></testsuite></testsuites>"
-    )
+    first.write_text("<testsuite><testcase/><testcase><failure/></testcase></testsuite>")
     second.write_text(
-        "<testsuites><testsuite><testcase/><testcase><skipped/></testcase></testsuite></testsuites>"
+        "<testsuite><testcase/><testcase><skipped/></testcase><testcase><error/></testcase></testsuite>"
     )
-    counts = _test._counts([first, second, tmp_path / "never-written.xml"])
-    assert counts == Counter(passed=2, failure=1, skipped=1)
+    line = _test._summary([first, second], 61.234)
+    assert line.strip("= ") == "1 failed, 2 passed, 1 skipped, 1 errors in 61.23s"
+    assert _test._summary([], 0).strip("= ") == "no tests ran in 0.00s"
 
 
 @pytest.mark.parametrize(
     ("statuses", "expected"),
-    [((0, 0), 0), ((1, 0), 1), ((0, 1), 1), ((0, 5), 0), ((5, 0), 0), ((5, 5), 5), ((5, 1), 1)],
+    [
+        ((0, 0, 0), 0),
+        ((1, 0, 0), 1),
+        ((0, 1, 0), 1),
+        ((0, 0, 1), 1),
+        ((5, 0, 5), 0),
+        ((5, 5, 5), 5),
+        ((5, 1, 0), 1),
+    ],
 )
-def test_a_failure_of_any_run_is_the_status(
-    statuses: tuple[int, int], expected: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    runs = iter(statuses)
-    monkeypatch.setattr(_test, "_pytest", lambda arguments: next(runs))
-    assert _test.main([]) == expected
+def test_all_runs_each_tier_once_and_fails_if_any_fails(run, statuses, expected):
+    status, commands = run(["--all"], statuses)
+    assert status == expected
+    tiers = [word for command in commands for word in command if word.startswith("--tier=")]
+    assert tiers == ["--tier=default", "--tier=integration", "--tier=safety"]
 
 
 @pytest.mark.parametrize(
-    ("arguments", "several"),
-    [(["--all", "-n2"], False), (["tests/cluster"], True), (["-n0", "tests"], False), ([], False)],
+    ("arguments", "is_parallel"),
+    [([], True), (["--integration"], True), (["--safety"], False), (["--soak"], False), (["--pdb"], False)],
 )
-def test_clusters_run_several_at_a_time_unless_told_otherwise(
-    arguments: list[str], several: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    runs: list[list[str]] = []
-    monkeypatch.setattr(_test, "_pytest", lambda given: runs.append(given) or 0)
-    _test.main(arguments)
-    assert ("worksteal" in runs[1], "no:xdist" in runs[1]) == (several, not several)
+def test_only_the_default_and_integration_tiers_use_several_workers(run, arguments, is_parallel):
+    _, (command,) = run(arguments, [0])
+    assert ("worksteal" in command) == is_parallel
 
 
-@pytest.mark.parametrize("statuses", [[0, 0, 0], [1, 0, 0], [0, 1, 0], [0, 0, 1]])
-def test_with_all_each_test_is_in_one_run(statuses: list[int], monkeypatch: pytest.MonkeyPatch) -> None:
-    asked: list[list[str]] = []
-    monkeypatch.setattr(_test, "_beside", lambda *runs: asked.extend(runs) or statuses)
-    assert _test.main(["--all"]) == max(statuses)
-    computing, with_clusters, others = asked
-    assert [run[run.index("-m") + 1] for run in asked] == ["not cluster", "cluster", "not cluster"]
-    assert "worksteal" in with_clusters
-    folders = [word for word in computing if (PROJECT / word).is_dir()]
-    assert [word.partition("=")[2] for word in others if word.startswith("--ignore=")] == folders != []
+def test_the_callers_arguments_override_those_of_the_runner(run):
+    _, (command,) = run(["-n", "0", "tests/unit"], [0])
+    assert command[-3:] == ["-n", "0", "tests/unit"]
 
 
-def test_of_two_runs_at_the_same_time_everything_is_shown(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
-) -> None:
-    """Each waits for the other, and the one beside the clusters has the last word."""
-    monkeypatch.setattr(_test, "ROOT", tmp_path)
-    meet = "import pathlib, time\ndef test_it():\n    pathlib.Path({!r}).touch()\n"
-    meet += "    while not pathlib.Path({!r}).exists():\n        time.sleep(0.01)\n    assert {}\n"
-    (tmp_path / "test_one.py").write_text(meet.format("one", "two", "False"))
-    (tmp_path / "test_two.py").write_text(meet.format("two", "one", "True"))
-    assert _test._beside(["test_one.py"], ["test_two.py"]) == [0, 1]
-    said = capfd.readouterr().out
-    assert said.index("1 passed") < said.index("1 failed")
-
-
-def test_an_interrupted_first_run_ends_it(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    runs = iter([2])
-    monkeypatch.setattr(_test, "_pytest", lambda arguments: next(runs))
-    assert _test.main([]) == 2
-    assert "what was to follow has not run" in capsys.readouterr().out
+@pytest.mark.parametrize(("exit_status", "expected"), [(2, 2), (-9, 137)])
+def test_an_interrupted_tier_ends_the_run(run, capsys, exit_status, expected):
+    status, commands = run(["--all"], [exit_status])
+    assert (status, len(commands)) == (expected, 1)
+    assert "No further tier was run" in capsys.readouterr().out
 
 
 def test_without_a_fitting_python_the_scripts_say_what_to_install() -> None:
