@@ -64,8 +64,17 @@ def _vault(node: NodeFolder, folder: Path, acknowledged: Acknowledged, report: R
     try:
         vault = Vault(level, envelope_digest)
         for index, digest in acknowledged.envelopes:
-            if index == node.index and vault.get(digest) is None:
+            if index == node.index and not _is_readable(vault, digest):
                 report.lost_envelopes += 1
                 report.violated(f"{node.name} lost the envelope {digest.hex()}")
     finally:
         level.close()
+
+
+def _is_readable(vault: Vault, digest: bytes) -> bool:
+    try:
+        return vault.get(digest) is not None
+    except Refused as error:
+        if error.code != "vault.damaged":
+            raise
+        return False

@@ -75,6 +75,8 @@ class Matrix:
         self._tap = tap
         self.report = report
         self._chance = random.Random(seed)
+        # Other draws depend on timing and file sizes. A separate generator keeps a seed's cycles the same in each run.
+        self._schedule = random.Random(seed)
         self._kinds = [
             kind for kind in kinds if system_faults.available or kind not in ("no-space", "no-sync")
         ]
@@ -83,8 +85,8 @@ class Matrix:
     async def cycle(self) -> None:
         """One cycle; raises only where the run cannot go on."""
         self._load.died()
-        kind = self._chance.choices(self._kinds, [KINDS[kind] for kind in self._kinds])[0]
-        victim = self._chance.randrange(self._fleet.cluster.size)
+        kind = self._schedule.choices(self._kinds, [KINDS[kind] for kind in self._kinds])[0]
+        victim = self._schedule.randrange(self._fleet.cluster.size)
         if kind in ("strike", "no-space", "no-sync") and not self._fleet.strikable(victim):
             kind = "kill"
         self.report.cycles += 1
