@@ -56,9 +56,10 @@ async def looked_at(ward: Ward, height: int) -> None:
     async with asyncio.timeout(60):
         while True:
             with closing(sqlite3.connect(path)) as store:
-                heard = [Cursor.parse(one).height for (one,) in store.execute("SELECT cursor FROM heard")]
+                heard = [Cursor.parse(one) for (one,) in store.execute("SELECT cursor FROM heard")]
                 waits = store.execute("SELECT 1 FROM waiting").fetchone()
-            if max(heard, default=0) >= height and waits is None:
+            # The first stored position, with index -1, lies before its block.
+            if any(one >= Cursor(height, 0) for one in heard) and waits is None:
                 return
             await asyncio.sleep(0.1)
 
