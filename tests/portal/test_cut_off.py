@@ -79,7 +79,7 @@ async def test_a_code_runs_out_while_both_wait(
             await route.abort()
             silent.set()
 
-        await page.route(asked, lose)
+        await visitor.intercept(asked, lose)
         await silent.wait()
         await page.unroute(asked)
         await sign(own, lee, tmp_path)
@@ -160,7 +160,7 @@ async def test_two_windows_have_two_patients(consilium_cluster: Any, visitor: Vi
         await windows[0].turn_to(f"note/{ben.identity.hex()}")
         await expect(first.get_by_role("textbox")).to_have_value(re.compile("^Of Ben"))
         about_ada = f"**/staff/unfinished/{ada.identity.hex()}"
-        await first.route(about_ada, late.put_nowait)
+        await windows[0].intercept(about_ada, late.put_nowait)
         await first.go_back()
         held = await late.get()
         await windows[0].turn_to(f"note/{ben.identity.hex()}")

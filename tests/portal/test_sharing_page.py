@@ -95,7 +95,7 @@ async def test_a_node_that_leaves_out_a_line_is_caught(consilium_cluster: Any, v
                 one["result"]["rows"] = one["result"]["rows"][1:]
         await route.fulfill(response=answer, body=json.dumps(said))
 
-    await page.route("**/rpc", lie)
+    await visitor.intercept("**/rpc", lie)
     await visitor.turn_to("access")
     await page.get_by_text("left out or changed a line of this list").wait_for()
     assert await page.get_by_text("Checked on this device").count() == 0
@@ -112,7 +112,7 @@ async def test_a_page_that_was_closed_says_what_became_of_a_decision(
         if "transaction.wait" not in (route.request.post_data or ""):
             await route.continue_()
 
-    await page.route("**/rpc", silent)
+    await visitor.intercept("**/rpc", silent)
     await page.get_by_role("button", name="Keep somebody out").click()
     dialog = page.get_by_role("dialog")
     await dialog.get_by_label("Who?").select_option(label="node-2")

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import os
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from playwright.async_api import ConsoleMessage, Page, TimeoutError as PlaywrightTimeout
+from playwright.async_api import ConsoleMessage, Page, Route, TimeoutError as PlaywrightTimeout
 
 from consilium.client.wallet import Cost, Wallet
 from scripts._portal import WEB
@@ -24,6 +25,8 @@ PATIENCE_MS: Final = 120_000
 """For whatever a page is to show: a browser beside the nodes of three clusters may take long, and no test here is about
 speed."""
 RULES: Final = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa", "best-practice"]
+PROBE: Final = "/?intercepted"
+"""The server answers this address with its home page, so a probe that reaches it logs no error."""
 PICTURES: Final = "CONSILIUM_SCREENSHOTS"
 """A folder for pictures of every page that the tests look at; none are made without."""
 
@@ -91,6 +94,20 @@ class Visitor:
         """Until nothing on the page says that it is busy."""
         await self.page.locator(".page[data-shown]").wait_for(state="attached")
         await self.page.wait_for_function("() => !document.querySelector('.busy')")
+
+    async def intercept(self, pattern: str, handler: Callable[[Route], object]) -> None:
+        """Add a route to the open page, and wait until the browser applies it.
+
+        `Page.route` can return before Chromium intercepts a busy page's requests, so the next request may bypass the
+        handler. This method sends probe requests until the browser intercepts one.
+        """
+        await self.page.route(pattern, handler)
+        await self.page.route(f"**{PROBE}", lambda route: route.fulfill(body=PROBE))
+        async with asyncio.timeout(PATIENCE_MS / 1000):
+            await self.page.evaluate(
+                "async (probe) => { while (await (await fetch(probe)).text() !== probe); }", PROBE
+            )
+        await self.page.unroute(f"**{PROBE}")
 
     async def look(self, name: str) -> None:
         """Hold what is shown against the rules for everybody's eyes, in the light and in the dark, on a laptop and on a

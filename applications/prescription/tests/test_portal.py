@@ -104,8 +104,9 @@ async def _fetched(
     await counter.get_by_text("Give a part").click()
     await counter.get_by_label("How much, in tablets?").fill("6")
     await pharmacist.look("filling")
-    await counter.route(FILL, _lose)
-    await counter.keyboard.press("Enter")
+    await pharmacist.intercept(FILL, _lose)
+    async with counter.expect_event("requestfailed", lambda request: request.url.endswith("/fill")):
+        await counter.keyboard.press("Enter")
     await counter.get_by_text("54 tablets left of 60 tablets").wait_for()
     await counter.get_by_text("some of it was given here").wait_for()
     assert await counter.get_by_role("button", name="Give").count() == 0, "nobody gives the same twice"
