@@ -46,7 +46,8 @@ class RateLimiter:
     def _spend(self, key: Hashable, tokens: int, *, on_credit: bool) -> float:
         now_ms, bucket = self._clock_ms(), hash(key)
         left, since_ms = self._buckets.pop(bucket, (self._burst, now_ms))
-        left = min(self._burst, left + (now_ms - since_ms) * self.limit / self._period_ms)
+        elapsed_ms = max(0.0, now_ms - since_ms)  # A caller's wall clock can be set back.
+        left = min(self._burst, left + elapsed_ms * self.limit / self._period_ms)
         self._buckets[bucket] = (left - tokens if on_credit or left >= tokens else left, now_ms)
         if len(self._buckets) > KEYS_MAX:
             self._buckets.popitem(last=False)

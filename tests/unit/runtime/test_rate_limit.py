@@ -79,3 +79,13 @@ def test_the_limiter_does_not_keep_its_keys():
     reference = weakref.ref(key)
     del key
     assert reference() is None
+
+
+def test_a_clock_that_is_set_back_costs_no_tokens():
+    now_ms = [1_800_000_000_000]
+    limiter = RateLimiter(2, clock_ms=lambda: now_ms[0])
+    assert limiter.take() == 0
+    now_ms[0] -= 60 * MINUTE_MS
+    assert [limiter.take(), limiter.take()] == [0, 30]
+    now_ms[0] += 30_000
+    assert limiter.take() == 0
