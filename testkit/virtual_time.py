@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import concurrent.futures
+import math
 import selectors
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -36,6 +37,9 @@ class _Selector(selectors.DefaultSelector):
 
 class VirtualTimeLoop(asyncio.SelectorEventLoop):
     """The event loop that `virtual_time` installs."""
+
+    _clock_resolution: float
+    """asyncio fires a timer if its deadline is less than the time plus this value."""
 
     def __init__(self) -> None:
         self._now_s = START_S
@@ -70,6 +74,8 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
     def _skip(self, seconds: float) -> bool:
         if not self._holds:
             self._now_s += seconds
+            # After 193 days, adding a nanosecond no longer changes the time, and no timer would fire.
+            self._clock_resolution = max(self._clock_resolution, math.ulp(self._now_s))
         return not self._holds
 
 

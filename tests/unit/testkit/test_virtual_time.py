@@ -76,3 +76,9 @@ def test_a_command_that_starts_its_own_loop_runs_on_virtual_time() -> None:
 @pytest.mark.integration
 async def test_other_tiers_run_on_real_time() -> None:
     assert not isinstance(asyncio.get_running_loop(), VirtualTimeLoop)
+
+
+async def test_timers_still_fire_after_a_year() -> None:
+    await asyncio.sleep(365 * DAY_S)
+    await asyncio.sleep(0.5)
+    assert monotonic_s() - START_S == 365 * DAY_S + 0.5
