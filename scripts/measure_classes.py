@@ -15,7 +15,6 @@ Over the real classifier, each entry as a record of its own. The lists lie in `t
 
 from __future__ import annotations
 
-import csv
 import json
 import os
 import sys
@@ -25,6 +24,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
+from consilium.formats.csv_reader import read_table
 from consilium.ingest.classification.classifier import Sourced, classify
 
 PROJECT: Final = Path(__file__).resolve().parent.parent
@@ -91,11 +91,10 @@ Shares = Mapping[str, Share]
 
 
 def read_list(path: Path) -> Iterator[Row]:
-    """The rows of a table with tabs; lines before it that begin with `#` are its notes."""
-    with path.open(encoding="utf-8") as lines:
-        yield from csv.DictReader(
-            (line for line in lines if not line.startswith("#")), delimiter="\t", quoting=csv.QUOTE_NONE
-        )
+    """Return the rows of a table. Lines that begin with `#` are comments."""
+    lines = (b"" if line.startswith(b"#") else line for line in path.read_bytes().splitlines())
+    table = read_table(b"\n".join(lines), allow_short_rows=True)
+    return (dict(zip(table.names, cells, strict=True)) for _, cells in table.rows)
 
 
 def listed_codes(codes_file: Path | None) -> Shares:
