@@ -42,6 +42,8 @@ VALIDITY_MS: Final = VALIDITY_MAX_MS // 2
 COMMIT_TIMEOUT_S: Final = 60.0
 UNDECIDED_S: Final = 3.0
 """What is not decided after so long is handed to other nodes too."""
+SUBMIT_DELAY_MAX_S: Final = 60.0
+"""The longest delay before a resubmission, whatever the node requests."""
 SUBMIT_RETRIES_MAX: Final = 60
 OPERATION_OVERHEAD_BYTES: Final = 64
 TRANSACTION_OVERHEAD_BYTES: Final = 512
@@ -251,7 +253,7 @@ class Session:
                 return
             if answer.retry_after_ms is None:
                 raise NotAdmitted(answer.code, answer.detail)
-            attempt.delay_s = answer.retry_after_ms / 1000
+            attempt.delay_s = min(answer.retry_after_ms / 1000, SUBMIT_DELAY_MAX_S)
         raise NotAdmitted("mempool.full", "the node was still full after many tries")
 
 

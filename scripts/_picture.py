@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 import io
 import os
 import pty
@@ -51,6 +52,7 @@ def draw(shown: str) -> str:
 
 def main() -> None:
     """Run the demo, take it away again, and write the picture."""
+    argparse.ArgumentParser(prog="scripts/picture", description=main.__doc__).parse_args()
     with tempfile.TemporaryDirectory(prefix="consilium-") as folder:
         place = ("--folder", str(Path(folder, "demo")))
         story = run("consilium", "demo", *place)

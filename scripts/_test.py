@@ -58,7 +58,8 @@ def _run_tiers(tiers: list[str], arguments: list[str]) -> int:
             if statuses[-1] not in (PASSED, FAILED, NO_TESTS_COLLECTED):
                 print(f"pytest exited with status {statuses[-1]}. No further tier was run.", flush=True)
                 break
-        print(_summary(sorted(Path(folder).iterdir()), time.monotonic() - started_s))
+        else:
+            print(_summary(sorted(Path(folder).iterdir()), time.monotonic() - started_s))
     # A path or -k may select nothing in one tier. That is an error only if it selects nothing in any tier.
     statuses = [status for status in statuses if status != NO_TESTS_COLLECTED] or [NO_TESTS_COLLECTED]
     return next((status for status in statuses if status != PASSED), PASSED)

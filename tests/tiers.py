@@ -103,4 +103,8 @@ def _judge_skip(config: pytest.Config, report):
         if not PERMITTED_SKIP.search(reason):
             report.outcome = "failed"
             report.longrepr = f"--strict-skips does not permit this skip. Install what is missing. {reason}"
+    elif report.skipped and config.getoption("strict_skips") and hasattr(report, "wasxfail"):
+        del report.wasxfail
+        report.outcome = "failed"
+        report.longrepr = "--strict-skips does not permit an expected failure. Fix the test or the code."
     return report
