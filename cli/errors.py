@@ -124,7 +124,7 @@ AREAS: Final = {
         "peer.other_program": CatalogueEntry(
             "Another node's program has other rules than this one's.",
             "Install the same version on all nodes. Those that differ go on together until rules are switched "
-            "(docs/upgrading.md).",
+            "(docs/guides/operators/upgrading.md).",
         ),
         "peer.shut_out": CatalogueEntry(
             "Another node does not know this one's key, and lets nobody in whom it does not know.",
@@ -144,7 +144,8 @@ AREAS: Final = {
     "Following a hospital's FHIR server": {
         "following.stopped": CatalogueEntry(
             "The hospital's FHIR server is to be followed, and is not: what is corrected there stays wrong here.",
-            "Start `consilium gateway follow`, best as a service (docs/following.md), or read why it waits: `consilium "
+            "Start `consilium gateway follow`, best as a service (docs/guides/integrators/fhir-connector.md), or "
+            "read why it waits: `consilium "
             "gateway follow --status`.",
         ),
     },

@@ -1,4 +1,5 @@
-"""Which command does each of the ledger's operations: the table that docs/sdk.md shows and a test holds."""
+"""Which command does each of the ledger's operations: the table that docs/guides/integrators/sdk.md shows and a
+test holds."""
 
 from __future__ import annotations
 

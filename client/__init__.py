@@ -1,6 +1,7 @@
 """The client library: RPC, wallets, encryption, transactions and a function for each ledger operation.
 
-The names in `__all__` are part of the application API (docs/application-api.md). Each is imported on first use.
+The names in `__all__` are part of the application API (docs/reference/application-api.md). Each is imported on
+first use.
 """
 
 from typing import TYPE_CHECKING, Final

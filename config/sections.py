@@ -197,7 +197,8 @@ class StorageSection(Section, frozen=True):
 
 
 class SyncSection(Section, frozen=True):
-    """How a node that is far behind catches up: by every block, or with a snapshot of the state (docs/snapshots.md)."""
+    """How a node that is far behind catches up: by every block, or with a snapshot of the state
+    (docs/internals/snapshots.md)."""
 
     mode: Annotated[
         Literal["auto", "blocks"],
@@ -332,7 +333,8 @@ class CarryingSection(Section, frozen=True):
 
 
 class RoomsSection(Section, frozen=True):
-    """Where patients and clinicians find each other before they talk, and TURN servers that help them (docs/rpc.md)."""
+    """Where patients and clinicians find each other before they talk, and TURN servers that help them
+    (docs/reference/rpc.md)."""
 
     relay_urls: Annotated[
         list[Text],
@@ -382,7 +384,7 @@ class IntakeSection(Section, frozen=True):
         Meta(
             max_length=1_024,
             description="The institution's additions to the table by which records are classified, JSON "
-            "(docs/classification.md). Empty: none.",
+            "(docs/concepts/classification.md). Empty: none.",
         ),
     ] = ""
     patients_folder: Annotated[
@@ -404,7 +406,7 @@ class IntakeSection(Section, frozen=True):
 
 
 class GatewaySection(Section, frozen=True):
-    """The FHIR endpoint beside this node, `consilium gateway start` (docs/endpoint.md)."""
+    """The FHIR endpoint beside this node, `consilium gateway start` (docs/guides/integrators/endpoint.md)."""
 
     host: Annotated[
         Host,
@@ -445,7 +447,7 @@ class GatewaySection(Section, frozen=True):
     ] = 512 * 1024 * 1024
     mllp_host: Annotated[
         Host,
-        Meta(description="The address to listen on for HL7 v2 messages (docs/hl7.md)."),
+        Meta(description="The address to listen on for HL7 v2 messages (docs/guides/integrators/hl7.md)."),
     ] = "localhost"
     mllp_port: Annotated[
         Port,
@@ -473,7 +475,8 @@ class GatewaySection(Section, frozen=True):
 
 
 class FollowSection(Section, frozen=True):
-    """The hospital's own FHIR server, which `consilium gateway follow` follows (docs/following.md)."""
+    """The hospital's own FHIR server, which `consilium gateway follow` follows
+    (docs/guides/integrators/fhir-connector.md)."""
 
     url: Annotated[
         str,
@@ -537,7 +540,7 @@ class FollowSection(Section, frozen=True):
 
 
 class LoginSection(Section, frozen=True):
-    """Who logs in at the FHIR endpoint (docs/logins.md)."""
+    """Who logs in at the FHIR endpoint (docs/guides/integrators/smart-logins.md)."""
 
     issuer: Annotated[
         str,

@@ -4,7 +4,7 @@ All but three things in a header are determined by the parent and its execution:
 first are the primary's to choose. So the machine checks headers by itself, and never asks the host whether a block is
 valid. Contents of batches are not judged here: what they do is decided at execution, equally everywhere.
 
-docs/consensus.md, "Headers".
+docs/internals/consensus.md, "Headers".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 An honest validator signs at most one content for each (kind, height, view), whatever crashes between; two are proof of
 a fault, to whoever has the validator set of that height. A vote need not come from its sender: certificates and
-justifications quote the votes of others, and these count as much. See docs/consensus.md, "Evidence".
+justifications quote the votes of others, and these count as much. See docs/internals/consensus.md, "Evidence".
 """
 
 from __future__ import annotations

@@ -12,7 +12,7 @@ the quorum: as many liars as the network bears can neither open the gate nor kee
 *Time.* The middle of a quorum's clocks lies between those of honest validators. Whoever knows it goes on by its own
 monotonic clock, and need not believe its own wall clock.
 
-docs/consensus.md, "Freshness", has the argument; the host that asks is `node.consensus.freshness`.
+docs/internals/consensus.md, "Freshness", has the argument; the host that asks is `node.consensus.freshness`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Every limit and every period of the machine, by name, and the few of them that a network may choose.
 
-Why each has its value: docs/consensus.md, "Limits". Times are milliseconds.
+Why each has its value: docs/internals/consensus.md, "Limits". Times are milliseconds.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ digests of one shape, (tag, chain id, height, view, 32 bytes), so that evidence 
 A view change signs only *what* its sender had prepared (view and block hash); the proof, a prepared certificate, rides
 beside the signature. So a justification carries a quorum of signed claims and just one certificate, for the highest
 claim: it stays small with 60 validators. A view change that claims without its proof is invalid by itself and is
-dropped alone; it can neither be counted nor hide another (docs/consensus.md, "View change").
+dropped alone; it can neither be counted nor hide another (docs/internals/consensus.md, "View change").
 
 Sources: Castro & Liskov 1999, §4.2 to §4.4; Moniz 2020 (QBFT, arXiv 2002.03613), justification of proposals.
 """
@@ -334,7 +334,8 @@ def verify_justification(
     validators: ValidatorSet,
     verify: Verify,
 ) -> None:
-    """A quorum of claims for exactly this view, and the highest one proven (docs/consensus.md, "View change").
+    """A quorum of claims for exactly this view, and the highest one proven (docs/internals/consensus.md, "View
+    change").
 
     All claims of the highest view must name the block of the certificate. Lower claims need no proof: they change
     nothing. Raises PeerFault.

@@ -1,7 +1,7 @@
 """Messages of other heights: peers that lag are answered, peers that are ahead are noted, the near future is kept.
 
 Nothing here is trusted: a peer's height is a hint that costs at most one answer, or one question, in a while. All of
-it is bounded by peer and by number of peers. docs/consensus.md, "Other heights".
+it is bounded by peer and by number of peers. docs/internals/consensus.md, "Other heights".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 The host makes it durable before any vote leaves (`io.Persist`), and gives it back at the next start. It has two parts,
 because they change at different pace: `Votes` is small and written with each vote; the proposals it names, with their
 batches, are large and written once each. A certificate can only lead back to a block that a quorum keeps: therefore
-proposals are durable *before* the vote for them (docs/consensus.md, "Durable before sent").
+proposals are durable *before* the vote for them (docs/internals/consensus.md, "Durable before sent").
 """
 
 from __future__ import annotations

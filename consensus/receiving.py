@@ -1,6 +1,7 @@
 """What a round learns from a verified message of its height, and what it says about those who lie.
 
-These functions change the round and return reports; they never vote. docs/consensus.md, "Tallies" and "Evidence".
+These functions change the round and return reports; they never vote. docs/internals/consensus.md, "Tallies" and
+"Evidence".
 """
 
 from __future__ import annotations

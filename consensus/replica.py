@@ -4,7 +4,8 @@ Inputs only change what is known; then `_transition` is asked, again and again, 
 transitions is enabled by what is known, until none is. So no order of arrival can miss one, and every legal transition
 stands in that one function. No vote is made but through `promise.py`, and none leaves but behind its `Persist`.
 
-The protocol: docs/consensus.md. Source: Castro & Liskov 1999, §4.2 (normal case), §4.4 (view changes), §4.5.2 (timers).
+The protocol: docs/internals/consensus.md. Source: Castro & Liskov 1999, §4.2 (normal case), §4.4 (view changes),
+§4.5.2 (timers).
 """
 
 from __future__ import annotations
@@ -244,7 +245,7 @@ class Replica:
     # Transitions --------------------------------------------------------------------------------------------------
 
     def _transition(self, now: Now) -> bool:
-        """Make the first transition that what is known enables; False when none is. (docs/consensus.md)"""
+        """Make the first transition that what is known enables; False when none is. (docs/internals/consensus.md)"""
         here, book = self._round, self._round.book
         if here.decided is not None:
             return self._announce(here.decided)

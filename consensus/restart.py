@@ -11,7 +11,7 @@ forgot shows less than it had committed: it does not count.) Whoever's memory is
 silent up to there. An intact memory speaks where it left off, so that a
 network that stopped as a whole goes on at once.
 
-docs/consensus.md, "Restart", has the argument and what is promised when more than f lose their memory.
+docs/internals/consensus.md, "Restart", has the argument and what is promised when more than f lose their memory.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ from consilium.ledger.errors import InvariantBroken
 
 
 class Phase(Enum):
-    """Where a replica stands in its view. docs/consensus.md, "Phases", has the picture."""
+    """Where a replica stands in its view. docs/internals/consensus.md, "Phases", has the picture."""
 
     CHANGING = "changing"
     """Has left the views below; waits until a quorum has."""

@@ -2,7 +2,7 @@
 
 After every step the machine says which timers its state calls for; only differences become effects. The view timer
 runs only while there is a reason to expect progress and a quorum is known to be in the view or above; the timer of a
-view that nobody else wants never starts (Castro & Liskov 1999, §4.5.2). docs/consensus.md, "Timers".
+view that nobody else wants never starts (Castro & Liskov 1999, §4.5.2). docs/internals/consensus.md, "Timers".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 The new primary picks a quorum of view changes for its view. If any of them had prepared a block, the one prepared in
 the highest view must be proposed again, unchanged; else the primary is free. Any quorum is safe: it shares an honest
 validator with the quorum that decided, if one did, and that validator's claim is at least as high as the decision
-(docs/consensus.md, "View change").
+(docs/internals/consensus.md, "View change").
 
 Source: Castro & Liskov 1999, §4.4; for the form of the proof, QBFT (arXiv 2002.03613).
 """
@@ -49,7 +49,7 @@ def _rank(entry: tuple[int, ViewChange]) -> tuple[int, int]:
 
 
 def view_timeout_ms(config: ReplicaConfig, failures: int) -> int:
-    """How long a view may take after so many that failed: growing, capped (docs/consensus.md, "Timers")."""
+    """How long a view may take after so many that failed: growing, capped (docs/internals/consensus.md, "Timers")."""
     timeout, (times, parts) = config.view_timeout_ms, VIEW_TIMEOUT_GROWTH
     for _ in range(failures):
         timeout = timeout * times // parts

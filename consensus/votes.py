@@ -3,7 +3,7 @@
 A tally keeps, of each validator, at most one vote a view and VOTES_PER_VALIDATOR_MAX views, the highest: so a validator
 can push out its own votes only, and memory does not depend on what is sent. The first vote stays; a second one for the
 same view with another content is evidence. Views are numbers that a liar may choose freely; nothing here is indexed or
-sized by them (docs/consensus.md, "Tallies").
+sized by them (docs/internals/consensus.md, "Tallies").
 """
 
 from __future__ import annotations

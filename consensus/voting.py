@@ -1,7 +1,7 @@
 """What a replica says in its view, made from its promise: so that it can say it again, in the same words.
 
 Signatures are deterministic (RFC 8032), and a vote is made of the promise alone; a repeated or restarted replica says
-byte for byte what it said. docs/consensus.md, "Durable before sent".
+byte for byte what it said. docs/internals/consensus.md, "Durable before sent".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """What an application's contract may use of the contract framework and the shared contracts.
 
-The names in `__all__` are part of the application API (docs/application-api.md).
+The names in `__all__` are part of the application API (docs/reference/application-api.md).
 """
 
 from typing import Final

@@ -77,7 +77,7 @@ AREAS: Final = {
         ),
         "classification.bad_table": CatalogueEntry(
             "A table of classification is not JSON of the right shape and version, or names an unknown class.",
-            "Correct the document that the message names; docs/classification.md describes its shape.",
+            "Correct the document that the message names; docs/concepts/classification.md describes its shape.",
         ),
         "receiving.unknown_patient": CatalogueEntry(
             "The records are about a patient of whom nothing has come here.",

@@ -5,7 +5,7 @@ the account, a wallet in its folder, named by the person's key. When both are go
 machine says whose the pseudonym was; its log on the ledger is then nobody's, as far as this institution goes.
 
 Files are removed and written anew, as everywhere here: what a disk, a snapshot or a backup still has is for whoever
-keeps these. docs/erasure.md says what an operator does about them.
+keeps these. docs/concepts/erasure.md says what an operator does about them.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """What an application may use of the ledger: encoding, hashes, signatures, errors and proofs.
 
-The names in `__all__` are part of the application API (docs/application-api.md).
+The names in `__all__` are part of the application API (docs/reference/application-api.md).
 """
 
 from typing import Final

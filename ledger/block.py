@@ -3,7 +3,7 @@
 A header names the ordered batches by their root and carries the roots of its **parent's** execution, so agreement on
 a block never waits for its own execution. The view is outside the hash: a block that is proposed again in a later
 view is the same block. A seal does sign the view, and a certificate names one view: seals of different views must
-never add up, or two blocks could be certified at one height (docs/consensus.md, "Seals").
+never add up, or two blocks could be certified at one height (docs/internals/consensus.md, "Seals").
 
 Certificates differ from node to node (any quorum will do) and are never part of agreed bytes.
 """

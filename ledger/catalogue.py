@@ -120,7 +120,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         "founding.bad_terms": _entry(
             "The founders' terms have an unknown setting, a value out of bounds, or a role for somebody who is no "
             "founder.",
-            "The message says which. docs/contracts.md explains the settings.",
+            "The message says which. docs/reference/contracts.md explains the settings.",
         ),
         "founding.folder_taken": _entry(
             "The folder cannot be made, or is not empty.",
@@ -181,7 +181,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Two nodes run with one key. They vote against each other, which the network takes for a lie, and other "
             "nodes are connected now to the one, now to the other.",
             "Stop one of them for good. A second node of the institution has a folder of its own: `consilium node "
-            'init`. If the other node is not yours, follow "Lost or stolen key" in docs/runbook.md.',
+            'init`. If the other node is not yours, follow "Lost or stolen key" in docs/guides/operators/runbook.md.',
         ),
         "node.key_not_taken": _entry(
             "The ledger has another key for the node, and the node has not gone over to it in time.",
@@ -530,7 +530,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "folder.",
             "Stop the node and check the disk. If the message names the chain, run `consilium node resync DIR` and "
             "start the node, which fetches the chain from its peers. If it names the shares or the vault, replace only "
-            'that store, as "Damaged store" in docs/runbook.md describes. Keep the rest of the data folder: it holds '
+            'that store, as "Damaged store" in docs/guides/operators/runbook.md describes. Keep the rest of the '
+            "data folder: it holds "
             "records and keys that no backup has. "
             "Never run a repair tool on a store: it may lose blocks in silence, and a validator on top of it may "
             "contradict itself.",
@@ -565,7 +566,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Mount the disk, or correct `[node] data_dir`, and start the node again. If the disk is lost for good, "
             "`consilium node restore DIR FILE` brings its data back from a backup; `consilium node join --help` says "
             'what to do if there is none. If only one store is missing, keep the others and follow "Damaged store" '
-            "in docs/runbook.md.",
+            "in docs/guides/operators/runbook.md.",
         ),
         "store.newer_format": _entry(
             "The store was written by a newer program.",
@@ -848,7 +849,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "attestation.missing": _entry(
             "The operation takes a second signature, and has none.",
-            "Ask a witness, a second person or another institution to sign: docs/contracts.md says who may for each "
+            "Ask a witness, a second person or another institution to sign: docs/reference/contracts.md says who "
+            "may for each "
             "operation.",
         ),
         "attestation.not_independent": _entry(
@@ -1240,7 +1242,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "records.classes_incomplete": _entry(
             "The compartments are not as many as the network has classes, or not exactly one of them is general.",
-            "Open one compartment of every class at once: docs/contracts.md lists the classes.",
+            "Open one compartment of every class at once: docs/reference/contracts.md lists the classes.",
         ),
         "records.epoch_ended": _entry(
             "The record is sealed to an epoch that is not the compartment's current one.",
@@ -1304,7 +1306,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "records.unknown_class": _entry(
             "The patient's class map has no compartment of this class.",
-            "Use one of the network's classes: docs/contracts.md lists them.",
+            "Use one of the network's classes: docs/reference/contracts.md lists them.",
         ),
         "records.unknown_compartment": _entry(
             "No compartment has this id, or the patient has none yet.",
@@ -1544,7 +1546,8 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "Choose a `not_after` that is later than `not_before` and than block time.",
         ),
         "consent.beyond_bounds": _entry(
-            "A manager, delegate or guardian consents to more than they may alone: docs/contracts.md has the bounds.",
+            "A manager, delegate or guardian consents to more than they may alone: docs/reference/contracts.md has "
+            "the bounds.",
             "Let the patient sign, or another institution countersign.",
         ),
         "consent.beyond_lease": _entry(
@@ -1595,7 +1598,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "consent.unknown_purpose": _entry(
             "The purpose is not a code of HL7's PurposeOfUse.",
-            "Use a code such as TREAT, HPAYMT or HRESCH; docs/contracts.md says where the list is.",
+            "Use a code such as TREAT, HPAYMT or HRESCH; docs/reference/contracts.md says where the list is.",
         ),
         "consent.unknown_source": _entry(
             "The source is not a record of this patient.",
@@ -1845,15 +1848,16 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
         "access.too_many_compartments": _entry(
             "The records of the request lie in more compartments than one decision has room for.",
-            "Split the request: docs/contracts.md has the limit.",
+            "Split the request: docs/reference/contracts.md has the limit.",
         ),
         "access.too_many_conditions": _entry(
             "What the request names depends on more sealed conditions than one verdict has room for.",
-            "Ask for fewer records at once, or have the patient revoke consents: docs/contracts.md has the limit.",
+            "Ask for fewer records at once, or have the patient revoke consents: docs/reference/contracts.md has "
+            "the limit.",
         ),
         "access.too_many_consents": _entry(
             "So many consents could apply to what the request names that weighing them would hold up every node.",
-            "Split the request, or the transaction: docs/contracts.md has the limit.",
+            "Split the request, or the transaction: docs/reference/contracts.md has the limit.",
         ),
         "access.window_closed": _entry(
             "The time in which custodians release what the decision allows is over.",
@@ -2149,7 +2153,7 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
         ),
     },
 }
-"""The codes that every program knows, by the subject under which `docs/errors.md` lists them."""
+"""The codes that every program knows, by the subject under which `docs/reference/errors.md` lists them."""
 
 CATALOGUE: Final[dict[str, CatalogueEntry]] = {
     code: entry for area in AREAS.values() for code, entry in area.items()

@@ -5,7 +5,8 @@ whose history root contains it, is sealed by a quorum of the validators of its h
 document's, or follows from it by changes that each set sealed for the next. A verifier who trusts a header of the
 chain already (from a newspaper, say) can name its hash: then the receipt must rest on that one too.
 
-The format is in docs/receipts.md. Every byte of a receipt is signed over, hashed over or checked for equality, so a
+The format is in docs/concepts/receipts.md. Every byte of a receipt is signed over, hashed over or checked for
+equality, so a
 receipt with any byte changed does not verify.
 """
 

@@ -1,4 +1,5 @@
-"""The format of receipts: the wire values that `ledger.receipt` checks. docs/receipts.md says what each byte is for.
+"""The format of receipts: the wire values that `ledger.receipt` checks. docs/concepts/receipts.md says what each
+byte is for.
 
 Nothing here is redundant on purpose: what a header says is not said again beside it, so that no two fields can
 disagree, and every byte is hashed, signed over or compared.

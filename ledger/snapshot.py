@@ -7,7 +7,7 @@ else hangs below it by hashes: the state in *parts*, each a subtree of the trie 
 earlier blocks by their successors' `parent`; receipt leaves by the next header's receipts root. So a piece is
 accepted or refused when it arrives, whoever sent it, and nothing is ever taken on a peer's word.
 
-docs/snapshots.md
+docs/internals/snapshots.md
 """
 
 from __future__ import annotations

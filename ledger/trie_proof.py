@@ -2,7 +2,7 @@
 
 The state is a set of (key, value). Its tree is a function of that set alone: take the hashes of all keys,
 64 nibbles each; a subtree with at most `BUCKET_KEYS_MAX` keys is one *bucket*, a larger one is a *branch*
-on the next nibble, and an empty one is nothing. There is no path compression. docs/state.md says it
+on the next nibble, and an empty one is nothing. There is no path compression. docs/reference/state.md says it
 precisely enough to write another verifier from it; whoever changes a line here changes that page, and the
 network's format.
 

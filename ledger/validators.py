@@ -7,7 +7,7 @@ The primary of a height follows from the parent's header alone. It stays for PRI
 validator costs a timeout seldom; then it moves on, so that none can censor for long. A validator that lost its turn
 (a view change passed it by) is skipped once at the next moves, which `Header.lost` records as a bit mask.
 
-Source: Castro & Liskov 1999, §4 (quorums); docs/consensus.md, "Primary".
+Source: Castro & Liskov 1999, §4 (quorums); docs/internals/consensus.md, "Primary".
 """
 
 from __future__ import annotations

@@ -6,7 +6,8 @@ same, whatever their machines. The contracts give each operation a weight that f
 its body, so that it is known before anything is executed, and proposals can be held to it. What only state can tell
 (how many consents a reader has) is charged while the operation runs (`OperationContext.charge`).
 
-docs/consensus.md, "The weight of a block", has the rules; docs/contracts.md says how a contract gives weights.
+docs/internals/consensus.md, "The weight of a block", has the rules; docs/reference/contracts.md says how a
+contract gives weights.
 """
 
 from __future__ import annotations

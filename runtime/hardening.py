@@ -3,7 +3,7 @@
 Two settings, since neither is enough: the size limit of core files does not stop a handler that the kernel pipes dumps
 to, and that a process is not dumpable is known to Linux only. A process that is not dumpable cannot be traced by its
 own user either, nor its memory be read through /proc. Python cannot wipe or lock the memory that held a secret: what is
-swapped out is for encrypted swap to protect, which docs/privacy.md asks of operators.
+swapped out is for encrypted swap to protect, which docs/concepts/privacy.md asks of operators.
 
 Sources: getrlimit(2), RLIMIT_CORE; prctl(2), PR_SET_DUMPABLE; core(5).
 """

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measure how well records are put into classes, and print the table of docs/classification.md.
+"""Measure how well records are put into classes, and print the table of docs/concepts/classification.md.
 
     scripts/measure_classes.py          the table
     scripts/measure_classes.py --missed what it counts as missed, one a line
@@ -162,7 +162,7 @@ def _resource(resource_type: str, name: str, system: str, code: str) -> dict[str
 
 
 def table() -> str:
-    """The table of docs/classification.md."""
+    """The table of docs/concepts/classification.md."""
     alone, named = listed_codes(None), listed_codes(codes_file())
     unseen = {part: unseen_names(part) for part in PARTS}
     lines = [

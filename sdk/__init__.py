@@ -8,7 +8,7 @@
 The functions stand in modules by subject, all of them here; `SUBJECTS` says what each is for, those too that submit
 nothing: charts, studies, pseudonyms, recovery words. `OPERATIONS` says which function does each of the ledger's
 operations, `NODES` and `FOUNDERS` which are nobody's to call and why. Tests hold all of it against the registry and the
-page, docs/sdk.md.
+page, docs/guides/integrators/sdk.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """By what the network calls a value: a hash over its bytes, made anew here from what the pages say of it.
 
-Each begins with a tag, `len(name) || name || 0x00` (docs/receipts.md). Roots are those of RFC 6962, section 2.1.
+Each begins with a tag, `len(name) || name || 0x00` (docs/concepts/receipts.md). Roots are those of RFC 6962,
+section 2.1.
 """
 
 from __future__ import annotations

@@ -214,7 +214,7 @@ def _title(proved: Proved) -> str:
 
 
 def _basis(proved: Proved) -> str:
-    """What the proof rests on: docs/receipts.md, "What it rests on"."""
+    """What the proof rests on: docs/concepts/receipts.md, "What it rests on"."""
     if proved.trusted_height is None:
         rests = "It rests on the genesis file alone"
     else:

@@ -253,7 +253,7 @@ def set_keys(
     """Change keys of a node's configuration, and nothing else in the file. It holds from the node's next start;
     a running node takes peers, log, and the RPC's names, limits and certificate at SIGHUP.
 
-    docs/configuration.md lists the keys. Lists have commas: rpc.hosts=a.example,b.example.
+    docs/reference/configuration.md lists the keys. Lists have commas: rpc.hosts=a.example,b.example.
     """
     given = dict(change.partition("=")[::2] for change in changes if "=" in change)
     if len(given) != len(changes):

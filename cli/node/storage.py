@@ -42,7 +42,7 @@ def backup(
 ) -> Answer:
     """Copy a node's data, running or not, into one signed file. Its keys and wallet are not in it: copy these too.
 
-    The file holds ciphertext and public records, no keys; and no promise: see docs/backup.md.
+    The file holds ciphertext and public records, no keys; and no promise: see docs/guides/operators/backup.md.
     """
     config = node_config(folder)
     with _whole_file(to) as file, report.progress("MiB copied") as progress:

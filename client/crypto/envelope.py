@@ -1,4 +1,5 @@
-"""The envelope: one record, sealed. Wire types, digests, and where each byte stands. `docs/sealing.md` is its page.
+"""The envelope: one record, sealed. Wire types, digests, and where each byte stands. `docs/concepts/encryption.md`
+is its page.
 
     envelope = head length:u32be || head || stream
 

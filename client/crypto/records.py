@@ -3,7 +3,7 @@
 Sealing: a random data key; the author-signed header, sealed to the custodians; the key, wrapped to the compartment and
 to the author's institution; the payload as a padded stream bound to all of these. Opening: the wrap's proof, each
 custodian's proof, the key commitment, the author's signature, every chunk, the final tag: nothing is returned before
-the last of them held. The formats stand in `docs/sealing.md`.
+the last of them held. The formats stand in `docs/concepts/encryption.md`.
 """
 
 from __future__ import annotations

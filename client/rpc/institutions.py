@@ -30,7 +30,8 @@ async def ask_institution(
     params: dict[str, Any],
     kind: type[_T],
 ) -> _T:
-    """A method of an institution's own node, wherever that is; docs/rpc.md says which there are. The key is what the
+    """A method of an institution's own node, wherever that is; docs/reference/rpc.md says which there are. The key
+    is what the
     ledger has for the institution. Raises Refused `institutions.unreached`, `sealing.*`, `rpc.*`,
     `codec.oversized`, and what it says."""
     number, body = request(method, params)

@@ -24,7 +24,7 @@ _T = TypeVar("_T")
 
 
 class ProxyClient(RpcClient):
-    """Calls the methods that an institution answers to sealed calls (docs/rpc.md, `institutions.ask`).
+    """Calls the methods that an institution answers to sealed calls (docs/reference/rpc.md, `institutions.ask`).
 
     It borrows the connections of `own`, so it needs no `async with`. It has no token. If the own node cannot reach the
     institution, a call raises Refused `rpc.unreachable`, as a direct client does.

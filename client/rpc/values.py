@@ -208,7 +208,7 @@ class StateValue(msgspec.Struct, frozen=True):
 
 
 class NewestResult(msgspec.Struct, frozen=True):
-    """Validators' signed answers to a question for their newest block (docs/consensus.md, "Freshness")."""
+    """Validators' signed answers to a question for their newest block (docs/internals/consensus.md, "Freshness")."""
 
     answers: list[bytes]
 

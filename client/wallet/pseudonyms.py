@@ -6,7 +6,8 @@ institution, and the patient is enrolled there under that one. To everybody but 
 owner tells, they are strangers to each other.
 
 The root of a pseudonym is a tagged hash of the wallet's root, the network and the institution: nothing more is kept,
-and words and chain find all of them again. What still links them is when and by whom they are used: docs/privacy.md.
+and words and chain find all of them again. What still links them is when and by whom they are used:
+docs/concepts/privacy.md.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 What reaches the chain is the body of an operation, its result, what it leaves in state, and the data of its events.
 The type of each of their fields carries a reason: what it reveals, and why nothing less will do. A field without one
-fails a test; `docs/contracts.md` has the table, written by `scripts/docs`.
+fails a test; `docs/reference/contracts.md` has the table, written by `scripts/docs`.
 """
 
 from __future__ import annotations

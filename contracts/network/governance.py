@@ -17,7 +17,7 @@ last approval. A new validator joins only after its own signed *ready* over a re
 would spend a fault of the network at once. What "current" means here is the newest decided set: changes in one block
 follow from each other.
 
-docs/consensus.md, "Changes of the validator set", argues why this is safe.
+docs/internals/consensus.md, "Changes of the validator set", argues why this is safe.
 """
 
 from __future__ import annotations

@@ -9,7 +9,8 @@ A new key washes nothing off. One with a proved fault is not replaced: the insti
 vote. A fault that is proved later counts for the key that took its place too, and so does a vote to remove the
 validator.
 
-From version 4 of the shared rules on. docs/consensus.md, "A validator's key is replaced", argues why this is safe.
+From version 4 of the shared rules on. docs/internals/consensus.md, "A validator's key is replaced", argues why
+this is safe.
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           remedy: "Read the last lines of its log: `error:` names the cause, `what to do:` the way back. Then `consilium doctor DIR`."
-          page: docs/running.md#when-a-node-does-not-start
+          page: docs/guides/operators/running.md#when-a-node-does-not-start
 
       - alert: ConsiliumChainStands
         expr: changes(consilium_height[3m]) == 0
@@ -20,7 +20,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has seen no block for minutes, though an idle network makes one every half minute"
           remedy: "`consilium node status DIR` begins with whom the chain waits for: call these institutions. Restart no node."
-          page: docs/running.md#alive-and-healthy
+          page: docs/guides/operators/running.md#alive-and-healthy
 
       - alert: ConsiliumNotCurrent
         expr: consilium_confirmed_age_seconds > 60
@@ -29,7 +29,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is cut off or behind, and releases no records"
           remedy: "`consilium doctor DIR` asks each of the other nodes. While the node catches up, leave it alone."
-          page: docs/running.md#find-what-is-wrong
+          page: docs/guides/operators/running.md#find-what-is-wrong
 
       - alert: ConsiliumPeersLost
         expr: consilium_peers_connected < max_over_time(consilium_peers_connected[1d])
@@ -38,7 +38,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reaches {{ $value }} nodes, and reached more within a day"
           remedy: "`consilium top DIR` shows who is away: ask that institution. If all are, look at this machine's own network."
-          page: docs/running.md#find-what-is-wrong
+          page: docs/guides/operators/running.md#find-what-is-wrong
 
       - alert: ConsiliumDiskNearlyFull
         expr: consilium_disk_warning > 0
@@ -47,7 +47,7 @@ groups:
         annotations:
           summary: "A disk of {{ $labels.instance }} is nearly full, or cannot be written to"
           remedy: "`consilium node status DIR` says which. Make room, before the node ends with `store.full`."
-          page: docs/running.md#when-a-node-does-not-start
+          page: docs/guides/operators/running.md#when-a-node-does-not-start
 
       - alert: ConsiliumDiskFullInDays
         expr: predict_linear(consilium_disk_free_bytes[6h], 3 * 86400) < 0
@@ -56,7 +56,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is full within three days if it goes on like this"
           remedy: "Give it more room, or keep fewer blocks (`keep_blocks` in `[storage]`)."
-          page: docs/configuration.md#storage
+          page: docs/reference/configuration.md#storage
 
       - alert: ConsiliumDiskSlow
         expr: histogram_quantile(0.9, sum by (instance, store, le) (rate(consilium_fsync_seconds_bucket[10m]))) > 0.1
@@ -65,7 +65,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} takes long to keep what the node writes ({{ $labels.store }})"
           remedy: "Each vote waits for it. Take away what else writes there, or give the node a disk of its own."
-          page: docs/running.md#find-what-is-wrong
+          page: docs/guides/operators/running.md#find-what-is-wrong
 
       - alert: ConsiliumPartsFailing
         expr: consilium_parts_failing > 0
@@ -74,7 +74,7 @@ groups:
         annotations:
           summary: "{{ $value }} parts of {{ $labels.instance }} do not work"
           remedy: "`failing` in `consilium node status DIR` names them, with the reason."
-          page: docs/running.md#what-may-fail
+          page: docs/guides/operators/running.md#what-may-fail
 
       - alert: ConsiliumEndsSoon
         expr: consilium_ending_soon > 0
@@ -83,7 +83,7 @@ groups:
         annotations:
           summary: "A certificate, credential or vote of {{ $labels.instance }} ends soon"
           remedy: "`consilium doctor DIR` names it, and says what to do."
-          page: docs/running.md#change-keys
+          page: docs/guides/operators/running.md#change-keys
 
       - alert: ConsiliumClockWrong
         expr: consilium_clock_ahead_seconds != 0
@@ -92,7 +92,7 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.instance }} is {{ $value }} seconds ahead of most validators'"
           remedy: "Set it, and let the machine keep it right, with chrony or systemd-timesyncd."
-          page: docs/running.md#find-what-is-wrong
+          page: docs/guides/operators/running.md#find-what-is-wrong
 
       - alert: ConsiliumRulesMissing
         expr: consilium_rules_missing > 0
@@ -100,7 +100,7 @@ groups:
         annotations:
           summary: "The network has agreed on rules that {{ $labels.instance }} does not know"
           remedy: "Upgrade the node before they are in force: `consilium governance rules` says when that is."
-          page: docs/upgrading.md
+          page: docs/guides/operators/upgrading.md
 
       - alert: ConsiliumReleasesUntold
         expr: consilium_releases_untold_age_seconds > 600
@@ -108,7 +108,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has released records, and the ledger has not heard of it for ten minutes"
           remedy: "See `releases.not_told` in the node's log."
-          page: docs/metrics.md
+          page: docs/reference/metrics.md
 
       - alert: ConsiliumErasuresUnattested
         expr: consilium_erasures_unattested > 0
@@ -117,7 +117,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has not confirmed {{ $value }} erasures"
           remedy: "See `vault.unavailable` and `erasure.not_attested` in the node's log: a backup that runs, a locked bucket, or no way to the ledger."
-          page: docs/erasure.md
+          page: docs/concepts/erasure.md
 
       - alert: ConsiliumEmergencyReviewOverdue
         expr: consilium_emergency_reviews_overdue > 0
@@ -125,7 +125,7 @@ groups:
         annotations:
           summary: "{{ $value }} emergencies of the network were not reviewed in time"
           remedy: "`consilium emergency alarms` lists them, with who should have reviewed."
-          page: docs/metrics.md
+          page: docs/reference/metrics.md
 
       - alert: ConsiliumReadingsUnreported
         expr: consilium_own_readings_alarm > 0 or consilium_summary_log_alarm > 0
@@ -134,7 +134,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has a log of readings that is damaged, or that the chain should know by now"
           remedy: "See `readings.` and `summary.` in the node's log: the log is damaged, or the ledger hears nothing from here."
-          page: docs/metrics.md
+          page: docs/reference/metrics.md
 
       - alert: ConsiliumLogLinesLost
         expr: increase(consilium_log_lines_dropped_total[10m]) > 0
@@ -142,7 +142,7 @@ groups:
         annotations:
           summary: "Lines of the log of {{ $labels.instance }} are lost"
           remedy: "Nobody reads the pipe that it logs to, or the disk of the file is full."
-          page: docs/running.md#logs-and-signals
+          page: docs/guides/operators/running.md#logs-and-signals
 
       - alert: ConsiliumGatewayDown
         expr: up{job="consilium-gateway"} == 0 or consilium_gateway_healthy == 0
@@ -151,7 +151,7 @@ groups:
         annotations:
           summary: "The gateway {{ $labels.instance }} does not answer, or cannot open charts"
           remedy: "`GET /health` at the gateway gives the reason. If it does not answer, read the last lines of its log."
-          page: docs/endpoint.md#run-it
+          page: docs/guides/integrators/endpoint.md#run-it
 
       - alert: ConsiliumGatewayErrors
         expr: sum by (instance) (rate(consilium_gateway_responses_total{status=~"5.."}[10m])) > 0.01
@@ -160,4 +160,4 @@ groups:
         annotations:
           summary: "The gateway {{ $labels.instance }} keeps answering with server errors"
           remedy: "The `gateway.refused` lines in its log give the cause. `consilium node status DIR` shows which institutions are not connected."
-          page: docs/endpoint.md#run-it
+          page: docs/guides/integrators/endpoint.md#run-it

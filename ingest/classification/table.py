@@ -48,7 +48,7 @@ class Minor(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class TableFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The file's shape; its members are told in `docs/classification.md`."""
+    """The file's shape; its members are told in `docs/concepts/classification.md`."""
 
     version: int
     confidentiality_system: str = ""

@@ -58,5 +58,5 @@ def told(claim: Claim, sides: Sequence[Sequence[bytes]], typed: str | None) -> s
     if mine == theirs:
         way = "look whose its records are" if claim.says == "two" else "there is nothing to do"
         return f"Both numbers are those of account {mine}: {way}."
-    way = f": {typed}" if typed is not None else ", with both wallets (docs/cli.md)"
+    way = f": {typed}" if typed is not None else ", with both wallets (docs/guides/users/cli.md)"
     return f"Nothing was changed. If you know that it is so of accounts {mine} and {theirs}{way}"

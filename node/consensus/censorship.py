@@ -4,7 +4,7 @@ Whoever seals a batch may give it to a weak quorum and not to the primary: its h
 depose one honest primary after the other that never saw it. So what waits is passed on to whoever is primary, by each
 who holds it, and only a primary that has had it for as long is complained of; whoever would follow is shown it too.
 
-docs/consensus.md, "Primary".
+docs/internals/consensus.md, "Primary".
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ UNDECIDED_HEIGHTS_MAX: Final = (
     2 * PASS_ON_HEIGHTS + PASS_ON_EVERY_HEIGHTS + 2 * LOOK_EVERY_HEIGHTS + CENSORED_HEIGHTS
 )
 """So many heights after honest validators got a batch, a primary that withholds it has lost its turn: less than a
-primary's term. docs/consensus.md, "Primary", and docs/privacy.md, "Revoking", promise it."""
+primary's term. docs/internals/consensus.md, "Primary", and docs/concepts/privacy.md, "Revoking", promise it."""
 
 
 class CensorshipWatch:

@@ -1,6 +1,6 @@
 """A candidate's way in: once the institutions have accepted its key and it follows the chain, it says that it is ready.
 
-docs/contracts.md, "governance.ready".
+docs/reference/contracts.md, "governance.ready".
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What each series of `/metrics` says, in the words of the scrape and of docs/metrics.md.
+"""What each series of `/metrics` says, in the words of the scrape and of docs/reference/metrics.md.
 
 Labels stand in backquotes. A text says what is unusual where a number alone would not.
 """
@@ -33,7 +33,7 @@ SERIES: Final[dict[str, str]] = {
     "consilium_peer_dials_failed": "Attempts to reach a peer that failed.",
     "consilium_peer_handshakes_failed": "Callers that were turned away, or gave up.",
     "consilium_peer_handshakes_displaced": "Callers of unknown key whose places newcomers were given. If it rises, "
-    "strangers hold the places: see docs/network.md.",
+    "strangers hold the places: see docs/internals/network.md.",
     "consilium_peer_bytes": "Bytes of frames, by `lane` (`votes`, `bulk`) and `direction` (`in`, `out`), without "
     "WebSocket and TLS.",
     "consilium_peer_messages_dropped": "Messages that an outbox had no room for, by `lane`.",
@@ -55,7 +55,7 @@ SERIES: Final[dict[str, str]] = {
     "`checking.not_started` in the log. With none of them, threads check.",
     "consilium_mempool_transactions": "Transactions that wait for a block.",
     "consilium_mempool_bytes": "Bytes of the transactions that wait.",
-    "consilium_refused": "Transactions refused at admission, by `code` (docs/errors.md).",
+    "consilium_refused": "Transactions refused at admission, by `code` (docs/reference/errors.md).",
     "consilium_releases": "Requests to this custodian, by `outcome`: `ok`, or the code of the refusal.",
     "consilium_release_attestations": "Verdicts whose releases the ledger was told of, by `outcome`: `ok`, or the code "
     "of the refusal.",

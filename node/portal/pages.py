@@ -32,7 +32,7 @@ from consilium.node.rpc.streams import Route
 BUILT: Final = Path(__file__).parent / "built"
 INDEX: Final = "index.html"
 FILE: Final = "portal.html"
-"""All of it as one file, which a patient keeps: docs/trust.md says what for."""
+"""All of it as one file, which a patient keeps: docs/concepts/trust.md says what for."""
 GENESIS_PATH: Final = "/genesis.json"
 FILE_PATH: Final = r"/{file:(?:[a-z]+/)?[A-Za-z0-9_-]{1,64}\.(?:js|css|svg|html)}"
 """Names without a dot but the last: none leads out of the folder."""

@@ -1,7 +1,8 @@
 """The RPC's methods: for each the Struct of `params` that its parameters must fit, and a handler.
 
 Handlers translate and nothing else: JSON's hexadecimal and base64 to bytes, dataclasses to the shapes of
-`client.rpc.values`. `METHODS` at the end is the whole table; docs/rpc.md has a section for each row, and a test holds
+`client.rpc.values`. `METHODS` at the end is the whole table; docs/reference/rpc.md has a section for each row, and
+a test holds
 them together.
 """
 

@@ -1,6 +1,6 @@
 """What is too large for one JSON value: backups and large envelopes, over plain HTTP, in pieces.
 
-    GET /backup           the node's backup (docs/backup.md)
+    GET /backup           the node's backup (docs/guides/operators/backup.md)
     PUT /vault/{digest}   an envelope of any length; 201 with its digest and length once it is durable
     GET /vault/{digest}   an envelope; 404 where it is not here
     GET /vault            what an envelope may have, and what the disk has room for, in bytes, as JSON

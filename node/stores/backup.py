@@ -3,7 +3,8 @@
 The chain is copied from a snapshot, and the vault and the shares from snapshots taken after it: what an anchor names
 was durable before the anchor, so it is in the copy. The promise is never copied: it is this validator's word, and a
 disk that brings back an older word could break it. So a restored validator starts as one that knows no word of its
-own (docs/consensus.md, "Restart"), on a chain that is older than the network's, and catches up before it speaks.
+own (docs/internals/consensus.md, "Restart"), on a chain that is older than the network's, and catches up before it
+speaks.
 
 Restore writes into a folder of the data folder, which may be a disk that is mounted there and can neither be renamed
 nor replaced. It brings older formats to the present ones, checks everything, and then renames in one step: it is there
@@ -154,7 +155,7 @@ def _require_vacant(data_dir: Path) -> None:
             raise Refused(
                 "store.exists",
                 f"{data_dir} holds {', '.join(found)}, which may be newer than the backup; to replace one store and "
-                'keep the rest, follow "Damaged store" in docs/runbook.md',
+                'keep the rest, follow "Damaged store" in docs/guides/operators/runbook.md',
             )
 
 

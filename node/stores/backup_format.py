@@ -5,7 +5,7 @@
 The first frame says what it is of; frames of rows follow, store after store, keys ascending; the last one has the
 digest of everything before it and the node's signature. There are no file names in it, so none can point anywhere,
 and nothing is compressed, so nothing can swell. Reading checks order, bounds, digest and signature as it goes; what
-was read before the last frame is to be believed only after it. docs/backup.md is its page.
+was read before the last frame is to be believed only after it. docs/guides/operators/backup.md is its page.
 """
 
 from __future__ import annotations

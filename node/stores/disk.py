@@ -1,6 +1,7 @@
 """A node's stores on disk: where they lie, how they are made, opened, and begun anew.
 
-Four folders below the node's data folder, which fail apart from each other (docs/storage.md). Nothing here knows what
+Four folders below the node's data folder, which fail apart from each other (docs/internals/storage.md). Nothing
+here knows what
 runs on them.
 """
 
@@ -212,7 +213,7 @@ def renew_stores(
 
     The old store is set aside, not deleted: it may be evidence. The promise stays, since it is this validator's word,
     unless it is damaged: then the node is one that knows of no word it gave (the restart rule of consensus,
-    docs/consensus.md). Vault and shares stay: nobody can be asked for them. Returns what was set aside.
+    docs/internals/consensus.md). Vault and shares stay: nobody can be asked for them. Returns what was set aside.
 
     A chain that is sound stays too. It counts as damaged where the network has certified another state than its own
     (`note_contradiction`). Raises Refused `store.sound` where nothing is damaged, unless the operator insists with

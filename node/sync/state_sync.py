@@ -5,7 +5,7 @@ state come from all who have that snapshot; then the blocks below it, and the re
 whoever answers. Who lies is at fault and not asked again; who is slow, stingy or gone is asked later, and its piece
 somebody else at once. When nobody has the snapshot any more, another is chosen, and what both share stays.
 
-docs/snapshots.md
+docs/internals/snapshots.md
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Listens to every vote that leaves a node, and finds two that contradict each other.
 
 A member of the mesh without a vote: every node sends it what it broadcasts, over TLS with the node's own key, so what
-comes from a connection was said by that node. It checks what a validator promised (docs/consensus.md): per height and
+comes from a connection was said by that node. It checks what a validator promised (docs/internals/consensus.md):
+per height and
 view one prepare and one commit; per view one claim; and no view change that hides what its sender had committed to.
 """
 

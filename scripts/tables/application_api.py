@@ -1,4 +1,4 @@
-"""docs/application-api.md: every name that an application may import."""
+"""docs/reference/application-api.md: every name that an application may import."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""docs/cli.md, README.md and cli/help_index.json: every command, read from the program's own tree."""
+"""docs/guides/users/cli.md, README.md and cli/help_index.json: every command, read from the program's own tree."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""docs/configuration.md: every key of a node's configuration, by section."""
+"""docs/reference/configuration.md: every key of a node's configuration, by section."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""docs/contracts.md: every operation as its contract declares it, and the tables that the rules are made of.
+"""docs/reference/contracts.md: every operation as its contract declares it, and the tables that the rules are made of.
 
 A contract's module says what its subject is, the type of a body who may submit it and what its fields mean: these texts
 are the page's. Names of limits in them become their values.

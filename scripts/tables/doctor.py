@@ -1,4 +1,4 @@
-"""docs/running.md: what `consilium doctor` looks at, in the words of the checks themselves."""
+"""docs/guides/operators/running.md: what `consilium doctor` looks at, in the words of the checks themselves."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""docs/errors.md: every code with its cause and what to do."""
+"""docs/reference/errors.md: every code with its cause and what to do."""
 
 from __future__ import annotations
 

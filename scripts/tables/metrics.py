@@ -1,4 +1,4 @@
-"""docs/metrics.md: every series of a node, with its type and what it says."""
+"""docs/reference/metrics.md: every series of a node, with its type and what it says."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""docs/cli.md: the kinds of official numbers by which a patient can be found."""
+"""docs/guides/users/cli.md: the kinds of official numbers by which a patient can be found."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""docs/sdk.md, and the names of applications in sdk/__init__.py: which function and which command does each
+"""docs/guides/integrators/sdk.md, and the names of applications in sdk/__init__.py: which function and which
+command does each
 operation."""
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""docs/search.md: what the FHIR endpoint searches by, and its limits."""
+"""docs/guides/integrators/search.md: what the FHIR endpoint searches by, and its limits."""
 
 from __future__ import annotations
 

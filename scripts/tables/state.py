@@ -1,4 +1,5 @@
-"""docs/state.md: every family of keys, from the sentences of `contracts/kernel/keys.py` and the slots of the contracts.
+"""docs/reference/state.md: every family of keys, from the sentences of `contracts/kernel/keys.py` and the slots of
+the contracts.
 
 A sentence names the parts of its keys. What the slots say of their widths and values counts: a sentence that says
 something else is an error.

@@ -1,4 +1,4 @@
-"""Applications use Consilium only through the names that docs/application-api.md lists."""
+"""Applications use Consilium only through the names that docs/reference/application-api.md lists."""
 
 import ast
 from importlib import import_module
@@ -52,7 +52,7 @@ def test_applications_use_only_the_api():
         if not path.name.startswith("test_"):
             source = Template(path.read_text("utf-8")).substitute(name="notary", package="notary")
             found += [f"{path}:{line}: {name}" for line, name in violations(source, "notary", "notary")]
-    assert not found, "These names are not in docs/application-api.md:\n" + "\n".join(found)
+    assert not found, "These names are not in docs/reference/application-api.md:\n" + "\n".join(found)
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,5 @@
-"""docs/consensus.md is consensus/ in words: the code cites it, every invariant is argued, and each rule is shown."""
+"""docs/internals/consensus.md is consensus/ in words: the code cites it, every invariant is argued, and each rule
+is shown."""
 
 from __future__ import annotations
 
@@ -9,7 +10,7 @@ import pytest
 
 from tests.architecture.rules import PROJECT, product_files
 
-DOCUMENT = (PROJECT / "docs" / "consensus.md").read_text(encoding="utf-8")
+DOCUMENT = (PROJECT / "docs/internals/consensus.md").read_text(encoding="utf-8")
 HEADINGS = re.findall(r"^##+ (.+)$", DOCUMENT, re.MULTILINE)
 CITATION = re.compile(r'docs/consensus\.md, ((?:"[^"]+"(?:,? and |, )?)+)')
 MODULES = sorted(path for path in (PROJECT / "consensus").glob("*.py") if path.name != "__init__.py")
@@ -55,7 +56,7 @@ def test_every_cited_section_exists() -> None:
 
 @pytest.mark.parametrize("path", MODULES, ids=lambda path: path.name)
 def test_every_module_of_consensus_cites_the_document(path: Path) -> None:
-    assert "docs/consensus.md" in path.read_text(encoding="utf-8")
+    assert "docs/internals/consensus.md" in path.read_text(encoding="utf-8")
 
 
 @pytest.mark.parametrize("path", MODULES, ids=lambda path: path.name)

@@ -1,4 +1,5 @@
-"""docs/state.md names every key of state as the contracts declare it: whoever reads it finds an entry by it."""
+"""docs/reference/state.md names every key of state as the contracts declare it: whoever reads it finds an entry by
+it."""
 
 from __future__ import annotations
 
@@ -18,7 +19,7 @@ def _prefix(shown: str) -> bytes:
 
 
 def test_the_page_has_each_key_with_its_parts_and_value() -> None:
-    rows = ROW.findall((PROJECT / "docs" / "state.md").read_text(encoding="utf-8"))
+    rows = ROW.findall((PROJECT / "docs/reference/state.md").read_text(encoding="utf-8"))
     told = {
         _prefix(prefix): (tuple(map(int, re.findall(r":(\d+)", parts))), kind, tuple(fields.split(", ")))
         for prefix, parts, kind, fields in rows

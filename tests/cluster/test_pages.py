@@ -54,8 +54,8 @@ def _examples(page: str) -> dict[str, Any]:
     }
 
 
-globals().update(_examples("docs/testing.md"))
-globals().update(_examples("docs/sdk.md"))
+globals().update(_examples("docs/internals/testing.md"))
+globals().update(_examples("docs/guides/integrators/sdk.md"))
 
 
 @pytest.fixture(scope="module")
@@ -68,7 +68,7 @@ def _consilium_network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sha
 @pytest.fixture(autouse=True)
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Where the examples run: with the files that the pages have the reader save, and a chart."""
-    for source, file in _blocks("docs/testing.md"):
+    for source, file in _blocks("docs/internals/testing.md"):
         if file:
             (tmp_path / file).write_text(source)
     (tmp_path / "ada.json").write_bytes(generate_bundle(2))

@@ -27,7 +27,7 @@ from tests.cluster.server_room import CLOCK_FILE, FREE_FILE
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 
-PAGE = (PROJECT / "docs" / "runbook.md").read_text(encoding="utf-8")
+PAGE = (PROJECT / "docs/guides/operators/runbook.md").read_text(encoding="utf-8")
 SECTIONS = dict(re.findall(r"^## (.+?)\n(.*?)(?=^## |\Z)", PAGE, re.DOTALL | re.MULTILINE))
 LINES_MAX = 25
 PROCESS = Path(__file__).parent / "server_room.py"

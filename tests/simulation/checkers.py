@@ -62,7 +62,8 @@ class Checkers:
     """By host: when its disk was last set back to an older copy."""
     older_copies: int = 0
     """Votes of older copies against votes that the copy does not know and nobody who answered had heard: what
-    docs/consensus.md, "Restart", does not promise. Such a host counts as faulty; there must be no fork all the same."""
+    docs/internals/consensus.md, "Restart", does not promise. Such a host counts as faulty; there must be no fork
+    all the same."""
     executed: dict[bytes, int] = field(default_factory=dict)
     """Where each transaction was decided: what a client was told."""
     equivocations: int = 0

@@ -77,7 +77,7 @@ class Outcome:
     events: int = 0
     equivocations: int = 0
     older_copies: int = 0
-    """Contradictions of restored hosts that docs/consensus.md, "Restart", names as not found out."""
+    """Contradictions of restored hosts that docs/internals/consensus.md, "Restart", names as not found out."""
     transactions: int = 0
     executed_again: int = 0
     stalled_at_founding: bool = False

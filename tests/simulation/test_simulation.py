@@ -141,7 +141,8 @@ def voter(memory: Memory | None) -> Any:
 
 
 def test_an_older_copy_that_nobody_finds_out_is_counted() -> None:
-    """docs/consensus.md, "Restart": what it said before its disk was set back it may contradict; it is one of the f."""
+    """docs/internals/consensus.md, "Restart": what it said before its disk was set back it may contradict; it is
+    one of the f."""
     schedule = Schedule(1, 4)
     checkers, host = schedule.cluster.checkers, voter(Memory.INTACT)
     schedule.world.run_until(100, lambda: False)

@@ -1,4 +1,5 @@
-"""The examples of docs/browser.md run as they stand there, one after the other, on a real network."""
+"""The examples of docs/guides/integrators/browser.md run as they stand there, one after the other, on a real
+network."""
 
 from __future__ import annotations
 
@@ -54,7 +55,7 @@ async def test_the_examples_run(consilium_cluster: Any, node_program: Path, web_
         f"const post = (path, body) => fetch(`http://{host}:{port}/${{path}}`, {{ method: 'POST', body }});"
     )
     lines.append("const sendToHospital = (signed) => post('enrol', JSON.stringify(signed));")
-    for block in BLOCK.findall((PROJECT / "docs" / "browser.md").read_text("utf-8")):
+    for block in BLOCK.findall((PROJECT / "docs/guides/integrators/browser.md").read_text("utf-8")):
         lines.append(block)
         if JOINED in block:
             lines.append("await post('record', file);")

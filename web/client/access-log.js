@@ -1,5 +1,5 @@
 // Who asked for a patient's records, who was let, and who handed them out: every line, and the proof that none is missing
-// (docs/accounting.md). To look is a line too.
+// (docs/concepts/accounting.md). To look is a line too.
 
 import { compare, fromHex, toHex } from "../msgpack.js";
 import { fromBase64 } from "./base64.js";

@@ -1,4 +1,4 @@
-// An accounting that somebody took home (`accounting.proof.json`, docs/accounting.md), checked with the genesis file alone:
+// An accounting that somebody took home (`accounting.proof.json`, docs/concepts/accounting.md), checked with the genesis file alone:
 // every line, their order, and that none is missing up to the time of its receipt.
 
 import { verifyReceipt } from "../receipt.js";

@@ -1,4 +1,4 @@
-// What the certificate of an erasure proves to who has the genesis file (docs/erasure.md): who ordered what, who attests to
+// What the certificate of an erasure proves to who has the genesis file (docs/concepts/erasure.md): who ordered what, who attests to
 // have destroyed it, and who has not.
 
 import { same, toHex, fromHex, whole } from "../msgpack.js";

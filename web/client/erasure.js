@@ -1,4 +1,4 @@
-// What a patient does about forgetting: order it, and have it certified (docs/erasure.md).
+// What a patient does about forgetting: order it, and have it certified (docs/concepts/erasure.md).
 
 import { fromHex, join, packed } from "../msgpack.js";
 import { fromBase64 } from "./base64.js";

@@ -10,7 +10,7 @@ import { sodium } from "./sodium.js";
 
 const STATUS_MS = 2_000;
 
-/** An institution's node, by way of the session's. It is called as an `Rpc`, for the methods that docs/rpc.md names. */
+/** An institution's node, by way of the session's. It is called as an `Rpc`, for the methods that docs/reference/rpc.md names. */
 export class Institution {
   #session;
   #key = null;

@@ -1,5 +1,5 @@
 // Who read what an institution recorded itself: its practitioners do so without asking the ledger, and its node logs each
-// reading, signed by the reader. The ledger has a commitment to the log (docs/accounting.md).
+// reading, signed by the reader. The ledger has a commitment to the log (docs/concepts/accounting.md).
 
 import { compare, fromHex, packed, toHex } from "../msgpack.js";
 import { fromBase64 } from "./base64.js";

@@ -1,4 +1,4 @@
-// A node's JSON-RPC over HTTP, from one node or the first of several that answers (docs/rpc.md).
+// A node's JSON-RPC over HTTP, from one node or the first of several that answers (docs/reference/rpc.md).
 //
 //   const rpc = new Rpc(["https://a.example:7200", "https://b.example:7200"]);
 //   const status = await rpc.call("node.status");
@@ -59,7 +59,7 @@ export class Rpc {
   }
 
   /**
-   * Call a method by name; parameters and results as in docs/rpc.md.
+   * Call a method by name; parameters and results as in docs/reference/rpc.md.
    * `opened` makes of a result what is returned, and refuses as the node could.
    * @param {string} method @param {Record<string, any>} [params]
    * @param {{timeoutMs?: number, opened?: (result: any) => any}} [options]

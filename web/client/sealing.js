@@ -1,4 +1,4 @@
-// A sealed record, from what its custodians released to the bytes that its author sealed (docs/sealing.md). Context and
+// A sealed record, from what its custodians released to the bytes that its author sealed (docs/concepts/encryption.md). Context and
 // keys come from the ledger, never from who sent the envelope.
 
 import { bigEndian, compare, fromHex, toHex } from "../msgpack.js";

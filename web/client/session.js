@@ -147,7 +147,7 @@ export class Session {
   }
 
   /**
-   * What the ledger holds, proved; null where it holds nothing. Names and parts of keys are those of docs/state.md.
+   * What the ledger holds, proved; null where it holds nothing. Names and parts of keys are those of docs/reference/state.md.
    * @param {string} name @param {...(string | number)} parts @returns {Promise<any>}
    */
   async state(name, ...parts) {

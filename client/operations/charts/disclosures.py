@@ -4,7 +4,7 @@ Asking is a transaction, and a line of the accounting itself. The lines are a no
 are numbered and chained, and a receipt of the chain's head proves all of them at once, those included of which only
 the digest is shown. So an exported accounting needs no node to be believed: `Accounting.to_json` is its proof.
 
-45 CFR 164.528; Regulation (EU) 2025/327, article 9. docs/accounting.md.
+45 CFR 164.528; Regulation (EU) 2025/327, article 9. docs/concepts/accounting.md.
 """
 
 from __future__ import annotations

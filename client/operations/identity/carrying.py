@@ -9,7 +9,8 @@ All acts become one transaction of the institution that the acts name, or else o
 If the ledger would refuse them, the node says so with the ledger's code, and nothing is handed in. Whoever heard no
 answer asks again with the same acts: they count once, and the answer is the same.
 
-Only operations that are meant for it are taken (`from_home`), and not by every node: docs/rpc.md, `acts.carry`.
+Only operations that are meant for it are taken (`from_home`), and not by every node: docs/reference/rpc.md,
+`acts.carry`.
 """
 
 from __future__ import annotations

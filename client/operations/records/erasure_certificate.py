@@ -7,7 +7,7 @@ how many of each key's custodians suffice that fewer are left than it takes to o
 
 The past recipients are the word of the node that was asked, each with the transaction that a receipt proves.
 
-The format is in docs/erasure.md.
+The format is in docs/concepts/erasure.md.
 """
 
 from __future__ import annotations

@@ -37,7 +37,7 @@ fhir:
   # The address by which apps call it, such as https://fhir.st-anna.example/fhir.
   url: ""
 
-# Further keys of the configuration: CONSILIUM_LOG_LEVEL: debug (docs/configuration.md).
+# Further keys of the configuration: CONSILIUM_LOG_LEVEL: debug (docs/reference/configuration.md).
 environment: {}
 
 # How many pods a drained machine may take away. With 0 the drain waits until somebody has seen that the network's other

@@ -1,6 +1,7 @@
 """Finds a patient among those whom the institution imported, by a record number and by what else is known of them.
 
-As an import does (`docs/fhir.md`, "Whose record it is"): the number must fit, birth date, sex and name must not speak
+As an import does (`docs/guides/integrators/fhir.md`, "Whose record it is"): the number must fit, birth date, sex
+and name must not speak
 against it, and one of name and birth date must speak for it. Nobody is found by these alone, nor by a number alone: a
 mistyped one is somebody else's.
 """

@@ -1,1 +1,2 @@
-"""Letting an institution into a network that runs: one file, and one command on each side (docs/cli.md)."""
+"""Letting an institution into a network that runs: one file, and one command on each side
+(docs/guides/users/cli.md)."""

@@ -3,7 +3,7 @@
 Its old key votes no more from the height on that the ledger names. From then on the node begins anew on the same
 stores, in the same process. A promise belongs to a key: the old one's is put aside, and the new key gets one that says
 what is true: nothing was said yet, at the height from which on it votes. Should the key have spoken elsewhere, from a
-copy of this folder, the others show it at the start, as ever (docs/consensus.md, "Restart").
+copy of this folder, the others show it at the start, as ever (docs/internals/consensus.md, "Restart").
 
 A note beside the promise that was put aside is the sign that this is under way. Whoever finds it finishes what was
 begun. It goes before the node votes with the new key: found later, it would have those votes forgotten.

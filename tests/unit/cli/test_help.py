@@ -1,4 +1,5 @@
-"""Every command can be learnt from its own help, and can be used by programs. `scripts/docs` writes docs/cli.md."""
+"""Every command can be learnt from its own help, and can be used by programs. `scripts/docs` writes
+docs/guides/users/cli.md."""
 
 from __future__ import annotations
 

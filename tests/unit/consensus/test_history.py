@@ -1,6 +1,7 @@
 """What broke others, one message or one replica at a time: each test bears the name of the fault it stands for.
 
-Whole councils are in `test_history_views.py`; docs/consensus.md, "What broke others", has the list with what guards.
+Whole councils are in `test_history_views.py`; docs/internals/consensus.md, "What broke others", has the list with
+what guards.
 `scripts/mutants` takes each guard away and shows that its test fails then.
 """
 

@@ -1,6 +1,7 @@
 """What broke others, in whole councils: stalls after locks, long pauses, lost quorums and lost disks.
 
-Each test bears the name of the fault it stands for; docs/consensus.md, "What broke others". Time is simulated.
+Each test bears the name of the fault it stands for; docs/internals/consensus.md, "What broke others". Time is
+simulated.
 """
 
 from __future__ import annotations

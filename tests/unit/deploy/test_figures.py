@@ -71,8 +71,12 @@ def _rules() -> list[dict[str, Any]]:
 
 
 def _series() -> set[str]:
-    """As a scrape names them: docs/metrics.md lists those of the node, docs/endpoint.md those of the gateway."""
-    page = "".join((PROJECT / "docs" / name).read_text("utf-8") for name in ("metrics.md", "endpoint.md"))
+    """As a scrape names them: docs/reference/metrics.md lists those of the node,
+    docs/guides/integrators/endpoint.md those of the gateway."""
+    page = "".join(
+        (PROJECT / "docs" / name).read_text("utf-8")
+        for name in ("reference/metrics.md", "guides/integrators/endpoint.md")
+    )
     rows = re.findall(r"^\| `(consilium_\w+)` \| (\w+) \|", page, re.M)
     return {name + part for name, kind in rows for part in PARTS[kind]}
 

@@ -1,4 +1,4 @@
-"""Golden proofs, and a second verifier of them: written from docs/state.md alone, with hashlib and msgpack.
+"""Golden proofs, and a second verifier of them: written from docs/reference/state.md alone, with hashlib and msgpack.
 
 `CONSILIUM_REWRITE_GOLDEN=1` writes the files anew: a change in them changes the network's format.
 """

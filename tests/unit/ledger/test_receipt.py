@@ -183,7 +183,7 @@ def test_the_two_verifiers_agree_on_anything(data: st.DataObject) -> None:
 
 
 def test_old_keys_can_forge_and_a_trusted_header_narrows_it() -> None:
-    """The assumption that docs/receipts.md states: it is real, and this is what `trusted` is for."""
+    """The assumption that docs/concepts/receipts.md states: it is real, and this is what `trusted` is for."""
     world = quiet()
     raw = forked_receipt(world)
     assert verify_receipt(raw, world.genesis).value == b"never happened"

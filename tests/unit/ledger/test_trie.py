@@ -83,7 +83,7 @@ class Nodes:
 
 
 def twin_root(pairs: Pairs) -> bytes:
-    """docs/state.md in a few lines: from all pairs at once, with hexadecimal strings for paths."""
+    """docs/reference/state.md in a few lines: from all pairs at once, with hexadecimal strings for paths."""
     if not pairs:
         return Tag("consilium/state-empty/1").digest()
 
@@ -299,7 +299,7 @@ def branch_hash(bitmap: int, *hashes: bytes) -> bytes:
 
 
 def test_a_root_over_a_malformed_tree_proves_nothing() -> None:
-    """Such roots are no honest network's; the verifier holds to the form of docs/state.md all the same."""
+    """Such roots are no honest network's; the verifier holds to the form of docs/reference/state.md all the same."""
     path, other, value, x = bytes(32), b"\x01" * 32, value_of(1), value_of(2)
 
     def holds(root: bytes, value: bytes | None, steps: list[BranchStep], *pairs: tuple[bytes, bytes]) -> bool:

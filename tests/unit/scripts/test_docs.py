@@ -79,7 +79,10 @@ def test_a_mark_that_leads_nowhere_is_refused(
 
 
 def test_text_of_the_program_is_no_markup() -> None:
-    assert prose("a <b>  and\n`<c>` in docs/cli.md") == "a &lt;b> and `<c>` in [cli.md](/docs/cli.md)"
+    assert (
+        prose("a <b>  and\n`<c>` in docs/guides/users/cli.md")
+        == "a &lt;b> and `<c>` in [cli.md](/docs/guides/users/cli.md)"
+    )
     assert table(("one", "two"), [("a|b", "")]) == "| one | two |\n| --- | --- |\n| a\\|b |  |"
 
 

@@ -1,4 +1,4 @@
-"""How well records are put into classes, held to the least that patients are owed (docs/classification.md)."""
+"""How well records are put into classes, held to the least that patients are owed (docs/concepts/classification.md)."""
 
 from __future__ import annotations
 

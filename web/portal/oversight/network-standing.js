@@ -6,7 +6,7 @@
  * @typedef {{kind: "works" | "without" | "waits" | "alone" | "trouble", away: any[], missing: number, spare: number, reason: string}} Standing
  */
 
-/** So many of n validators decide together (docs/consensus.md). @param {number} n */
+/** So many of n validators decide together (docs/internals/consensus.md). @param {number} n */
 export const quorumOf = (n) => Math.ceil((n + Math.floor((n - 1) / 3) + 1) / 2);
 
 /** @param {any} status @returns {Standing} */

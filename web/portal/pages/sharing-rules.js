@@ -1,4 +1,4 @@
-// What a decision of a patient's opens and closes, told before it is signed: the rows of docs/contracts.md, "How a request is
+// What a decision of a patient's opens and closes, told before it is signed: the rows of docs/reference/contracts.md, "How a request is
 // decided", on which the patient has an influence. The ledger decides; this foresees it, for one reader at a time.
 
 import { upwards } from "../parts/purposes.js";

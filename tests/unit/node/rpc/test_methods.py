@@ -276,7 +276,7 @@ async def test_discover_lists_every_method_with_a_schema(rpc: Rpc) -> None:
     assert all(one["params"] and one["summary"] for one in listed)
 
 
-PAGE = (PROJECT / "docs" / "rpc.md").read_text(encoding="utf-8")
+PAGE = (PROJECT / "docs/reference/rpc.md").read_text(encoding="utf-8")
 
 
 @for_each("name", sorted(METHODS))

@@ -1,4 +1,5 @@
-"""Founding a network anew from the last certified header, as docs/consensus.md, "Restart", tells institutions to do."""
+"""Founding a network anew from the last certified header, as docs/internals/consensus.md, "Restart", tells
+institutions to do."""
 
 from __future__ import annotations
 
