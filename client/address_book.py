@@ -1,8 +1,8 @@
-"""The address book: whom the user of this computer calls what, and which ids commands have shown them.
+"""The local address book: the names that the user gave to ids, and the ids that commands have displayed.
 
-One file of text, for its owner alone. A line is an id in hexadecimal digits and, behind a space, the name that its
-owner gave it. A line without a name is an id that was shown in short, so that its first digits find it again; the
-oldest of these go when there are SHOWN_MAX. Everything else in the file stays as it is.
+The book is a text file that only its owner can read. Each line has a hexadecimal id, a space and a name. A line
+without a name records an id that was displayed abbreviated, so that its prefix can be resolved later; the oldest
+such lines are dropped beyond SHOWN_MAX. All other lines are preserved.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _LINE: Final = re.compile(r"([0-9a-f]{32}|[0-9a-f]{64})(?:[ \t]+(\S.*))?")
 
 
 def book_path(environment: Mapping[str, str] = os.environ) -> Path:
-    """Where the book is: CONSILIUM_NAMES, else `consilium/names` where the system keeps what programs remember."""
+    """Return the address book's path: CONSILIUM_NAMES if set, otherwise `consilium/names` in the XDG state folder."""
     if named := environment.get(BOOK_VARIABLE):
         return Path(named)
     folder = environment.get("XDG_STATE_HOME") or Path(environment.get("HOME") or "/", ".local", "state")
@@ -36,34 +36,37 @@ def book_path(environment: Mapping[str, str] = os.environ) -> Path:
 
 
 class AddressBook:
-    """See the module."""
+    """A text file that maps ids to the names that the user gave them."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
 
     def known(self) -> list[Known]:
-        """All that it has, those with a name first. Raises Refused `config.*` where the file cannot be read."""
+        """Return all entries, named ones first. Raises Refused `config.*` if the file is unreadable."""
         found = [known for line in self._lines() if (known := _known(line)) is not None]
         return sorted(found, key=lambda one: not one.name)
 
     def is_kept(self) -> bool:
-        """Whether something can be written into it."""
+        """Return whether the address book file is writable."""
         folder = next((one for one in self.path.absolute().parents if one.exists()), Path("/"))
         return os.access(self.path if self.path.exists() else folder, os.W_OK)
 
     def call(self, identifier: bytes, name: str) -> None:
-        """Name an id, in place of an earlier name. Raises Refused `cli.bad_value`, `cli.unwritable`."""
+        """Set or replace the name of an id. Raises Refused `cli.bad_value` or `cli.unwritable`."""
         shown = cleaned(name)
         if not shown:
             raise Refused("cli.bad_value", f"{name[:100]!r} cannot be a name")
         self._change(lambda lines: [*_without(lines, identifier), f"{identifier.hex()} {shown}"])
 
     def forget(self, identifier: bytes) -> None:
-        """Lose an id with its name. Raises Refused `cli.unwritable`."""
+        """Remove an id and its name. Raises Refused `cli.unwritable`."""
         self._change(lambda lines: _without(lines, identifier))
 
     def remember(self, identifiers: Iterable[bytes]) -> None:
-        """Ids that were shown in short. Raises Refused `cli.unwritable`."""
+        """Record ids that were displayed abbreviated, so that their prefixes resolve later.
+
+        Raises Refused `cli.unwritable`.
+        """
 
         def added(lines: Sequence[str]) -> list[str]:
             there = {known.id for line in lines if (known := _known(line)) is not None}

@@ -1,8 +1,9 @@
-"""Judging what certified state says by the contracts' own rules, so that no client keeps a second version of a rule.
+"""Evaluate contract functions on the client against a node's certified state, so that clients do not duplicate
+contract logic.
 
-A rule reads state key by key, and only running it tells which keys. So it runs on what was fetched so far; where it
-asks for more, that is fetched, and it runs again. Rules are pure and read little: it costs one question for each key.
-The answers are the node's word, as `RpcClient.state` gives it.
+The keys that a function reads are known only by running it. It runs on the keys fetched so far; if it reads another
+key, that key is fetched and the function runs again. The functions are pure and read little, so this costs one
+request per key. The values are trusted as `RpcClient.state` returns them.
 """
 
 from __future__ import annotations
@@ -22,16 +23,16 @@ _T = TypeVar("_T")
 
 
 class Source(Protocol):
-    """Whoever answers with certified state: an `RpcClient`, or a node to itself."""
+    """A provider of certified state: an `RpcClient`, or the local node."""
 
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
-        """The value under a key, and the height that it is of."""
+        """Return the value of a state key and the block height at which it was read."""
 
 
 class Remembering:
-    """A source that asks again for what seldom changes only after a while: who somebody is, what they may do.
+    """A state source that briefly caches rarely changing entries, such as identities and permissions.
 
-    It is known by how its keys begin. The ledger decides in any case.
+    Key prefixes select the cached entries. A stale entry is harmless because the ledger makes the final decision.
     """
 
     def __init__(self, source: Source, prefixes: tuple[bytes, ...]) -> None:
@@ -41,7 +42,7 @@ class Remembering:
         self._asking: dict[bytes, asyncio.Task[tuple[bytes | None, int]]] = {}
 
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
-        """As `Source.state`, REMEMBERED_S ago at most. Who asks at the same time shares the answer."""
+        """Return a key's value and height, cached for at most REMEMBERED_S. Concurrent callers share one request."""
         if not key.startswith(self._prefixes):
             return await self._source.state(key)
         known = self.recall(key)
@@ -61,13 +62,13 @@ class Remembering:
         return found
 
     def recall(self, key: bytes) -> tuple[bytes | None, int] | None:
-        """The same without asking; None where that is not known."""
+        """Return a key's cached value and height without a request, or None on a cache miss."""
         asked_s, known = self._known.get(key, (0.0, None))
         return known if monotonic_s() - asked_s <= REMEMBERED_S else None
 
 
 class _Unread(Exception):
-    """No error: what a rule asks for next."""
+    """Control-flow exception that names the state key to fetch next."""
 
     def __init__(self, key: bytes) -> None:
         super().__init__(key.hex())
@@ -75,25 +76,25 @@ class _Unread(Exception):
 
 
 class CertifiedState:
-    """What was read of certified state, for the time of one question: what several rules ask for is fetched once."""
+    """A view of certified state for one query, which fetches each key at most once."""
 
     def __init__(self, source: Source, known: Mapping[bytes, bytes | None] | None = None) -> None:
-        """`known` is what was read before, or follows from what was decided since."""
+        """Create the view. `known` holds entries that were read earlier or follow from later decisions."""
         self._source = source
         self._recall = source.recall if isinstance(source, Remembering) else None
         self._given: Final = dict(known or {})
         self._read: dict[bytes, bytes | None] = dict(self._given)
 
     def anew(self) -> CertifiedState:
-        """The same with nothing read yet."""
+        """Return a copy that has only the initially known entries."""
         return CertifiedState(self._source, self._given)
 
     def after(self, changes: Iterable[Change]) -> CertifiedState:
-        """The same with these changes."""
+        """Return a copy with these state changes applied."""
         return CertifiedState(self._source, {**self._read, **dict(changes)})
 
     def get(self, key: bytes) -> bytes | None:
-        """Implements `ledger.state.StateReader`, for rules that `judge` runs."""
+        """Implement `ledger.state.StateReader` for the functions that `judge` runs."""
         try:
             return self._read[key]
         except KeyError:
@@ -104,8 +105,12 @@ class CertifiedState:
         return value
 
     async def judge(self, rule: Callable[[StateReader], _T]) -> _T:
-        """What the rule says. Raises what it raises, and Refused as `RpcClient.state`; `codec.newer_version` where only
-        newer rules of the network know the form of an entry."""
+        """Run a contract function against certified state, fetching keys as needed, and return its result.
+
+        Raises:
+            Refused: any error of the function or of `RpcClient.state`; `codec.newer_version` if an entry's format
+                needs a newer protocol version.
+        """
         while True:  # each round reads a key that was not read before
             try:
                 return rule(self)

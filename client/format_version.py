@@ -1,7 +1,7 @@
-"""Documents of a later day: a JSON file that states a newer version of its format is called newer, and not damaged.
+"""Detect JSON files with a newer format version, so that they are reported as newer and not as corrupt.
 
-Formats state their version in their name (`consilium-draft/1`), or beside it. Members that a later program adds without
-a new version are passed over by whoever reads the file, and stay in it where it is written anew.
+A format states its version in its name (`consilium-draft/1`) or in a separate field. Fields that a later release
+adds without a new version are ignored on reading and preserved on rewriting.
 """
 
 from __future__ import annotations
@@ -21,8 +21,11 @@ class _Stated(msgspec.Struct, frozen=True):
 
 
 def refuse_newer(raw: bytes, what: str, known: str, version: int | None = None) -> None:
-    """Raises Refused `codec.newer_version` for such a file, and `codec.malformed` where a member comes twice. Whatever
-    else is wrong with it, its reader finds."""
+    """Check a JSON file's format version, leaving other errors to its parser.
+
+    Raises Refused `codec.newer_version` if the version is newer than `known`, and `codec.malformed` for a duplicate
+    key.
+    """
     refuse_repeated(raw, what)
     try:
         stated = decode_json(raw, _Stated)
@@ -36,7 +39,7 @@ def refuse_newer(raw: bytes, what: str, known: str, version: int | None = None) 
 
 
 def with_unknown(before: bytes, after: bytes) -> bytes:
-    """A JSON object as it is to be written, with those members of the file before it that are unknown here."""
+    """Return the new JSON object `after`, with any top-level fields that only `before` has preserved."""
     old, new = decode_json(before, dict[str, Any]), decode_json(after, dict[str, Any])
     unknown = {name: value for name, value in old.items() if name not in new}
     return after if not unknown else msgspec.json.format(encode_json({**new, **unknown}), indent=2) + b"\n"

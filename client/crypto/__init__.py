@@ -1,1 +1,1 @@
-"""Records as encrypted envelopes: keys, shares of keys, what opens an envelope."""
+"""Record encryption: envelopes, compartment keys, key shares and threshold decryption."""

@@ -1,10 +1,9 @@
-"""The ways in which a short secret travels: to a public key that nobody has met, from one key to another, and under a
-key that two derived.
+"""Encrypt short secrets: anonymously to a public key, between two key pairs, or with a symmetric key.
 
-`seal_to` is libsodium's sealed box (X25519, XSalsa20-Poly1305): anonymous, so what it carries must prove itself.
-`seal_between` is its box: who opens it knows that the other key's owner, or they themselves, sealed it.
-`encrypt` is XChaCha20-Poly1305. It does not commit to its key: whoever relies on *which* key opened it must compare a
-commitment too. libsodium's exceptions end here.
+`seal_to` is libsodium's sealed box (X25519, XSalsa20-Poly1305). It is anonymous, so the content must authenticate
+itself. `seal_between` is libsodium's box: the recipient knows that one of the two key owners encrypted it.
+`encrypt` is XChaCha20-Poly1305. It is not key-committing, so a caller that relies on *which* key decrypted must
+also compare a commitment. This module converts libsodium's exceptions to `Refused`.
 
 Sources: libsodium's documentation on sealed boxes; draft-irtf-cfrg-xchacha-03.
 """
@@ -20,17 +19,17 @@ from nacl import bindings, exceptions as nacl_errors
 from consilium.ledger.errors import Refused
 
 BOX_OVERHEAD_BYTES: Final = bindings.crypto_box_SEALBYTES
-"""32 of ephemeral public key, 16 of tag."""
+"""The size that a sealed box adds: a 32-byte ephemeral public key and a 16-byte tag."""
 CIPHER_KEY_BYTES: Final = 32
 CIPHER_NONCE_BYTES: Final = 24
 CIPHER_OVERHEAD_BYTES: Final = 16
 
 SINGLE_USE: Final = bytes(CIPHER_NONCE_BYTES)
-"""The nonce for a key that encrypts exactly one message in its life."""
+"""The fixed nonce for a key that only ever encrypts one message."""
 
 
 class BoxKey(NamedTuple):
-    """An X25519 pair to receive with: 32 bytes each."""
+    """An X25519 key pair for receiving encrypted messages. Each key has 32 bytes."""
 
     public: bytes
     secret: bytes
@@ -40,82 +39,93 @@ class BoxKey(NamedTuple):
 
 
 def new_box_key() -> BoxKey:
-    """A fresh pair; a reader makes one for each request, and forgets it after the answer."""
+    """Generate an X25519 key pair. A reader uses a new one for each request and discards it after the response."""
     public, secret = bindings.crypto_box_keypair()
     return BoxKey(public, secret)
 
 
 def box_key_of(secret: bytes) -> BoxKey:
-    """The pair of a 32-byte X25519 secret."""
+    """Return the key pair of a 32-byte X25519 secret key."""
     return BoxKey(bindings.crypto_scalarmult_base(secret), secret)
 
 
 def seal_to(public: bytes, message: bytes) -> bytes:
-    """Seal to an X25519 public key (32 bytes). Raises Refused `sealing.bad_recipient` for a key of small order."""
+    """Encrypt a message anonymously to an X25519 public key.
+
+    Raises Refused `sealing.bad_recipient` for a key of small order.
+    """
     try:
         return bindings.crypto_box_seal(message, public)
     except (nacl_errors.RuntimeError, nacl_errors.ValueError):
-        raise Refused("sealing.bad_recipient", "no secret can be shared with this X25519 key") from None
+        raise Refused("sealing.bad_recipient", "the X25519 public key is invalid for key exchange") from None
 
 
 def seal_from(once: BoxKey, public: bytes, message: bytes) -> bytes:
-    """As `seal_to`, with a pair that is made for this one message: so the same message is sealed to the same bytes.
-    Raises Refused `sealing.bad_recipient`."""
+    """Encrypt deterministically in the format of `seal_to`, with a sender key pair used only for this message.
+
+    Raises Refused `sealing.bad_recipient`.
+    """
     nonce = hashlib.blake2b(once.public + public, digest_size=bindings.crypto_box_NONCEBYTES).digest()
     try:
         return once.public + bindings.crypto_box(message, nonce, public, once.secret)
     except (nacl_errors.RuntimeError, nacl_errors.ValueError, nacl_errors.CryptoError):
-        raise Refused("sealing.bad_recipient", "no secret can be shared with this X25519 key") from None
+        raise Refused("sealing.bad_recipient", "the X25519 public key is invalid for key exchange") from None
 
 
 def open_sealed(key: BoxKey, sealed: bytes) -> bytes:
-    """Open what was sealed to `key.public`. Raises Refused `sealing.wrong_key`: another's, or damaged."""
+    """Decrypt a sealed box. Raises Refused `sealing.wrong_key` if it is for another key or corrupt."""
     if len(sealed) < BOX_OVERHEAD_BYTES:
-        raise Refused("sealing.wrong_key", "shorter than any sealed box")
+        raise Refused("sealing.wrong_key", "the ciphertext is too short to be a sealed box")
     try:
         return bindings.crypto_box_seal_open(sealed, key.public, key.secret)
     except nacl_errors.CryptoError:
-        raise Refused("sealing.wrong_key", "sealed to another key, or damaged") from None
+        raise Refused("sealing.wrong_key", "the data is encrypted to another key, or is corrupt") from None
 
 
 def seal_between(own: BoxKey, public: bytes, message: bytes) -> bytes:
-    """From one key to another, behind a random nonce. Raises Refused `sealing.bad_recipient`."""
+    """Encrypt and authenticate a message between two key pairs, prefixed with a random nonce.
+
+    Raises Refused `sealing.bad_recipient`.
+    """
     nonce = secrets.token_bytes(CIPHER_NONCE_BYTES)
     try:
         return nonce + bindings.crypto_box(message, nonce, public, own.secret)
     except (nacl_errors.RuntimeError, nacl_errors.ValueError, nacl_errors.CryptoError):
-        raise Refused("sealing.bad_recipient", "no secret can be shared with this X25519 key") from None
+        raise Refused("sealing.bad_recipient", "the X25519 public key is invalid for key exchange") from None
 
 
 def open_between(own: BoxKey, public: bytes, sealed: bytes) -> bytes:
-    """Open what `seal_between` made with these two keys. Raises Refused `sealing.wrong_key`: others', or damaged."""
+    """Decrypt the output of `seal_between`. Raises Refused `sealing.wrong_key` if the keys differ or it is corrupt."""
     nonce, box = sealed[:CIPHER_NONCE_BYTES], sealed[CIPHER_NONCE_BYTES:]
     try:
         return bindings.crypto_box_open(box, nonce, public, own.secret)
     except (nacl_errors.RuntimeError, nacl_errors.ValueError, nacl_errors.CryptoError):
-        raise Refused("sealing.wrong_key", "sealed with other keys, or damaged") from None
+        raise Refused("sealing.wrong_key", "the data is encrypted with other keys, or is corrupt") from None
 
 
 def encrypt(key: bytes, nonce: bytes, message: bytes, associated: bytes) -> bytes:
-    """XChaCha20-Poly1305: ciphertext followed by a 16-byte tag. Callers never let a (key, nonce) come twice."""
+    """Encrypt with XChaCha20-Poly1305 and append the 16-byte tag. Callers must never reuse a (key, nonce) pair."""
     return bindings.crypto_aead_xchacha20poly1305_ietf_encrypt(message, associated, nonce, key)
 
 
 def lock(key: bytes, message: bytes) -> bytes:
-    """`encrypt` for whoever has the same key later, behind a random nonce."""
+    """Encrypt a message with a symmetric key and prefix it with its random nonce."""
     nonce = secrets.token_bytes(CIPHER_NONCE_BYTES)
     return nonce + encrypt(key, nonce, message, b"")
 
 
 def unlock(key: bytes, locked: bytes) -> bytes:
-    """Open what `lock` made. Raises Refused `sealing.damaged`."""
+    """Decrypt the output of `lock`. Raises Refused `sealing.damaged`."""
     return decrypt(key, locked[:CIPHER_NONCE_BYTES], locked[CIPHER_NONCE_BYTES:], b"")
 
 
 def decrypt(key: bytes, nonce: bytes, sealed: bytes, associated: bytes) -> bytes:
-    """The message. Raises Refused `sealing.damaged` unless key, nonce, associated data and every byte are right."""
+    """Decrypt XChaCha20-Poly1305.
+
+    Raises Refused `sealing.damaged` if the key, nonce, associated data or ciphertext is wrong.
+    """
     if len(sealed) < CIPHER_OVERHEAD_BYTES:
-        raise Refused("sealing.damaged", "shorter than an authentication tag")
+        raise Refused("sealing.damaged", "the ciphertext is shorter than an authentication tag")
     try:
         return bindings.crypto_aead_xchacha20poly1305_ietf_decrypt(sealed, associated, nonce, key)
     except nacl_errors.CryptoError:

@@ -28,7 +28,7 @@ from consilium.ledger.errors import Refused
 
 ENVELOPE_VERSION: Final = 1
 ENVELOPE_BYTES_MAX: Final = 64 * 1024 * 1024
-"""Of an envelope that is handled in memory, as one bytes value."""
+"""The size limit of an envelope that is processed in memory."""
 HEAD_BYTES_MAX: Final = 8 * 1024
 HEAD_LENGTH_BYTES: Final = 4
 HEADER_BYTES_MAX: Final = 4_096
@@ -45,7 +45,7 @@ REFERENCE_TAG_BYTES: Final = 16
 TIME_MS_MIN: Final = -62_135_596_800_000
 TIME_MS_MAX: Final = 253_402_300_799_999
 CONTEXTS_REMEMBERED_MAX: Final = 64
-"""Their digests: opening one record takes the same a dozen times."""
+"""The size of the context digest cache. Decrypting one record uses the same digest a dozen times."""
 
 _CONTEXT: Final = Tag("consilium/record-context/1")
 _ENVELOPE: Final = Tag("consilium/envelope/1")
@@ -68,7 +68,7 @@ Label = Annotated[str, msgspec.Meta(min_length=1, max_length=LABEL_CHARS_MAX)]
 
 
 class Context(codec.Wire, frozen=True):
-    """What a sealed record is bound to. `author` is the id of the author's institution."""
+    """The identifiers to which an encrypted record is bound. `author` is the id of the author's institution."""
 
     chain_id: Bytes32
     record: Bytes16
@@ -77,7 +77,7 @@ class Context(codec.Wire, frozen=True):
     author: Bytes16
 
     def digest(self) -> bytes:
-        """32 bytes that stand for the context in every derivation and proof."""
+        """Return the 32-byte digest that represents the context in key derivations and proofs."""
         return _context_digest(self)
 
 
@@ -87,11 +87,11 @@ def _context_digest(context: Context) -> bytes:
 
 
 class HeaderFields(codec.Wire, frozen=True):
-    """What the author says about the record, for those who enforce obligations. A missing bound of the period is None.
+    """Record metadata from the author, which custodians use to enforce consent conditions.
 
-    `period_start_ms` is inclusive, `period_end_ms` exclusive. `labels` are codes of v3-Confidentiality and of the v3
-    sensitivities; `authors` and `related` are tags of references (`reference_tag`). `is_cut` says that there were
-    more of them than fit: who enforces a condition on them must then assume the worse.
+    `period_start_ms` is inclusive and `period_end_ms` exclusive; a missing bound is None. `labels` are
+    v3-Confidentiality and v3 sensitivity codes. `authors` and `related` are hashed references (`reference_tag`).
+    `is_cut` means that these lists were truncated, so a condition on them must assume the worst case.
     """
 
     resource_type: Annotated[str, msgspec.Meta(min_length=1, max_length=RESOURCE_TYPE_CHARS_MAX)]
@@ -107,7 +107,10 @@ class HeaderFields(codec.Wire, frozen=True):
 
 
 class SignedHeader(codec.Wire, frozen=True):
-    """The fields, the payload's length, the author's signature. Whether `key` may speak is the state's to say."""
+    """Header fields and payload length with the author's signature.
+
+    Ledger state determines whether `key` is authorised.
+    """
 
     fields: HeaderFields
     payload_bytes: Uint
@@ -116,16 +119,19 @@ class SignedHeader(codec.Wire, frozen=True):
 
 
 class HeaderSlot(codec.Wire, frozen=True):
-    """The header key, sealed to one custodian; the hint lets it find its slot without telling others whose it is."""
+    """The header key encrypted to one custodian.
+
+    The hint lets the custodian find its slot without revealing its identity.
+    """
 
     hint: Annotated[bytes, msgspec.Meta(min_length=HINT_BYTES, max_length=HINT_BYTES)]
     sealed_key: Annotated[bytes, msgspec.Meta(min_length=80, max_length=80)]
 
 
 class SealedHeader(codec.Wire, frozen=True):
-    """A SignedHeader, encrypted under the header key; the data key gives the header key too.
+    """A SignedHeader encrypted with the header key, which can also be derived from the data key.
 
-    The commitment to the header key makes custodian and reader see the same header, whatever its author tries.
+    The key commitment guarantees that custodians and readers see the same header, even if the author is malicious.
     """
 
     slots: Annotated[tuple[HeaderSlot, ...], msgspec.Meta(max_length=CUSTODIANS_MAX)]
@@ -134,7 +140,7 @@ class SealedHeader(codec.Wire, frozen=True):
 
 
 class Wrap(codec.Wire, frozen=True):
-    """The data key for the holder of a group secret (ECIES), with a proof that the author knows `point`'s logarithm."""
+    """The data key wrapped to a public point (ECIES), with a proof that the author knows the logarithm of `point`."""
 
     point: Bytes32
     sealed_key: Annotated[bytes, msgspec.Meta(min_length=48, max_length=48)]
@@ -142,7 +148,7 @@ class Wrap(codec.Wire, frozen=True):
 
 
 class EnvelopeHead(codec.Wire, frozen=True):
-    """Everything of an envelope but the payload's stream."""
+    """All parts of an envelope except the encrypted payload."""
 
     version: Uint
     header: SealedHeader
@@ -160,26 +166,27 @@ class ParsedEnvelope(NamedTuple):
 
 
 class Seals(NamedTuple):
-    """What the chain carries of an envelope."""
+    """The two hashes of an envelope that are stored on the chain."""
 
     digest: bytes
     anchor: bytes
 
 
 def reference_tag(reference: str) -> bytes:
-    """What a header says of a reference such as `Practitioner/7` (16 bytes): of one length, and compared only."""
+    """Hash a FHIR reference such as `Practitioner/7` to 16 bytes, for equality comparison in record headers."""
     return _REFERENCE.digest(reference.encode())[:REFERENCE_TAG_BYTES]
 
 
 def assemble(head_bytes: bytes, stream_bytes: bytes) -> bytes:
-    """The envelope's bytes."""
+    """Join an encoded head and an encrypted stream into an envelope."""
     return len(head_bytes).to_bytes(HEAD_LENGTH_BYTES, "big") + head_bytes + stream_bytes
 
 
 def parse(envelope: bytes) -> ParsedEnvelope:
-    """Take an envelope apart.
+    """Parse an envelope into its head and stream.
 
-    Raises Refused: `sealing.too_large`, `sealing.damaged`, `sealing.wrong_version`, and the codec's codes.
+    Raises:
+        Refused: `sealing.too_large`, `sealing.damaged`, `sealing.wrong_version`, `codec.*`.
     """
     if len(envelope) > ENVELOPE_BYTES_MAX:
         raise Refused(
@@ -187,7 +194,7 @@ def parse(envelope: bytes) -> ParsedEnvelope:
         )
     head_end = HEAD_LENGTH_BYTES + int.from_bytes(envelope[:HEAD_LENGTH_BYTES], "big")
     if len(envelope) < HEAD_LENGTH_BYTES or not HEAD_LENGTH_BYTES < head_end <= len(envelope):
-        raise Refused("sealing.damaged", "the envelope ends before its head does")
+        raise Refused("sealing.damaged", "the envelope is truncated within its head")
     if head_end - HEAD_LENGTH_BYTES > HEAD_BYTES_MAX:
         raise Refused("sealing.damaged", f"the envelope's head is longer than {HEAD_BYTES_MAX} bytes")
     head_bytes = envelope[HEAD_LENGTH_BYTES:head_end]
@@ -198,32 +205,37 @@ def parse_head(head_bytes: bytes) -> EnvelopeHead:
     """Decode a head. Raises Refused `sealing.wrong_version`, `codec.*`."""
     head = codec.decode(head_bytes, EnvelopeHead, HEAD_BYTES_MAX)
     if head.version != ENVELOPE_VERSION:
-        raise Refused("sealing.wrong_version", f"envelope version {head.version}, not {ENVELOPE_VERSION}")
+        raise Refused(
+            "sealing.wrong_version",
+            f"the envelope has format version {head.version}; expected {ENVELOPE_VERSION}",
+        )
     return head
 
 
 def envelope_digest(envelope: bytes) -> bytes:
-    """By which vaults keep the envelope: a tagged SHA-256 of all its bytes (32)."""
+    """Return the tagged SHA-256 of an envelope, which is its storage key in vaults."""
     return _ENVELOPE.digest(envelope)
 
 
 def envelope_hasher() -> Hasher:
-    """`envelope_digest` of bytes that come in pieces."""
+    """Return a hasher that computes `envelope_digest` incrementally."""
     return _ENVELOPE.hasher()
 
 
 def ciphertext_hasher() -> Hasher:
-    """Of an envelope's stream, for `anchor_from`."""
+    """Return a hasher for an envelope's encrypted stream, whose digest `anchor_from` needs."""
     return _CIPHERTEXT.hasher()
 
 
 def anchor_of(parsed: ParsedEnvelope, context: Context) -> bytes:
-    """The commitment (32 bytes) to context, version, header, both wraps, key commitment and ciphertext."""
+    """Return the envelope's anchor: a 32-byte commitment to context, version, header, both wraps, key commitment and
+    ciphertext.
+    """
     return anchor_from(parsed.head, _CIPHERTEXT.digest(bytes(parsed.stream)), context)
 
 
 def anchor_from(head: EnvelopeHead, ciphertext: bytes, context: Context) -> bytes:
-    """As `anchor_of`, given the digest that `ciphertext_hasher` makes of the stream."""
+    """Compute an envelope's anchor from its head and the `ciphertext_hasher` digest of its stream."""
     parts = (head.header, head.wrap, head.author_wrap)
     return _ANCHOR.digest(
         context.digest(),
@@ -235,35 +247,38 @@ def anchor_from(head: EnvelopeHead, ciphertext: bytes, context: Context) -> byte
 
 
 def seals_of(envelope: bytes, context: Context) -> Seals:
-    """Digest and anchor of an envelope in its context. Raises as `parse`."""
+    """Return an envelope's digest and anchor. Raises the errors of `parse`."""
     return Seals(envelope_digest(envelope), anchor_of(parse(envelope), context))
 
 
 def verify_anchor(envelope: bytes, context: Context, anchor: bytes) -> None:
-    """Raises Refused `sealing.wrong_anchor` unless this is the very envelope that was anchored, and as `parse`."""
+    """Check an envelope against its on-chain anchor.
+
+    Raises Refused `sealing.wrong_anchor`, or the errors of `parse`.
+    """
     parse_anchored(envelope, context, anchor)
 
 
 def parse_anchored(envelope: bytes, context: Context, anchor: bytes) -> ParsedEnvelope:
-    """The parts of the very envelope that was anchored. Raises as `verify_anchor`."""
+    """Parse an envelope and check it against its on-chain anchor. Raises the errors of `verify_anchor`."""
     parsed = parse(envelope)
     if anchor_of(parsed, context) != anchor:
-        raise Refused("sealing.wrong_anchor", "the envelope is not the one that the chain anchors")
+        raise Refused("sealing.wrong_anchor", "the envelope does not match its anchor on the chain")
     return parsed
 
 
 def key_commitment(key: bytes, context: Context) -> bytes:
-    """Binds an envelope to one data key, and its header to one header key: a tagged hash of key and context."""
+    """Return a tagged hash of key and context, which binds an envelope to one data key or a header to one header key."""
     return _COMMITMENT.digest(key, context.digest())
 
 
 def stream_binding(head_bytes: bytes, context: Context) -> bytes:
-    """The associated data (32 bytes) of every chunk."""
+    """Return the 32 bytes of associated data that authenticate every chunk of the stream."""
     return _STREAM.digest(context.digest(), head_bytes)
 
 
 def header_digest(header: SealedHeader) -> bytes:
-    """32 bytes that stand for the sealed header in a wrap's proof."""
+    """Return the 32-byte digest of the encrypted header, which key wrap proofs cover."""
     return _PART.digest(codec.encode(header))
 
 
@@ -279,7 +294,7 @@ def seal_header(
     if len(custodians) > CUSTODIANS_MAX:
         raise ValueError(f"a record has at most {CUSTODIANS_MAX} custodians, not {len(custodians)}")
     signature = signing.sign(_HEADER.digest(*_header_parts(fields, payload_bytes, signing.public, context)))
-    # decoding what was encoded checks the bounds that building a Struct does not
+    # Decoding checks the field bounds, which constructing a Struct does not.
     encoded = codec.encode(SignedHeader(fields, payload_bytes, signing.public, signature))
     codec.decode(encoded, SignedHeader, HEADER_BYTES_MAX - 2)
     plain = len(encoded).to_bytes(2, "big") + encoded
@@ -291,34 +306,38 @@ def seal_header(
 
 
 def open_header_as_custodian(head: EnvelopeHead, context: Context, custodian: boxes.BoxKey) -> SignedHeader:
-    """The author's header. Raises Refused `sealing.wrong_key` when no slot is the custodian's, and as below."""
+    """Decrypt and verify a record header with a custodian's key.
+
+    Raises Refused `sealing.wrong_key` if the custodian has no slot, or the errors of `open_header_with_key`.
+    """
     hint = _hint(custodian.public, context)
     for slot in head.header.slots:
         if slot.hint == hint:
             return _open_header(head.header, context, boxes.open_sealed(custodian, slot.sealed_key))
-    raise Refused("sealing.wrong_key", "the header is not sealed to this custodian in this context")
+    raise Refused("sealing.wrong_key", "the record header is not encrypted to this custodian in this context")
 
 
 def open_header_with_key(head: EnvelopeHead, context: Context, data_key: bytes) -> SignedHeader:
-    """The author's header, for whoever holds the data key.
+    """Decrypt and verify a record header with the data key.
 
-    Raises Refused `sealing.damaged`, or `sealing.bad_signature` when the author's signature is not over this context.
+    Raises Refused `sealing.damaged`, or `sealing.bad_signature` if the author's signature does not cover this
+    context.
     """
     return _open_header(head.header, context, _header_key(data_key, context))
 
 
 def _open_header(header: SealedHeader, context: Context, key: bytes) -> SignedHeader:
     if len(key) != boxes.CIPHER_KEY_BYTES or key_commitment(key, context) != header.key_commitment:
-        raise Refused("sealing.damaged", "the header key is not the one that the envelope commits to")
+        raise Refused("sealing.damaged", "the header key does not match the envelope's key commitment")
     plain = boxes.decrypt(key, boxes.SINGLE_USE, header.body, context.digest())
     end = 2 + int.from_bytes(plain[:2], "big")
     if len(plain) % HEADER_GRAIN_BYTES or not 0 <= len(plain) - end < HEADER_GRAIN_BYTES or any(plain[end:]):
-        raise Refused("sealing.damaged", "the header is not padded as its length demands")
+        raise Refused("sealing.damaged", "the record header has invalid padding")
     signed = codec.decode(plain[2:end], SignedHeader, HEADER_BYTES_MAX)
     digest = _HEADER.digest(*_header_parts(signed.fields, signed.payload_bytes, signed.key, context))
     if not verify(signed.key, digest, signed.signature):
         raise Refused(
-            "sealing.bad_signature", "the author's signature is not over this header in this context"
+            "sealing.bad_signature", "the author's signature is invalid for this record header and context"
         )
     return signed
 
@@ -330,10 +349,10 @@ def _header_parts(
 
 
 def _header_key(data_key: bytes, context: Context) -> bytes:
-    """One-way: custodians who learn the header key learn nothing of the data key."""
+    """Derive the header key one-way, so that custodians learn nothing about the data key."""
     return _HEADER_KEY.digest(data_key, context.digest())
 
 
 def _hint(public: bytes, context: Context) -> bytes:
-    """Salted with the context, so that two envelopes do not show that they share a custodian."""
+    """Return a custodian's slot hint, salted with the context so that envelopes do not reveal a shared custodian."""
     return _HINT.digest(context.digest(), public)[:HINT_BYTES]

@@ -1,20 +1,19 @@
-"""The prime-order group of Ed25519, and two proofs: knowledge of a logarithm, and equality of two logarithms.
+"""Arithmetic in Ed25519's prime-order group, with proofs of knowledge and of equality of discrete logarithms.
 
-The arithmetic is libsodium's, through `nacl.bindings`: unclamped scalar multiplication, because X25519's clamping would
-break sharing. The curve has points outside the prime-order group (cofactor 8), and libsodium's multiplication and
-`is_valid_point` refuse them, together with the identity and non-canonical encodings; nothing here trusts a point
-before it was tested. Secret scalars stay in constant-time functions: only public ones (indexes, orders) ever become
-Python integers.
+The arithmetic uses libsodium (`nacl.bindings`) with unclamped scalar multiplication, because X25519's clamping
+would break secret sharing. The curve has cofactor 8. libsodium's multiplication and `is_valid_point` reject points
+outside the group, the identity and non-canonical encodings, and every point is validated before use. Secret scalars
+stay in constant-time functions; only public values (indexes, orders) become Python integers.
 
-libsodium tests a point anew at every multiplication, and has none of two points at once. Where the optional wheel is
-installed (`ledger.compiled`), curve25519-dalek does both with the same results: it tests a point once, and multiplies
-by secrets in constant time too. What it does not take goes to libsodium, so every refusal is libsodium's.
+libsodium revalidates a point at every multiplication and has no double-scalar multiplication. If the optional wheel
+(`ledger.compiled`) is installed, curve25519-dalek computes the same results, validates each point once, and is also
+constant-time for secrets. Inputs that it rejects go to libsodium, so all errors come from libsodium.
 
-A proof is `challenge || response`, two canonical scalars. Both kinds are Fiat-Shamir over a tagged hash of the whole
-statement and a 32-byte binding of the caller's, so that a proof made for one purpose proves nothing for another.
+A proof is `challenge || response`, two canonical scalars. Both kinds use Fiat-Shamir over a tagged hash of the
+whole statement and a 32-byte binding from the caller, so a proof cannot be reused for another purpose.
 
-Sources: RFC 8032 section 5.1 (the curve); RFC 8235 (Schnorr's proof, non-interactive); Chaum and Pedersen,
-"Wallet Databases with Observers", CRYPTO 1992, section 3.2 (equality of logarithms).
+Sources: RFC 8032 section 5.1 (the curve); RFC 8235 (non-interactive Schnorr proof); Chaum and Pedersen, "Wallet
+Databases with Observers", CRYPTO 1992, section 3.2 (equality of logarithms).
 """
 
 from __future__ import annotations
@@ -40,9 +39,12 @@ PROOF_BYTES: Final = 64
 COFACTOR_DOUBLINGS: Final = 3
 """The curve has eight times as many points as the group."""
 HASH_TRIES_MAX: Final = 200
-"""Every second digest encodes a point."""
+"""The attempt limit for hashing to a point. About half of all digests encode a point."""
 POINTS_REMEMBERED_MAX: Final = 256
-"""Public points that were tested. A record's is used three times in a row, a compartment's for all of its records."""
+"""The size of the cache of validated public points.
+
+A record's point is used three times in a row, and a compartment's for all its records.
+"""
 
 _NONCE: Final = Tag("consilium/proof-nonce/1")
 _KNOWLEDGE: Final = Tag("consilium/proof-knowledge/1")
@@ -51,8 +53,10 @@ _ahead: ContextVar[Mapping[compiled.Terms, bytes | None] | None] = ContextVar("c
 
 
 class Claim(NamedTuple):
-    """That `proof` is about the logarithm of `power` to `base`; to G where there is none. A proof of knowledge makes
-    one claim, a proof of equality two."""
+    """The statement that `proof` concerns the logarithm of `power` to `base` (G if None).
+
+    A proof of knowledge makes one claim, and a proof of equality makes two.
+    """
 
     proof: bytes
     power: bytes
@@ -60,22 +64,22 @@ class Claim(NamedTuple):
 
 
 def is_scalar(scalar: bytes) -> bool:
-    """Whether the bytes are a canonical scalar (little-endian, below the order) other than zero."""
+    """Return whether the bytes are a canonical non-zero scalar (little-endian, below the group order)."""
     return len(scalar) == SCALAR_BYTES and 0 < int.from_bytes(scalar, "little") < ORDER
 
 
 def is_point(point: bytes) -> bool:
-    """Whether the bytes are the canonical encoding of a point of the prime-order group other than its identity."""
+    """Return whether the bytes canonically encode a non-identity point of the prime-order group."""
     return len(point) == POINT_BYTES and bindings.crypto_core_ed25519_is_valid_point(point)
 
 
 def public_scalar(number: int) -> bytes:
-    """A public integer, reduced modulo the order, as 32 bytes. Never for secrets: integers take varying time."""
+    """Encode a public integer as a 32-byte scalar modulo the order. Not constant-time, so never use it for secrets."""
     return (number % ORDER).to_bytes(SCALAR_BYTES, "little")
 
 
 def random_scalar() -> bytes:
-    """A fresh secret scalar, never zero; 64 random bytes are reduced, so that its bias is below 2^-256."""
+    """Generate a random non-zero secret scalar. Reducing 64 random bytes keeps the bias below 2^-256."""
     while True:
         scalar = bindings.crypto_core_ed25519_scalar_reduce(random(64))
         if is_scalar(scalar):
@@ -83,24 +87,24 @@ def random_scalar() -> bytes:
 
 
 def hash_to_scalar(tag: Tag, *parts: bytes) -> bytes:
-    """Two tagged digests, which differ in a first byte, reduced as one 64-byte number. Parts as for `Tag.digest`."""
+    """Hash `parts` (as in `Tag.digest`) to a scalar by reducing two concatenated, domain-separated digests."""
     wide = tag.digest(b"\x00", *parts) + tag.digest(b"\x01", *parts)
     return bindings.crypto_core_ed25519_scalar_reduce(wide)
 
 
 def invert(scalar: bytes) -> bytes:
-    """The scalar that undoes a multiplication by this one, in constant time. Raises ValueError as `multiply_base`."""
+    """Return a scalar's multiplicative inverse in constant time. Raises ValueError if it is zero or not canonical."""
     if not is_scalar(scalar):
         raise ValueError("a scalar must be canonical and not zero")
     return bindings.crypto_core_ed25519_scalar_invert(scalar)
 
 
 def hash_to_point(tag: Tag, *parts: bytes) -> bytes:
-    """A point of the group whose logarithm nobody knows. Parts as for `Tag.digest`; it takes a few tries.
+    """Hash `parts` (as in `Tag.digest`) to a group point with an unknown logarithm, by try-and-increment.
 
-    The first digest that encodes a point of the curve, times eight, which leads into the group. How many tries it took
-    follows from the parts, so they are hashed where they are no secret: at whoever knows them. Source: RFC 9380,
-    section 7 (clearing the cofactor) and appendix A (try and increment, and its timing).
+    The first digest that encodes a curve point is multiplied by the cofactor 8. The number of attempts depends on
+    the input, so call this only on a machine that already knows the input. Source: RFC 9380, section 7 (clearing
+    the cofactor) and appendix A (timing of try-and-increment).
     """
     for attempt in range(HASH_TRIES_MAX):
         point: bytes = tag.digest(bytes((attempt,)), *parts)
@@ -111,20 +115,22 @@ def hash_to_point(tag: Tag, *parts: bytes) -> bytes:
             continue
         if is_point(point):
             return point
-    raise ValueError(f"no point in {HASH_TRIES_MAX} digests")  # once in 2^200 inputs
+    raise ValueError(
+        f"hashing to a curve point failed after {HASH_TRIES_MAX} attempts"
+    )  # once in 2^200 inputs
 
 
 def multiply_base(scalar: bytes) -> bytes:
-    """`scalar · G`. Raises ValueError for a scalar that is zero or not canonical: no caller may hold one."""
+    """Return `scalar · G`. Raises ValueError if the scalar is zero or not canonical, which is a caller bug."""
     if not is_scalar(scalar):
         raise ValueError("a scalar must be canonical and not zero")
     return bindings.crypto_scalarmult_ed25519_base_noclamp(scalar)
 
 
 def multiply(scalar: bytes, point: bytes, *, is_public: bool = False) -> bytes:
-    """`scalar · point`. Raises Refused `sealing.bad_point` for one outside the group, ValueError for a bad scalar.
+    """Return `scalar · point`. If `is_public` is set, the point's validation may be cached.
 
-    Of a point that `is_public` it may be remembered that it is in the group.
+    Raises Refused `sealing.bad_point` for a point outside the group, and ValueError for an invalid scalar.
     """
     if not is_scalar(scalar):
         raise ValueError("a scalar must be canonical and not zero")
@@ -138,7 +144,10 @@ def multiply(scalar: bytes, point: bytes, *, is_public: bool = False) -> bytes:
 
 
 def add(left: bytes, right: bytes) -> bytes:
-    """`left + right`; may be the identity. Raises Refused `sealing.bad_point` for bytes that are not on the curve."""
+    """Return `left + right`, which may be the identity.
+
+    Raises Refused `sealing.bad_point` for a point not on the curve.
+    """
     try:
         return bindings.crypto_core_ed25519_add(left, right)
     except (nacl_errors.RuntimeError, nacl_errors.TypeError):
@@ -146,7 +155,7 @@ def add(left: bytes, right: bytes) -> bytes:
 
 
 def scalar_multiply_add(factor: bytes, scalar: bytes, addend: bytes) -> bytes:
-    """`factor * scalar + addend` modulo the order, in constant time."""
+    """Return `factor * scalar + addend` modulo the order, in constant time."""
     return bindings.crypto_core_ed25519_scalar_add(
         bindings.crypto_core_ed25519_scalar_mul(factor, scalar), addend
     )
@@ -160,7 +169,7 @@ def prove_knowledge(secret: bytes, point: bytes, binding: bytes) -> bytes:
 
 
 def verify_knowledge(point: bytes, binding: bytes, proof: bytes) -> bool:
-    """Whether the proof (64 bytes) was made by who knows the logarithm of `point`, for this very `binding`."""
+    """Verify a 64-byte Schnorr proof of knowledge of the logarithm of `point`, bound to `binding`."""
     parsed = _parse(proof)
     if parsed is None:
         return False
@@ -177,7 +186,8 @@ def prove_equality(
 ) -> bytes:
     """Prove that `key = secret · G` and `power = secret · base` have the same logarithm, for `binding` (32 bytes).
 
-    `is_public`, of `base`, as for `multiply`. A point that was hashed from facts is not: they can be tried out.
+    `is_public` applies to `base`, as in `multiply`. A point hashed from personal data is not public, because its
+    input can be guessed.
     """
     nonce = _nonce(secret, binding + base)
     commitments = multiply_base(nonce) + multiply(nonce, base, is_public=is_public)
@@ -186,7 +196,7 @@ def prove_equality(
 
 
 def verify_equality(key: bytes, base: bytes, power: bytes, binding: bytes, proof: bytes) -> bool:
-    """Whether the proof (64 bytes) shows that `power` stands to `base` as `key` stands to G."""
+    """Verify a 64-byte Chaum-Pedersen proof that log_base(power) equals log_G(key)."""
     parsed = _parse(proof)
     if parsed is None:
         return False
@@ -201,10 +211,11 @@ def verify_equality(key: bytes, base: bytes, power: bytes, binding: bytes, proof
 
 @contextmanager
 def computed_ahead(claims: Iterable[Claim]) -> Iterator[None]:
-    """Within it, verifying these claims finds their arithmetic done. It judges nothing, and changes no answer.
+    """Precompute the arithmetic for verifying these claims inside the `with` block. Verification results are
+    unchanged.
 
-    Threads that let go of the interpreter for every multiplication spend more on handing it over than they gain. The
-    compiled path does all of them in one call; without it this does nothing.
+    Releasing the GIL for each multiplication costs threads more than it gains, so the compiled extension does them
+    all in one call. Without the extension this does nothing.
     """
     found = None
     if compiled.loops is not None:
@@ -218,7 +229,7 @@ def computed_ahead(claims: Iterable[Claim]) -> Iterator[None]:
 
 
 def _nonce(secret: bytes, binding: bytes) -> bytes:
-    """A secret scalar for one proof: hashed from chance and the secret, so that bad chance alone reveals nothing."""
+    """Derive a proof nonce from randomness and the secret, so that a weak random generator alone leaks nothing."""
     return hash_to_scalar(_NONCE, random(32), secret, binding)
 
 
@@ -228,14 +239,15 @@ def _parse(proof: bytes) -> tuple[bytes, bytes] | None:
 
 
 def _commitment(challenge: bytes, response: bytes, power: bytes, base: bytes | None = None) -> bytes:
-    """What the prover must have committed to: `response · base - challenge · power`, with G where there is no base.
+    """Recompute the prover's commitment `response · base - challenge · power`, using G if `base` is None.
 
     Raises Refused `sealing.bad_point`.
     """
     ahead = _ahead.get()
     if ahead is not None and (commitment := ahead.get((challenge, response, power, base))) is not None:
         return commitment
-    # A power of G is a public key. Another base may tell facts, and its power open a record: neither is kept.
+    # A power of G is a public key. Another base may reveal personal data, and its power may decrypt a record, so
+    # neither is cached.
     tested = _tested(power, is_public=base is None)
     tested_base = None if base is None else _tested(base, is_public=False)
     if tested is not None and (base is None or tested_base is not None):
@@ -247,7 +259,10 @@ def _commitment(challenge: bytes, response: bytes, power: bytes, base: bytes | N
 
 
 def _tested(point: bytes, *, is_public: bool) -> compiled.Point | None:
-    """The point as the compiled path has it; None without that path, and for what is no point of the group."""
+    """Validate a point with the compiled extension.
+
+    Return None if the extension is missing or the point is invalid.
+    """
     if compiled.loops is None or type(point) is not bytes or len(point) != POINT_BYTES:
         return None
     return _remembered(point) if is_public else compiled.loops.point(point)

@@ -1,10 +1,10 @@
-"""The conditions of a consent, sealed to the custodians who must ask them: nobody else reads what they are about.
+"""Encrypt a consent's conditions so that only the custodians who enforce them can read them.
 
     sealed = MAGIC || canonical [slots, key commitment, encrypted conditions]
 
-A random key encrypts the document; each custodian has the key in a box of its own. The commitment to the key makes all
-of them read the same document. The chain carries the digest of all these bytes in the consent, and vaults keep them by
-it, as they keep envelopes. The document names its consent, so that it says nothing of another.
+A random key encrypts the document, and each custodian gets that key in its own sealed box. The key commitment
+ensures that all custodians read the same document. The on-chain consent holds the digest of these bytes, and vaults
+store them under that digest like envelopes. The document names its consent, so it cannot be reused for another.
 """
 
 from __future__ import annotations
@@ -47,12 +47,15 @@ class _Sealed(codec.Wire, frozen=True):
 
 
 def is_sealed_conditions(raw: bytes) -> bool:
-    """Whether bytes in a vault are conditions and no envelope: no envelope begins like this."""
+    """Return whether a vault object holds encrypted consent conditions. Envelopes never start with this prefix."""
     return raw.startswith(MAGIC)
 
 
 def digest_of_sealed(raw: bytes) -> bytes:
-    """Under what a vault keeps these bytes, an envelope or conditions. Raises Refused where they are neither."""
+    """Validate an envelope or encrypted conditions and return its vault key.
+
+    Raises Refused if the bytes are neither.
+    """
     if is_sealed_conditions(raw):
         parse_sealed(raw)
     else:
@@ -63,7 +66,7 @@ def digest_of_sealed(raw: bytes) -> bytes:
 def seal_conditions(
     chain_id: bytes, consent: bytes, conditions: Sequence[Condition], custodians: Iterable[bytes]
 ) -> tuple[bytes, bytes]:
-    """The sealed document and its digest. `custodians` are X25519 keys of all who must ask the conditions."""
+    """Encrypt consent conditions to the custodians' X25519 keys. Return the encrypted document and its digest."""
     document = codec.encode(Conditions(CONDITIONS_VERSION, chain_id, consent, list(conditions)))
     codec.decode(document, Conditions, CONDITIONS_BYTES_MAX)
     plain = len(document).to_bytes(4, "big") + document
@@ -80,36 +83,37 @@ def seal_conditions(
 
 
 def parse_sealed(raw: bytes) -> _Sealed:
-    """Whether bytes could be sealed conditions, as a vault asks. Raises Refused `sealing.damaged`, `codec.*`."""
+    """Parse encrypted conditions without decrypting them. Raises Refused `sealing.damaged` or `codec.*`."""
     if not is_sealed_conditions(raw):
-        raise Refused("sealing.damaged", "these are no sealed conditions")
+        raise Refused("sealing.damaged", "the data is not an encrypted consent conditions document")
     return codec.decode(raw[len(MAGIC) :], _Sealed, SEALED_BYTES_MAX)
 
 
 def open_conditions(
     raw: bytes, digest: bytes, chain_id: bytes, consents: Sequence[bytes], custodian: boxes.BoxKey
 ) -> Conditions:
-    """The document that a consent's digest stands for. `consents` are the consent and what it was passed on from.
+    """Decrypt and verify a consent's conditions. `consents` lists the consent and those it was delegated from.
 
-    Raises Refused: `sealing.damaged` where it is not the committed one, `sealing.wrong_key` where it is not sealed to
-    this custodian, `codec.*`.
+    Raises:
+        Refused: `sealing.damaged` if the document does not match the digest, `sealing.wrong_key` if it is not
+            encrypted to this custodian, `codec.*`.
     """
     if envelope_digest(raw) != digest:
-        raise Refused("sealing.damaged", "these are not the conditions that the consent names")
+        raise Refused("sealing.damaged", "the conditions do not match the digest in the consent")
     sealed = parse_sealed(raw)
     key = _key(sealed, custodian)
     plain = boxes.decrypt(key, boxes.SINGLE_USE, sealed.body, _BINDING.digest(chain_id))
     end = 4 + int.from_bytes(plain[:4], "big")
     document = codec.decode(plain[4:end], Conditions, CONDITIONS_BYTES_MAX)
     if (document.version, document.chain_id) != (CONDITIONS_VERSION, chain_id):
-        raise Refused("sealing.damaged", "the conditions are of another version or network")
+        raise Refused("sealing.damaged", "the consent conditions belong to another format version or network")
     if document.consent not in consents:
-        raise Refused("sealing.damaged", "the conditions are another consent's")
+        raise Refused("sealing.damaged", "the conditions belong to another consent")
     return document
 
 
 def facts_of(institution: bytes, fields: HeaderFields) -> RecordFacts:
-    """What conditions are asked about: a record's author and its author's header."""
+    """Build the record attributes that consent conditions test, from the authoring institution and the header."""
     names = [fields.full_url] if fields.full_url else []
     if fields.resource_id:
         names.append(f"{fields.resource_type}/{fields.resource_id}")
@@ -133,6 +137,8 @@ def _key(sealed: _Sealed, custodian: boxes.BoxKey) -> bytes:
         except Refused:
             continue
         if _COMMITMENT.digest(key) != sealed.key_commitment:
-            raise Refused("sealing.damaged", "the key is not the one that was committed to")
+            raise Refused(
+                "sealing.damaged", "the key of the consent conditions does not match its commitment"
+            )
         return key
-    raise Refused("sealing.wrong_key", "the conditions are not sealed to this custodian")
+    raise Refused("sealing.wrong_key", "the consent conditions are not encrypted to this custodian")

@@ -1,9 +1,8 @@
-"""Sealing and opening payloads that do not fit in memory: an imaging study is read, sealed, sent and opened in pieces.
+"""Streaming encryption and decryption of payloads that do not fit in memory, such as imaging studies.
 
-The formats are those of `sealing`; only the digests are made on the way. What opening yields is **provisional** until
-its iterator has ended without raising: only then have the final tag, the author's length and the anchor been checked.
-Write it to a place that nobody reads until then. `ResumedOpening` does the same with pieces that are handed to it, and
-goes on with a payload of which a part is there.
+The formats are the same as for in-memory records; the digests are computed incrementally. Decrypted output is
+**provisional** until its iterator ends without raising, because only then are the final tag, length and anchor
+verified. Do not expose it before then. `ResumedOpening` accepts pushed pieces and can resume a partial download.
 """
 
 from __future__ import annotations
@@ -28,11 +27,11 @@ from consilium.client.crypto.wrapping import Recipient
 from consilium.ledger.errors import Refused
 
 BEGINNING_BYTES: Final = HEAD_LENGTH_BYTES + HEAD_BYTES_MAX + stream.STREAM_HEADER_BYTES
-"""As much of an envelope as its head and the header of its stream take at most."""
+"""The maximum combined size of an envelope's head and its stream header."""
 
 
 class HeadAndRest(NamedTuple):
-    """An envelope that comes in pieces: its head, decoded, and the pieces of its stream."""
+    """A streamed envelope: its decoded head and an iterator over its encrypted stream."""
 
     head: EnvelopeHead
     head_bytes: bytes
@@ -40,7 +39,7 @@ class HeadAndRest(NamedTuple):
 
 
 class OpenedStream(NamedTuple):
-    """A record's header, as its author signed it, and its payload in pieces: provisional until they end."""
+    """A record's signed header and an iterator over its payload, which is unverified until the iterator ends."""
 
     header: SignedHeader
     pieces: Iterator[bytes]
@@ -48,7 +47,7 @@ class OpenedStream(NamedTuple):
 
 
 def head_length(beginning: bytes) -> int | None:
-    """How many bytes of an envelope its head takes, length field included; None while that cannot be seen yet.
+    """Return the size of an envelope's head with its length field, or None if too few bytes have arrived.
 
     Raises Refused `sealing.damaged`.
     """
@@ -56,12 +55,12 @@ def head_length(beginning: bytes) -> int | None:
         return None
     length = int.from_bytes(beginning[:HEAD_LENGTH_BYTES], "big")
     if not 0 < length <= HEAD_BYTES_MAX:
-        raise Refused("sealing.damaged", f"a head of {length} bytes")
+        raise Refused("sealing.damaged", f"the envelope declares an invalid head length of {length} bytes")
     return HEAD_LENGTH_BYTES + length
 
 
 def split_head(pieces: Iterable[bytes]) -> HeadAndRest:
-    """Take the head off. Raises Refused `sealing.damaged`, `sealing.wrong_version`, `codec.*`."""
+    """Read the head of a streamed envelope. Raises Refused `sealing.damaged`, `sealing.wrong_version` or `codec.*`."""
     source = iter(pieces)
     beginning = bytearray()
     for piece in source:
@@ -72,7 +71,7 @@ def split_head(pieces: Iterable[bytes]) -> HeadAndRest:
             return HeadAndRest(
                 layout.parse_head(head_bytes), head_bytes, _chained(bytes(beginning[end:]), source)
             )
-    raise Refused("sealing.damaged", "the envelope ends before its head does")
+    raise Refused("sealing.damaged", "the envelope is truncated within its head")
 
 
 def seal_pieces(
@@ -84,9 +83,10 @@ def seal_pieces(
     custodians: Iterable[bytes],
     header: HeaderFields,
 ) -> tuple[Iterator[bytes], Callable[[], Seals]]:
-    """The envelope's pieces, and a function that gives digest and anchor once they were all read.
+    """Encrypt a streamed payload. Return the envelope's pieces and a function that returns its digest and anchor.
 
-    Arguments and errors are those of `sealing.seal_stream`; the function raises ValueError when asked too early.
+    Arguments and errors match `records.seal_stream`. The function raises ValueError until all pieces have been
+    read.
     """
     sealed = records.seal_stream(
         pieces, payload_bytes, context, compartment_point, author, custodians, header
@@ -113,21 +113,27 @@ def seal_pieces(
 def open_pieces_with_partials(
     pieces: Iterable[bytes], context: Context, anchor: bytes, key: CompartmentKey, partials: Iterable[Partial]
 ) -> OpenedStream:
-    """As `sealing.open_with_partials`, of an envelope that comes in pieces; `anchor` is the chain's."""
+    """Decrypt a streamed envelope with the custodians' partial decryptions, and verify it against the on-chain
+    `anchor`.
+    """
     head, head_bytes, rest = split_head(pieces)
     data_key, liars = data_key_with_partials(head, context, key, partials)
     return _open(HeadAndRest(head, head_bytes, rest), context, anchor, data_key, liars)
 
 
 class ResumedOpening:
-    """Opens an envelope whose pieces are handed over, from `wanted` on.
+    """A resumable decryptor for an envelope whose pieces the caller supplies from offset `wanted`.
 
-    `beginning` are its first BEGINNING_BYTES. First comes what is there of the payload (`again`), then the envelope's
-    pieces (`take`), then `finish`: only then is the payload the one that the chain anchors.
+    `beginning` is the envelope's first BEGINNING_BYTES. Replay the payload already downloaded with `again`, pass
+    the remaining pieces to `take`, then call `finish`. The payload is verified against the anchor only after
+    `finish`.
     """
 
     def __init__(self, beginning: bytes, context: Context, anchor: bytes, data_key: bytes) -> None:
-        """Raises Refused as `split_head`, and as `envelope.open_header_with_key`."""
+        """Parse the head and decrypt the header.
+
+        Raises the errors of `split_head` and `envelope.open_header_with_key`.
+        """
         self._parts = split_head((beginning,))
         self._context = context
         self._anchor = anchor
@@ -142,47 +148,49 @@ class ResumedOpening:
 
     @property
     def wanted(self) -> int:
-        """From which byte of the envelope on pieces are wanted next, where those before were cut off."""
+        """The envelope offset from which the download should resume."""
         return HEAD_LENGTH_BYTES + len(self._parts.head_bytes) + self._stream.taken
 
     def is_whole(self) -> bool:
-        """Whether nothing more is wanted."""
+        """Return whether the whole payload has been decrypted."""
         return self._stream.is_whole
 
     @property
     def again_bytes(self) -> int:
-        """How much of the payload `again` takes next; 0 where the rest must come."""
+        """The number of payload bytes that `again` consumes next, or 0 if the rest must be downloaded."""
         return self._stream.again_bytes
 
     def again(self, payload: bytes) -> bool:
-        """Take the next `again_bytes` of what is there of the payload; False where they are fewer."""
+        """Replay the next `again_bytes` of the payload already downloaded. Return False if fewer were supplied."""
         sealed = self._stream.again(payload)
         if sealed is not None:
             self._ciphertext.update(sealed)
         return sealed is not None
 
     def take(self, piece: bytes) -> bytes:
-        """What a piece of the envelope adds to the payload. Raises Refused `sealing.damaged`."""
+        """Decrypt a piece of the envelope and return the new payload bytes. Raises Refused `sealing.damaged`."""
         opened, sealed = self._stream.take(piece)
         self._ciphertext.update(sealed)
         return opened
 
     def cut_off(self) -> None:
-        """What came of a chunk that is not complete is forgotten: pieces go on from `wanted`."""
+        """Discard any incomplete chunk, so that the download can resume from `wanted`."""
         self._stream.cut_off()
 
     def finish(self) -> None:
-        """Raises Refused `sealing.damaged` unless all came, `sealing.wrong_anchor` where it is another envelope."""
+        """Verify the completed download. Raises Refused `sealing.damaged` if truncated, or `sealing.wrong_anchor`."""
         if not self.is_whole():
             raise Refused("sealing.damaged", "the envelope is truncated")
         if layout.anchor_from(self._parts.head, self._ciphertext.digest(), self._context) != self._anchor:
-            raise Refused("sealing.wrong_anchor", "the envelope is not the one that the chain anchors")
+            raise Refused("sealing.wrong_anchor", "the envelope does not match its anchor on the chain")
 
 
 def open_pieces_as_author(
     pieces: Iterable[bytes], context: Context, anchor: bytes, point_secret: bytes
 ) -> OpenedStream:
-    """As `sealing.open_as_author`, of an envelope that comes in pieces; `anchor` is the chain's."""
+    """Decrypt a streamed envelope with the authoring institution's secret, and verify it against the on-chain
+    `anchor`.
+    """
     parts = split_head(pieces)
     point = group.multiply_base(point_secret)
     wrapping.verify_wrap(parts.head, Recipient.AUTHOR, point, context)
@@ -210,9 +218,11 @@ def _open(
             seen += len(piece)
             yield piece
         if seen != header.payload_bytes:
-            raise Refused("sealing.damaged", "the payload is not as long as its author's header says")
+            raise Refused(
+                "sealing.damaged", "the payload length differs from the length in the signed header"
+            )
         if layout.anchor_from(parts.head, ciphertext.digest(), context) != anchor:
-            raise Refused("sealing.wrong_anchor", "the envelope is not the one that the chain anchors")
+            raise Refused("sealing.wrong_anchor", "the envelope does not match its anchor on the chain")
 
     return OpenedStream(header, payload(), liars)
 

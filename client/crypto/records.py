@@ -27,14 +27,14 @@ DATA_KEY_BYTES: Final = 32
 
 
 class AuthorKeys(NamedTuple):
-    """What an author seals with: the key that signs headers, and the public point of the author's institution."""
+    """An author's keys for encrypting records: the header signing key and the institution's public point."""
 
     signing: SigningKey
     point: bytes
 
 
 class SealedRecord(NamedTuple):
-    """An envelope with what the chain carries of it (32 bytes each)."""
+    """An envelope with its 32-byte on-chain digest and anchor."""
 
     envelope: bytes
     digest: bytes
@@ -42,14 +42,14 @@ class SealedRecord(NamedTuple):
 
 
 class SealedStream(NamedTuple):
-    """An envelope whose payload is sealed while `pieces` is read; `pieces` starts with the head."""
+    """An envelope whose payload is encrypted lazily as `pieces` is read. The first piece is the head."""
 
     head: EnvelopeHead
     pieces: Iterator[bytes]
 
 
 class Opened(NamedTuple):
-    """A record as its author sealed it. `liars` are the custodians whose partials were refused on the way."""
+    """A decrypted record. `liars` lists the custodians whose partial decryptions were invalid."""
 
     payload: bytes
     header: SignedHeader
@@ -64,13 +64,19 @@ def seal(
     custodians: Iterable[bytes],
     header: HeaderFields,
 ) -> SealedRecord:
-    """Seal a record's bytes to a compartment, its custodians' X25519 keys (for the header) and its author.
+    """Encrypt a record to a compartment and to its author, and its header to the custodians' X25519 keys.
 
-    Raises Refused: `sealing.too_large`, `sealing.bad_point`, `sealing.bad_recipient`, or the codec's codes for header
-    fields beyond their limits. About 0.5 ms for 1 KB, most of it in libsodium: call it from a thread.
+    This takes about 0.5 ms for 1 KB, mostly in libsodium, so call it from a thread.
+
+    Raises:
+        Refused: `sealing.too_large`, `sealing.bad_point`, `sealing.bad_recipient`, or `codec.*` if a header field
+            exceeds its limit.
     """
     if stream.sealed_size(len(payload)) > layout.ENVELOPE_BYTES_MAX - layout.HEAD_BYTES_MAX:
-        raise Refused("sealing.too_large", f"{len(payload)} bytes; seal it as a stream")
+        raise Refused(
+            "sealing.too_large",
+            f"the payload of {len(payload)} bytes is too large for memory; encrypt it as a stream",
+        )
     sealed = seal_stream((payload,), len(payload), context, compartment_point, author, custodians, header)
     envelope = b"".join(sealed.pieces)
     return SealedRecord(envelope, *layout.seals_of(envelope, context))
@@ -85,7 +91,7 @@ def seal_stream(
     custodians: Iterable[bytes],
     header: HeaderFields,
 ) -> SealedStream:
-    """As `seal`, for a payload of `payload_bytes` that comes in pieces. The pieces are read as the result is."""
+    """Encrypt a streamed payload of `payload_bytes` bytes like `seal`. The input is read lazily."""
     data_key = random(DATA_KEY_BYTES)
     sealed_header = layout.seal_header(
         header, payload_bytes, context, author.signing, tuple(custodians), data_key
@@ -111,11 +117,13 @@ def seal_stream(
 def open_with_partials(
     envelope: bytes, context: Context, key: CompartmentKey, partials: Iterable[Partial]
 ) -> Opened:
-    """Open a record with what its custodians released; context and key come from the chain.
+    """Decrypt a record with its custodians' partial decryptions. `context` and `key` come from the chain.
 
-    Raises Refused: `sealing.bad_proof` (the wrap is another record's), `sealing.bad_partial` (too few sound ones: names
-    the custodians that lied), `sealing.too_few_partials` (nobody lied), `sealing.wrong_compartment`,
-    `sealing.bad_signature` (the header is not the author's), `sealing.damaged`, and as `envelope.parse`.
+    Raises:
+        Refused: `sealing.bad_proof` (the wrap belongs to another record), `sealing.bad_partial` (too few valid
+            partials; names the faulty custodians), `sealing.too_few_partials` (too few, none invalid),
+            `sealing.wrong_compartment`, `sealing.bad_signature` (forged header), `sealing.damaged`, and the errors
+            of `envelope.parse`.
     """
     return open_parsed(layout.parse(envelope), context, key, partials)
 
@@ -123,15 +131,18 @@ def open_with_partials(
 def open_parsed(
     parsed: layout.ParsedEnvelope, context: Context, key: CompartmentKey, partials: Iterable[Partial]
 ) -> Opened:
-    """As `open_with_partials`, of an envelope that is taken apart already."""
+    """Decrypt an already parsed envelope like `open_with_partials`."""
     data_key, liars = data_key_with_partials(parsed.head, context, key, partials)
     return _open(parsed, context, data_key)._replace(liars=liars)
 
 
 def claims_of(head: EnvelopeHead, key: CompartmentKey, partials: Sequence[Partial]) -> Iterator[group.Claim]:
-    """What opening verifies where no custodian lies: for `group.computed_ahead`. It refuses nothing."""
+    """Yield the claims that decryption verifies if all custodians are honest, for `group.computed_ahead`.
+
+    Never raises.
+    """
     yield group.Claim(head.wrap.proof, head.wrap.point)
-    with suppress(Refused):  # opening says what is wrong with the key
+    with suppress(Refused):  # decryption reports an invalid key later
         for partial in partials[: key.threshold]:
             yield group.Claim(partial.proof, sharing.verification_key(key.commitments, partial.index))
             yield group.Claim(partial.proof, partial.point, head.wrap.point)
@@ -140,14 +151,18 @@ def claims_of(head: EnvelopeHead, key: CompartmentKey, partials: Sequence[Partia
 def data_key_with_partials(
     head: EnvelopeHead, context: Context, key: CompartmentKey, partials: Iterable[Partial]
 ) -> tuple[bytes, tuple[int, ...]]:
-    """The data key, and who lied. Raises as `open_with_partials` does before it looks at the payload."""
+    """Return a record's data key and the indexes of custodians with invalid partials.
+
+    Raises like `open_with_partials`.
+    """
     wrapping.verify_wrap(head, Recipient.COMPARTMENT, key.point, context)
     checked = release.check_partials(partials, head, context, key)
     if len(checked.sound) < key.threshold:
-        count = f"{len(checked.sound)} of the {key.threshold} partials that are needed are sound"
+        count = f"{len(checked.sound)} of the {key.threshold} required partial decryptions are valid"
         if checked.liars:
             raise Refused(
-                "sealing.bad_partial", f"{count}; custodians with a false one: {_names(checked.liars)}"
+                "sealing.bad_partial",
+                f"{count}; custodians that sent an invalid one: {_names(checked.liars)}",
             )
         raise Refused("sealing.too_few_partials", count)
     shared = sharing.combine({partial.index: partial.point for partial in checked.sound})
@@ -155,13 +170,13 @@ def data_key_with_partials(
 
 
 def open_as_author(envelope: bytes, context: Context, point_secret: bytes) -> Opened:
-    """Open an institution's own record with its own secret; no custodian is asked. Raises as `open_with_partials`."""
+    """Decrypt an institution's own record with its secret, without custodians. Raises like `open_with_partials`."""
     parsed = layout.parse(envelope)
     return _open(parsed, context, data_key_as_author(parsed.head, context, point_secret))
 
 
 def data_key_as_author(head: EnvelopeHead, context: Context, point_secret: bytes) -> bytes:
-    """The data key of an institution's own record, which opens this record alone (`open_with_key`)."""
+    """Return the data key of an institution's own record. It decrypts only this record (`open_with_key`)."""
     point = group.multiply_base(point_secret)
     wrapping.verify_wrap(head, Recipient.AUTHOR, point, context)
     shared = group.multiply(point_secret, head.author_wrap.point, is_public=True)
@@ -169,7 +184,7 @@ def data_key_as_author(head: EnvelopeHead, context: Context, point_secret: bytes
 
 
 def open_with_key(envelope: bytes, context: Context, data_key: bytes) -> Opened:
-    """Open a record whose data key somebody else unwrapped. Raises as `open_with_partials`."""
+    """Decrypt a record with an already unwrapped data key. Raises like `open_with_partials`."""
     return _open(layout.parse(envelope), context, data_key)
 
 
@@ -178,7 +193,7 @@ def _open(parsed: layout.ParsedEnvelope, context: Context, data_key: bytes) -> O
     binding = layout.stream_binding(parsed.head_bytes, context)
     payload = b"".join(stream.open_stream(data_key, binding, (bytes(parsed.stream),)))
     if header.payload_bytes != len(payload):
-        raise Refused("sealing.damaged", "the payload is not as long as its author's header says")
+        raise Refused("sealing.damaged", "the payload length differs from the length in the signed header")
     return Opened(payload, header)
 
 

@@ -1,10 +1,9 @@
-"""What a custodian does for a record that a decision names, and how it travels to the reader.
+"""Threshold decryption: how a custodian computes partial decryptions and sends them to an authorised reader.
 
-The custodian checks the wrap's proof over the record's context, then answers with its *partial* `D = s_i · E` and a
-proof that `D` stands to `E` as its public share `Y_i` stands to G. It never sees the data key. The partials of a page
-of records that one decision names are sealed once, to the reader's ephemeral key. Sealed boxes are anonymous: each
-partial proves itself. Whether a decision allows the release is not known here; `node.custody.custodian` asks the
-chain first.
+The custodian verifies the wrap's proof over the record's context, then returns its *partial* `D = s_i · E` with a
+proof that log_E(D) equals log_G(Y_i), where `Y_i` is its public share. It never sees the data key. The partials for
+a page of records are encrypted together to the reader's ephemeral key. Sealed boxes are anonymous, so each partial
+carries its own proof. This module does not check authorisation; `node.custody.custodian` checks the chain first.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ _BINDING: Final = Tag("consilium/partial/1")
 
 
 class Partial(codec.Wire, frozen=True):
-    """Custodian `index`'s part of a record's shared secret, with its proof."""
+    """A partial decryption: custodian `index`'s part of a record's shared secret, with its proof."""
 
     index: Index
     point: Bytes32
@@ -38,14 +37,14 @@ class Partial(codec.Wire, frozen=True):
 
 
 class RecordPartial(codec.Wire, frozen=True):
-    """A partial, and the record that it helps to open."""
+    """A partial decryption and the id of its record."""
 
     record: Bytes16
     partial: Partial
 
 
 class Release(codec.Wire, frozen=True):
-    """Partials of one custodian for one decided request (the id of its transaction): a page of them."""
+    """One page of a custodian's partial decryptions for a granted access request, identified by its transaction id."""
 
     version: Uint
     request: Bytes32
@@ -53,17 +52,18 @@ class Release(codec.Wire, frozen=True):
 
 
 class Checked(NamedTuple):
-    """Partials that prove themselves, one for each index, and the indexes that lied (sorted)."""
+    """The valid partial decryptions, one per custodian, and the sorted indexes of custodians that sent invalid ones."""
 
     sound: tuple[Partial, ...]
     liars: tuple[int, ...]
 
 
 def make_partial(parcel: ShareParcel, head: EnvelopeHead, context: Context) -> Partial:
-    """This custodian's partial for the record of `context`.
+    """Compute this custodian's partial decryption for the record of `context`.
 
-    Raises Refused: `sealing.wrong_compartment` when the share belongs elsewhere, `sealing.bad_proof` when the wrap was
-    not made for this context, `sealing.bad_point` for a point outside the group.
+    Raises:
+        Refused: `sealing.wrong_compartment` if the share is for another compartment, `sealing.bad_proof` if the
+            wrap is for another context, `sealing.bad_point` for a point outside the group.
     """
     _same_compartment(parcel.key, context)
     wrapping.verify_wrap(head, wrapping.Recipient.COMPARTMENT, parcel.key.point, context)
@@ -76,7 +76,7 @@ def make_partial(parcel: ShareParcel, head: EnvelopeHead, context: Context) -> P
 
 
 def partial_is_sound(partial: Partial, head: EnvelopeHead, context: Context, key: CompartmentKey) -> bool:
-    """Whether the partial is what custodian `partial.index`, and nobody else, could make for this record."""
+    """Verify that custodian `partial.index` computed this partial decryption correctly for this record."""
     public = sharing.verification_key(key.commitments, partial.index)
     binding = _binding(context, partial.index)
     return group.verify_equality(public, head.wrap.point, partial.point, binding, partial.proof)
@@ -85,9 +85,9 @@ def partial_is_sound(partial: Partial, head: EnvelopeHead, context: Context, key
 def check_partials(
     partials: Iterable[Partial], head: EnvelopeHead, context: Context, key: CompartmentKey
 ) -> Checked:
-    """Sort partials into sound ones, as many as the threshold and no more, and liars.
+    """Verify partial decryptions until the threshold is reached, and note which custodians sent invalid ones.
 
-    Raises Refused `sealing.wrong_compartment` when key and context do not belong together.
+    Raises Refused `sealing.wrong_compartment` if the key does not match the context.
     """
     _same_compartment(key, context)
     sound: dict[int, Partial] = {}
@@ -103,7 +103,7 @@ def check_partials(
 
 
 def seal_release(release: Release, ephemeral: bytes) -> bytes:
-    """Seal to the X25519 key (32 bytes) in the request. Raises Refused `sealing.bad_recipient`."""
+    """Encrypt partial decryptions to the request's ephemeral X25519 key. Raises Refused `sealing.bad_recipient`."""
     if len(release.partials) > RELEASE_PARTIALS_MAX:
         raise ValueError(
             f"a release has at most {RELEASE_PARTIALS_MAX} partials, not {len(release.partials)}"
@@ -112,18 +112,22 @@ def seal_release(release: Release, ephemeral: bytes) -> bytes:
 
 
 def open_release(sealed: bytes, ephemeral: boxes.BoxKey, request: bytes) -> Release:
-    """Open a custodian's answer to `request`.
+    """Decrypt a custodian's response to the access request `request`.
 
-    Raises Refused: `sealing.wrong_key` when it is sealed to another key, `sealing.wrong_request` when it answers
-    another request, `sealing.wrong_version`, and the codec's codes.
+    Raises:
+        Refused: `sealing.wrong_key` if it is encrypted to another key, `sealing.wrong_request` if it is for another
+            request, `sealing.wrong_version`, `codec.*`.
     """
     if len(sealed) > RELEASE_BYTES_MAX + boxes.BOX_OVERHEAD_BYTES:
         raise Refused("codec.oversized", f"a release has at most {RELEASE_BYTES_MAX} bytes")
     release = codec.decode(boxes.open_sealed(ephemeral, sealed), Release, RELEASE_BYTES_MAX)
     if release.version != RELEASE_VERSION:
-        raise Refused("sealing.wrong_version", f"release version {release.version}; this program knows 1")
+        raise Refused(
+            "sealing.wrong_version",
+            f"the custodian's response has format version {release.version}; this client supports version 1",
+        )
     if release.request != request:
-        raise Refused("sealing.wrong_request", "the custodian answers another request")
+        raise Refused("sealing.wrong_request", "the custodian's response is for another access request")
     return release
 
 

@@ -1,9 +1,9 @@
-"""A compartment's secret, split so that k of its n custodians act for it together and k - 1 learn nothing.
+"""Verifiable secret sharing of a compartment's key: any k of n custodians can decrypt, and k - 1 learn nothing.
 
-Shamir's polynomial over the group's order has the secret `c` at zero and custodian i's share at i. Feldman's
-commitments to its coefficients are public: the first is the compartment's point `C = c · G`, their number is the
-threshold k, and custodian i's own public share `Y_i` follows from them, so that a bad share, or later a bad partial,
-has a name. `c` is never put together again: what is combined are points (`combine`). One of one is the same code.
+Shamir's polynomial over the group order has the secret `c` at zero and custodian i's share at i. Feldman's
+commitments to the coefficients are public. The first is the compartment's point `C = c · G`, and their count is the
+threshold k. They determine each custodian's public share `Y_i`, so an invalid share or partial can be attributed.
+`c` is never reconstructed; only points are combined (`combine`). The 1-of-1 case uses the same code.
 
 Sources: Shamir, "How to Share a Secret", CACM 1979; Feldman, "A Practical Scheme for Non-interactive Verifiable
 Secret Sharing", FOCS 1987.
@@ -27,16 +27,19 @@ CUSTODIANS_MAX: Final = 16
 PARCEL_VERSION: Final = 1
 PARCEL_BYTES_MAX: Final = 1_024
 KEYS_REMEMBERED_MAX: Final = 4_096
-"""Public shares. All records of a compartment need the same, and computing one takes a tenth of a millisecond."""
+"""The size of the public share cache.
+
+All records of a compartment use the same shares, and each takes 0.1 ms to compute.
+"""
 
 Index = Annotated[int, msgspec.Meta(ge=1, le=CUSTODIANS_MAX)]
-"""A custodian's place in one compartment, from 1: the abscissa of its share."""
+"""A custodian's 1-based index in a compartment, which is the x coordinate of its share."""
 Commitments = Annotated[tuple[Bytes32, ...], msgspec.Meta(min_length=1, max_length=CUSTODIANS_MAX)]
-"""Feldman's commitments, the compartment's point first; as many as partials are needed."""
+"""Feldman commitments, starting with the compartment's public point. Their count is the threshold."""
 
 
 class CompartmentKey(codec.Wire, frozen=True):
-    """What everybody may know of one epoch of a compartment."""
+    """The public key material of one epoch of a compartment."""
 
     chain_id: Bytes32
     compartment: Bytes16
@@ -45,12 +48,12 @@ class CompartmentKey(codec.Wire, frozen=True):
 
     @property
     def point(self) -> bytes:
-        """What records are sealed to: `C = c · G`."""
+        """The public key `C = c · G` to which records are encrypted."""
         return self.commitments[0]
 
     @property
     def threshold(self) -> int:
-        """How many partials open a record."""
+        """The number of partial decryptions needed to decrypt a record."""
         return len(self.commitments)
 
 
@@ -68,10 +71,10 @@ class Share(codec.Wire, frozen=True):
 
 
 class CompartmentSecret(codec.Wire, frozen=True):
-    """The polynomial's coefficients, `c` first, and how many custodians it is evaluated for.
+    """A compartment's secret polynomial (coefficients, `c` first) and its number of custodians.
 
-    Whoever made the compartment holds it: a patient keeps it, to share it anew with other custodians; an institution
-    delivers the shares and forgets it.
+    A patient who creates a compartment stores it, to reshare it with other custodians. An institution delivers the
+    shares and discards it.
     """
 
     coefficients: Commitments
@@ -79,12 +82,12 @@ class CompartmentSecret(codec.Wire, frozen=True):
 
     @property
     def point(self) -> bytes:
-        """`C = c · G`."""
+        """The compartment's public key `C = c · G`."""
         return group.multiply_base(self.coefficients[0])
 
     @property
     def commitments(self) -> tuple[bytes, ...]:
-        """Public: the coefficients times G."""
+        """The public Feldman commitments: each coefficient times G."""
         return tuple(group.multiply_base(coefficient) for coefficient in self.coefficients)
 
     @property
@@ -107,7 +110,7 @@ class CompartmentSecret(codec.Wire, frozen=True):
 
 
 class ShareParcel(codec.Wire, frozen=True):
-    """A share with all that it belongs to: what is sealed to a custodian, and what the custodian keeps."""
+    """A key share with its compartment's public key material, as sent to and stored by a custodian."""
 
     version: Uint
     key: CompartmentKey
@@ -115,35 +118,40 @@ class ShareParcel(codec.Wire, frozen=True):
 
 
 def make_compartment(threshold: int, custodians: int) -> CompartmentSecret:
-    """A fresh secret for `threshold` of `custodians`, both 1 to CUSTODIANS_MAX; ValueError outside."""
+    """Generate a `threshold`-of-`custodians` compartment secret.
+
+    Raises ValueError unless both are in 1 to CUSTODIANS_MAX.
+    """
     if not 1 <= threshold <= custodians <= CUSTODIANS_MAX:
         raise ValueError(
             f"a threshold of {threshold} of {custodians} custodians (at most {CUSTODIANS_MAX}) is impossible"
         )
     while True:
         secret = CompartmentSecret(tuple(group.random_scalar() for _ in range(threshold)), custodians)
-        # a share of zero (probability n / 2^252) has no public point; the group functions refuse it
+        # A zero share (probability n / 2^252) has no public point, and the group functions reject it.
         if all(group.is_scalar(share.scalar) for share in secret.shares):
             return secret
 
 
 @lru_cache(maxsize=KEYS_REMEMBERED_MAX)
 def verification_key(commitments: tuple[bytes, ...], index: int) -> bytes:
-    """Custodian `index`'s public share `Y_i`, by Horner's rule. Raises Refused `sealing.bad_point`."""
+    """Compute custodian `index`'s public share `Y_i` by Horner's rule. Raises Refused `sealing.bad_point`."""
     if not 1 <= index <= CUSTODIANS_MAX:
         raise ValueError(f"a custodian's index is 1 to {CUSTODIANS_MAX}, not {index}")
     abscissa = group.public_scalar(index)
     value = commitments[-1]
     for commitment in reversed(commitments[:-1]):
         value = group.add(group.multiply(abscissa, value), commitment)
-    # an identity as first commitment would hide in the sum
+    # The sum would not reveal that the first commitment is the identity.
     if not group.is_point(value) or not group.is_point(commitments[0]):
-        raise Refused("sealing.bad_point", f"the commitments give custodian {index} no public share")
+        raise Refused(
+            "sealing.bad_point", f"the commitments yield no valid public share for custodian {index}"
+        )
     return value
 
 
 def share_matches(share: Share, commitments: tuple[bytes, ...]) -> bool:
-    """Whether the share lies on the committed polynomial."""
+    """Return whether a key share lies on the committed polynomial."""
     if not group.is_scalar(share.scalar):
         return False
     try:
@@ -153,7 +161,7 @@ def share_matches(share: Share, commitments: tuple[bytes, ...]) -> bool:
 
 
 def lagrange_at_zero(indexes: tuple[int, ...]) -> tuple[bytes, ...]:
-    """The weight of each index when the polynomial through all of them is evaluated at zero. Indexes are distinct."""
+    """Return the Lagrange coefficients for interpolating at zero. The indexes must be distinct."""
     if len(frozenset(indexes)) != len(indexes):
         raise ValueError("the indexes must be distinct")
     weights = []
@@ -168,28 +176,31 @@ def lagrange_at_zero(indexes: tuple[int, ...]) -> tuple[bytes, ...]:
 
 
 def combine(powers: Mapping[int, bytes]) -> bytes:
-    """`c · E` from `s_i · E` by index. The caller has checked that there are k, and the proof of each, which no point
-    outside the group passes. Raises Refused `sealing.bad_point`."""
+    """Interpolate the shared secret `c · E` from the partial decryptions `s_i · E`, keyed by custodian index.
+
+    The caller must have checked that there are k partials and verified each proof, which excludes points outside
+    the group. Raises Refused `sealing.bad_point`.
+    """
     indexes = tuple(sorted(powers))
     if not indexes:
-        raise ValueError("there is nothing to combine")
+        raise ValueError("there are no partial decryptions to combine")
     if len(indexes) == 1:
         return powers[indexes[0]]
     weighted = zip(lagrange_at_zero(indexes), indexes, strict=True)
     total = reduce(group.add, (group.multiply(weight, powers[index]) for weight, index in weighted))
-    # multiplying refuses what is not of the group, and of a sum within it only the identity is no point
+    # Multiplication rejects points outside the group, so the identity is the only invalid sum.
     if total == NEUTRAL_POINT:
-        raise Refused("sealing.bad_point", "the partials combine to no point of the group")
+        raise Refused("sealing.bad_point", "the partial decryptions combine to an invalid group point")
     return total
 
 
 def seal_parcels(
     secret: CompartmentSecret, key: CompartmentKey, recipients: tuple[bytes, ...]
 ) -> tuple[bytes, ...]:
-    """A parcel for each custodian's X25519 public key, in the order of their indexes.
+    """Encrypt each custodian's key share to its X25519 public key, in index order.
 
-    Raises ValueError when the key or the number of recipients does not belong to the secret, Refused
-    `sealing.bad_recipient` for a key that nothing can be sealed to.
+    Raises ValueError if the key or the number of recipients does not match the secret, and Refused
+    `sealing.bad_recipient` for an invalid recipient key.
     """
     if key.commitments != secret.commitments or len(recipients) != secret.custodians:
         raise ValueError("key and recipients must belong to the secret")
@@ -200,18 +211,22 @@ def seal_parcels(
 
 
 def open_parcel(sealed: bytes, recipient: boxes.BoxKey, key: CompartmentKey, index: int) -> ShareParcel:
-    """The custodian's share of `key`; key and index come from committed state, never from the sender.
+    """Decrypt and verify a custodian's key share. `key` and `index` must come from committed state, never from the
+    sender.
 
-    Raises Refused: `sealing.wrong_key` when it is sealed to another, `sealing.bad_share` when it is a share of
-    something else, of another version, or not on the committed polynomial, and the codec's codes.
+    Raises:
+        Refused: `sealing.wrong_key` if it is for another custodian, `sealing.bad_share` if its compartment, version
+            or value is wrong, `codec.*`.
     """
     if len(sealed) > PARCEL_BYTES_MAX + boxes.BOX_OVERHEAD_BYTES:
-        raise Refused("codec.oversized", f"a parcel has at most {PARCEL_BYTES_MAX} bytes")
+        raise Refused("codec.oversized", f"an encrypted key share may have at most {PARCEL_BYTES_MAX} bytes")
     parcel = codec.decode(boxes.open_sealed(recipient, sealed), ShareParcel, PARCEL_BYTES_MAX)
     if parcel.version != PARCEL_VERSION or parcel.key != key:
         raise Refused(
-            "sealing.bad_share", "the parcel belongs to another compartment, epoch, network or version"
+            "sealing.bad_share", "the key share belongs to another compartment, epoch, network or version"
         )
     if parcel.share.index != index or not share_matches(parcel.share, key.commitments):
-        raise Refused("sealing.bad_share", f"the share for custodian {index} is not the committed one")
+        raise Refused(
+            "sealing.bad_share", f"the key share for custodian {index} does not match the commitments"
+        )
     return parcel

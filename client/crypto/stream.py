@@ -1,14 +1,14 @@
-"""A payload of any length as libsodium's secretstream, in chunks, with its length hidden up to Padmé's grain.
+"""Chunked encryption of payloads of any size with libsodium's secretstream. Padmé padding hides the exact length.
 
-Plaintext: `length:u64be || payload || zeros`, as long as Padmé makes `8 + length`, and never below PADDED_BYTES_MIN.
-It is cut into chunks of CHUNK_BYTES, the last one shorter or equal; each is sealed with the same associated data. The
-secretstream's own chaining refuses chunks that are dropped, repeated or out of order; its final tag, on the last
-chunk and nowhere else, refuses truncation. Opening is strict: one payload has one plaintext.
+The plaintext is `length:u64be || payload || zeros`, padded to Padmé's size for `8 + length` and at least
+PADDED_BYTES_MIN. It is split into chunks of CHUNK_BYTES (the last may be shorter), all with the same associated
+data. The secretstream detects dropped, repeated and reordered chunks, and its final tag detects truncation.
+Decryption is strict: each payload has exactly one valid plaintext.
 
-Both directions are iterators over pieces of any size, so that an imaging study need not sit in memory. What the
-opening iterator has yielded is **provisional** until it is exhausted: only then has the final tag been seen.
-`StreamOpening` takes pieces as they come over a network, and can go on where an earlier attempt was cut off: sealing
-the part of the payload that is there once more gives the bytes that came, and the state that they left.
+Both directions are iterators over pieces of any size, so an imaging study need not fit in memory. Decrypted output
+is **provisional** until the iterator ends, because only then is the final tag verified. `StreamOpening` accepts
+pieces from the network and can resume: re-encrypting the part already downloaded reproduces the ciphertext and
+cipher state.
 
 Sources: libsodium's documentation of secretstream; Nikitin et al., "Reducing Metadata Leakage from Encrypted Files
 and Communication with PURBs", PoPETs 2019, algorithm 1 (Padmé).
@@ -36,7 +36,10 @@ _MESSAGE: Final = bindings.crypto_secretstream_xchacha20poly1305_TAG_MESSAGE
 
 
 def padme(length: int) -> int:
-    """The padded size of `length` (at least 2) bytes: at most 12 % more, and O(log log length) bits of it show."""
+    """Return the Padmé padded size for `length` (at least 2).
+
+    It adds at most 12 % and leaks O(log log length) bits.
+    """
     exponent = length.bit_length() - 1
     free_bits = exponent - exponent.bit_length()
     mask = (1 << free_bits) - 1
@@ -44,25 +47,27 @@ def padme(length: int) -> int:
 
 
 def padded_size(payload_bytes: int) -> int:
-    """How long the plaintext of a payload is."""
+    """Return the plaintext size of a payload, including length field and padding."""
     return max(PADDED_BYTES_MIN, padme(LENGTH_BYTES + payload_bytes))
 
 
 def sealed_size(payload_bytes: int) -> int:
-    """How long the sealed stream of a payload is, its header included."""
+    """Return the encrypted size of a payload, including the stream header."""
     padded = padded_size(payload_bytes)
     chunks = -(-padded // CHUNK_BYTES)
     return STREAM_HEADER_BYTES + padded + chunks * CHUNK_OVERHEAD_BYTES
 
 
 def seal_stream(key: bytes, associated: bytes, length: int, pieces: Iterable[bytes]) -> Iterator[bytes]:
-    """Yield the stream's header (24 bytes), then its sealed chunks.
+    """Encrypt a payload, yielding the 24-byte stream header and then the chunks. Never reuse the 32-byte `key`.
 
-    `key` (32 bytes) seals this one stream in its life. Raises ValueError when the pieces together are not `length`
-    bytes, Refused `sealing.too_large` beyond PAYLOAD_BYTES_MAX.
+    Raises ValueError if the pieces do not total `length` bytes, and Refused `sealing.too_large` above
+    PAYLOAD_BYTES_MAX.
     """
     if length > PAYLOAD_BYTES_MAX:
-        raise Refused("sealing.too_large", f"{length} bytes; the limit is {PAYLOAD_BYTES_MAX}")
+        raise Refused(
+            "sealing.too_large", f"the payload has {length} bytes; the limit is {PAYLOAD_BYTES_MAX}"
+        )
     state = bindings.crypto_secretstream_xchacha20poly1305_state()
     yield bindings.crypto_secretstream_xchacha20poly1305_init_push(state, key)
     for chunk, last in _cut(_plaintext(length, pieces), CHUNK_BYTES):
@@ -71,10 +76,10 @@ def seal_stream(key: bytes, associated: bytes, length: int, pieces: Iterable[byt
 
 
 def open_stream(key: bytes, associated: bytes, pieces: Iterable[bytes]) -> Iterator[bytes]:
-    """Yield the payload in pieces, provisional until the iterator ends without raising.
+    """Decrypt a stream, yielding payload pieces that are provisional until the iterator ends without raising.
 
-    Raises Refused `sealing.damaged`: wrong key or associated data, a flipped byte, truncation, trailing bytes, or a
-    plaintext that no honest author makes.
+    Raises Refused `sealing.damaged` for a wrong key or associated data, corruption, truncation, trailing bytes or a
+    malformed plaintext.
     """
     received = Unpadded()
     state: bindings.crypto_secretstream_xchacha20poly1305_state | None = None
@@ -102,13 +107,13 @@ def open_stream(key: bytes, associated: bytes, pieces: Iterable[bytes]) -> Itera
             yield payload
         if last:
             return
-    raise Refused("sealing.damaged", "the stream is truncated, or goes on after its end")
+    raise Refused("sealing.damaged", "the encrypted stream is truncated or has trailing data")
 
 
 class StreamOpening:
-    """`open_stream` for a payload of known length whose sealed bytes are handed over piece by piece.
+    """An incremental decryptor for a payload of known length, to which the caller pushes ciphertext.
 
-    `header` is the stream's own (24 bytes). What `take` returns is provisional until `is_whole`.
+    `header` is the 24-byte stream header. The output of `take` is provisional until `is_whole` is true.
     """
 
     def __init__(self, key: bytes, associated: bytes, length: int, header: bytes) -> None:
@@ -124,23 +129,25 @@ class StreamOpening:
 
     @property
     def is_whole(self) -> bool:
-        """Whether the last chunk was opened, with the final tag."""
+        """Whether the last chunk, with the final tag, has been decrypted."""
         return self._opened == self._padded
 
     @property
     def taken(self) -> int:
-        """How many sealed bytes, the stream's header included, were opened or sealed again."""
+        """The number of ciphertext bytes decrypted or replayed so far, including the stream header."""
         chunks = -(-self._opened // CHUNK_BYTES)
         return STREAM_HEADER_BYTES + self._opened + chunks * CHUNK_OVERHEAD_BYTES
 
     def cut_off(self) -> None:
-        """Forget what came of a chunk that is not complete, or not right: it comes again, from `taken` on."""
+        """Discard an incomplete or corrupt chunk, so that it can be downloaded again from offset `taken`."""
         self._pending.clear()
         self._problem = None
 
     def take(self, piece: bytes) -> tuple[bytes, bytes]:
-        """The payload of all chunks that are complete, and these chunks. Raises Refused `sealing.damaged` once all that
-        was right before the damage is given."""
+        """Decrypt all complete chunks and return their payload and their ciphertext.
+
+        Raises Refused `sealing.damaged`, but only after all valid data before the corruption has been returned.
+        """
         self._pending += piece
         opened: list[bytes] = []
         sealed: list[bytes] = []
@@ -157,7 +164,7 @@ class StreamOpening:
             else:
                 sealed.append(chunk)
         if self.is_whole and self._pending:
-            self._problem = Refused("sealing.damaged", "the stream goes on after its end")
+            self._problem = Refused("sealing.damaged", "the encrypted stream has trailing data")
         if self._problem is not None and not opened:
             raise self._problem
         return b"".join(opened), b"".join(sealed)
@@ -171,19 +178,22 @@ class StreamOpening:
             raise Refused("sealing.damaged", "a chunk's authentication tag does not match") from None
         is_last = self._opened + len(plain) == self._padded
         if tag != (_FINAL if is_last else _MESSAGE):
-            raise Refused("sealing.damaged", "the stream does not end where its length demands")
+            raise Refused("sealing.damaged", "the encrypted stream does not end at its declared length")
         payload = self._received.take(plain)
         if self._received.length != self._length:
-            raise Refused("sealing.damaged", "the payload is not as long as its author's header says")
+            raise Refused(
+                "sealing.damaged", "the payload length differs from the length in the signed header"
+            )
         if is_last:
             self._received.finish()
         self._opened += len(plain)
         return payload
 
     def again(self, payload: bytes) -> bytes | None:
-        """Seal the next part of the payload as its author did: the bytes that came for it. None unless it is at least
-        `again_bytes` long, which is as much as it takes. A payload that is not the author's shows with the next
-        `take`."""
+        """Re-encrypt the next `again_bytes` of already downloaded payload and return the original ciphertext.
+
+        Returns None if `payload` is too short. If the payload was altered, the next `take` fails.
+        """
         wanted = self.again_bytes
         if not wanted or len(payload) < wanted:
             return None
@@ -197,7 +207,7 @@ class StreamOpening:
 
     @property
     def again_bytes(self) -> int:
-        """How much payload the next chunk has; 0 where that is the last one, or has padding."""
+        """The payload size of the next chunk, or 0 if that chunk is the last or contains padding."""
         size = CHUNK_BYTES if self._opened else CHUNK_BYTES - LENGTH_BYTES
         begun = max(0, self._opened - LENGTH_BYTES)
         is_last = self._opened + CHUNK_BYTES >= self._padded
@@ -205,7 +215,7 @@ class StreamOpening:
 
 
 class Unpadded:
-    """What has come of the plaintext: strips the length and the padding, and checks both."""
+    """Strips and verifies the length field and padding of the plaintext as it arrives."""
 
     def __init__(self) -> None:
         self._prefix = b""
@@ -214,7 +224,7 @@ class Unpadded:
 
     @property
     def length(self) -> int:
-        """What the plaintext says of the payload's length, once anything came."""
+        """The payload length that the plaintext declares, available after the first chunk."""
         return self._length
 
     def take(self, plain: bytes) -> bytes:
@@ -232,7 +242,7 @@ class Unpadded:
 
     def finish(self) -> None:
         if self._length > PAYLOAD_BYTES_MAX or LENGTH_BYTES + self._seen != padded_size(self._length):
-            raise Refused("sealing.damaged", "the plaintext is not padded as its length demands")
+            raise Refused("sealing.damaged", "the plaintext has the wrong amount of padding for its length")
 
 
 def _plaintext(length: int, pieces: Iterable[bytes]) -> Iterator[bytes]:
@@ -242,7 +252,7 @@ def _plaintext(length: int, pieces: Iterable[bytes]) -> Iterator[bytes]:
         seen += len(piece)
         yield piece
     if seen != length:
-        raise ValueError(f"{seen} bytes came where {length} were announced")
+        raise ValueError(f"received {seen} bytes, but {length} were declared")
     missing = padded_size(length) - LENGTH_BYTES - length
     while missing:
         yield bytes(min(missing, CHUNK_BYTES))
@@ -250,12 +260,12 @@ def _plaintext(length: int, pieces: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def _cut(pieces: Iterable[bytes], size: int, first_size: int | None = None) -> Iterator[tuple[bytes, bool]]:
-    """Cut into chunks of `size` bytes (the first of `first_size`), each with whether it is the last."""
+    """Split the input into chunks of `size` bytes (`first_size` for the first), each with a flag for the last one."""
     pending = bytearray()
     wanted = size if first_size is None else first_size
     for piece in pieces:
         pending += piece
-        # a chunk leaves only when more follows it, so that the last one is known, and never empty
+        # Yield a chunk only if more data follows, so that the last chunk is identifiable and never empty.
         while len(pending) > wanted:
             yield bytes(memoryview(pending)[:wanted]), False
             del pending[:wanted]

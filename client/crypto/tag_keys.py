@@ -1,16 +1,14 @@
-"""The secret behind the tags of official numbers: made by several institutions, known to none, passed on unchanged.
+"""Distributed generation and resharing of the OPRF key that turns national identifiers into tags.
 
-Each institution *deals*: it shares a secret of its own among all of them, with the polynomial, commitments and sealed
-parcels that custodians know (`sharing`). The sum of all that was dealt is the key, so nobody ever had its secret, and
-fewer than k of its members learn nothing. Deals are public, and each is signed: whoever has the same deals has the same
-key, and a bad share has a name.
+Each institution *deals*: it shares a secret of its own among all members, using the scheme in `sharing`. The key is
+the sum of all deals, so no party ever holds its secret, and fewer than k members learn nothing. Deals are public
+and signed, so all parties with the same deals derive the same key, and an invalid share can be attributed.
 
-Members come and go without a new secret: k or more of the old ones deal their own *shares*, to the new list. Weighted
-as for opening a record, these add up to the same secret on another polynomial, so every tag stays, and the old shares
-fit no more.
+To change the membership, k or more old members deal their own *shares* to the new members. With Lagrange weights
+these add up to the same secret on a new polynomial, so all tags stay valid and the old shares become useless.
 
-Both are known, as joint Feldman key generation and as redistribution of shares. Whoever deals last can bias a first
-key, by which one who wants a secret function gains nothing.
+These are joint Feldman key generation and share redistribution. The last dealer can bias a new key, which gives no
+advantage against a pseudorandom function.
 """
 
 from __future__ import annotations
@@ -37,7 +35,7 @@ from consilium.ledger.errors import Refused
 DEAL_VERSION: Final = 1
 SEALED_PARCEL_BYTES_MAX: Final = sharing.PARCEL_BYTES_MAX + boxes.BOX_OVERHEAD_BYTES
 DEAL_BYTES_MAX: Final = 32 * 1024
-"""16 parcels, two lists of members and two of commitments."""
+"""The size limit of a deal: 16 encrypted shares, two member lists and two commitment lists."""
 
 _KEY: Final = Tag("consilium/tag-key/1")
 _PLAN: Final = Tag("consilium/tag-key-plan/1")
@@ -48,7 +46,7 @@ Members = Annotated[tuple[Bytes16, ...], msgspec.Meta(min_length=1, max_length=C
 
 
 class TagKey(codec.Wire, frozen=True):
-    """What everybody may know of the key: whose shares there are, and the commitments to its polynomial."""
+    """The public part of the identifier OPRF key: its shareholders and the commitments to its polynomial."""
 
     chain_id: Bytes32
     members: Members
@@ -56,22 +54,24 @@ class TagKey(codec.Wire, frozen=True):
 
     @property
     def point(self) -> bytes:
-        """The secret times G: it stays when the members change, and so do all tags."""
+        """The public key (secret times G). It survives membership changes, and so do all tags."""
         return self.commitments[0]
 
     @property
     def threshold(self) -> int:
-        """How many members make a tag together."""
+        """The number of members needed to compute a tag."""
         return len(self.commitments)
 
     def digest(self) -> Digest:
-        """What names the key, with its members."""
+        """Return the digest that identifies this key and its members."""
         return _KEY.digest(codec.encode(self))
 
 
 class Plan(codec.Wire, frozen=True):
-    """What is dealt for: k of these members, on this network. `previous` is the key that they take over, None where a
-    secret is made that never was."""
+    """The parameters of a key generation: members, threshold and network.
+
+    `previous` is the key to reshare, or None for a new key.
+    """
 
     chain_id: Bytes32
     members: Members
@@ -80,12 +80,12 @@ class Plan(codec.Wire, frozen=True):
 
     @property
     def place(self) -> bytes:
-        """What parcels of this plan name in place of a compartment (16 bytes)."""
+        """The 16-byte id that this plan's key shares use instead of a compartment id."""
         return _PLAN.digest(codec.encode(self))[:16]
 
 
 class Deal(codec.Wire, frozen=True):
-    """One institution's part of a key; `signature` is over all the rest."""
+    """One institution's contribution to distributed key generation. `signature` covers all other fields."""
 
     version: Uint
     plan: Plan
@@ -100,7 +100,7 @@ class Deal(codec.Wire, frozen=True):
 
 
 def plan(chain_id: bytes, members: Sequence[bytes], threshold: int, previous: TagKey | None = None) -> Plan:
-    """Raises Refused `patients.bad_plan` for a list or a threshold that is impossible."""
+    """Create a key generation plan. Raises Refused `patients.bad_plan` for an invalid member list or threshold."""
     listed = tuple(sorted(members))
     if len(frozenset(listed)) != len(listed) or not 1 <= threshold <= len(listed) <= CUSTODIANS_MAX:
         raise Refused("patients.bad_plan", f"{threshold} of {len(listed)} institutions")
@@ -110,9 +110,9 @@ def plan(chain_id: bytes, members: Sequence[bytes], threshold: int, previous: Ta
 def make_deal(
     chosen: Plan, dealer: bytes, signing: SigningKey, recipients: Sequence[bytes], share: Share | None = None
 ) -> Deal:
-    """Deal for a plan: a fresh secret, or, where there is a previous key, the dealer's `share` of it.
+    """Create a signed deal that shares a new secret or, when resharing, the dealer's `share` of the previous key.
 
-    `recipients` are the members' X25519 keys, in their order. Raises Refused `patients.not_a_dealer`,
+    `recipients` are the members' X25519 keys in member order. Raises Refused `patients.not_a_dealer` or
     `sealing.bad_recipient`.
     """
     if dealer not in dealers(chosen) or (share is None) != (chosen.previous is None):
@@ -130,24 +130,29 @@ def make_deal(
 
 
 def dealers(chosen: Plan) -> tuple[bytes, ...]:
-    """Who may deal: all members of a fresh key, and must; of a key that is passed on, its old members."""
+    """Return the institutions that may deal: all members for a new key (all must), or the old members for resharing."""
     return chosen.members if chosen.previous is None else chosen.previous.members
 
 
 def combine(deals: Sequence[Deal], speaks_for: Callable[[bytes, bytes], bool]) -> TagKey:
-    """The key that these deals make. `speaks_for` says whether a signing key is an institution's.
+    """Verify the deals and combine them into the public key. `speaks_for` checks that a signing key belongs to an
+    institution.
 
-    Raises Refused `patients.bad_deal`, with the dealer's name where one is at fault, `patients.too_few_deals`,
-    `sealing.bad_point`.
+    Raises:
+        Refused: `patients.bad_deal` (naming the dealer if one is at fault), `patients.too_few_deals`,
+            `sealing.bad_point`.
     """
     if not deals:
-        raise Refused("patients.too_few_deals", "there are none")
+        raise Refused("patients.too_few_deals", "no key contributions were given")
     chosen = deals[0].plan
     if any(deal.plan != chosen for deal in deals):
-        raise Refused("patients.bad_deal", "they are for different members, thresholds or previous keys")
+        raise Refused(
+            "patients.bad_deal",
+            "the key contributions are for different members, thresholds or previous keys",
+        )
     names = [deal.dealer for deal in deals]
     if len(frozenset(names)) != len(names):
-        raise Refused("patients.bad_deal", "one institution deals twice")
+        raise Refused("patients.bad_deal", "one institution has two key contributions")
     for deal in deals:
         _check(deal, speaks_for)
     needed = len(chosen.members) if chosen.previous is None else chosen.previous.threshold
@@ -164,14 +169,14 @@ def combine(deals: Sequence[Deal], speaks_for: Callable[[bytes, bytes], bool]) -
         for at in range(chosen.threshold)
     )
     if chosen.previous is not None and commitments[0] != chosen.previous.point:
-        raise Refused("patients.bad_deal", "they do not add up to the key that they take over")
+        raise Refused("patients.bad_deal", "the key contributions do not add up to the previous key")
     return TagKey(chosen.chain_id, chosen.members, commitments)
 
 
 def share_of(deals: Sequence[Deal], key: TagKey, member: bytes, recipient: boxes.BoxKey) -> Share | None:
-    """The member's share of a key that `combine` made; None where it has none.
+    """Decrypt and sum a member's share of the key from `combine`. Return None for a non-member.
 
-    Raises Refused `patients.bad_deal` with the name of the institution whose parcel is wrong.
+    Raises Refused `patients.bad_deal`, naming the institution that sent an invalid share.
     """
     if member not in key.members:
         return None
@@ -186,7 +191,7 @@ def share_of(deals: Sequence[Deal], key: TagKey, member: bytes, recipient: boxes
         total = group.scalar_multiply_add(weight, scalar, total or bytes(group.SCALAR_BYTES))
     share = Share(index, total or b"")
     if not sharing.share_matches(share, key.commitments):
-        raise Refused("patients.bad_deal", "the shares do not add up to the committed one")
+        raise Refused("patients.bad_deal", "the combined key share does not match the commitments")
     return share
 
 
@@ -194,22 +199,27 @@ def _check(deal: Deal, speaks_for: Callable[[bytes, bytes], bool]) -> None:
     chosen, name = deal.plan, deal.dealer.hex()
     whole = len(deal.commitments) == chosen.threshold and len(deal.parcels) == len(chosen.members)
     if deal.version != DEAL_VERSION or not whole or deal.dealer not in dealers(chosen):
-        raise Refused("patients.bad_deal", f"{name}: it does not fit its plan")
+        raise Refused(
+            "patients.bad_deal", f"{name}: the key contribution does not match its key generation plan"
+        )
     if plan(chosen.chain_id, chosen.members, chosen.threshold, chosen.previous) != chosen:
-        raise Refused("patients.bad_deal", f"{name}: the members are not in order")
+        raise Refused("patients.bad_deal", f"{name}: the members in the key generation plan are not sorted")
     if not speaks_for(deal.dealer, deal.key) or not verify(deal.key, _signed(deal), deal.signature):
-        raise Refused("patients.bad_deal", f"{name}: not signed by this institution")
+        raise Refused("patients.bad_deal", f"{name}: the key contribution is not signed by this institution")
     if not all(group.is_point(point) for point in deal.commitments):
-        raise Refused("patients.bad_deal", f"{name}: a commitment is no point of the group")
+        raise Refused("patients.bad_deal", f"{name}: a commitment is not a valid group point")
     previous = chosen.previous
     if previous is not None:
         index = previous.members.index(deal.dealer) + 1
         if deal.commitments[0] != sharing.verification_key(previous.commitments, index):
-            raise Refused("patients.bad_deal", f"{name}: it deals something else than its share")
+            raise Refused(
+                "patients.bad_deal",
+                f"{name}: the contribution does not match this institution's share of the previous key",
+            )
 
 
 def _dealt(chosen: Plan, dealer: bytes, commitments: tuple[bytes, ...]) -> CompartmentKey:
-    """What a dealer's parcels belong to: the plan stands for the compartment, the dealer's place for the epoch."""
+    """Describe a deal as a compartment key: the plan id is the compartment and the dealer's index is the epoch."""
     return CompartmentKey(chosen.chain_id, chosen.place, dealers(chosen).index(dealer) + 1, commitments)
 
 
@@ -225,7 +235,7 @@ def _sum(points: Sequence[bytes]) -> bytes:
     for point in points[1:]:
         total = group.add(total, point)
     if not group.is_point(total):
-        raise Refused("sealing.bad_point", "the deals cancel each other out")
+        raise Refused("sealing.bad_point", "the key contributions sum to an invalid group point")
     return total
 
 

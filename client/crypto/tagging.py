@@ -1,13 +1,13 @@
-"""Tags of official numbers: the same number gives the same tag, and nobody can make one alone.
+"""Derive tags from national identifiers with a threshold oblivious pseudorandom function (OPRF).
 
-An oblivious pseudorandom function, k of n. Whoever asks hashes the number to a point `P` of the group and blinds it
-with a scalar of its own, `B = r · P`; each member of the tag key answers with a *part* `s_i · B` and the proof that it
-used its share. k parts combine to `c · B`, and without r to `c · P`, of which the tag is a hash. The members see a
-random point, whoever asks sees one tag, and without k members there is nothing to compare a guess with.
+The same identifier always gives the same tag, and no single party can compute one. The requester hashes the
+identifier to a point `P` and blinds it as `B = r · P`. Each key member returns a partial evaluation `s_i · B` with
+a proof that it used its share. k of them combine to `c · B`; unblinding gives `c · P`, whose hash is the tag.
+Members see only a random point, the requester learns one tag, and guesses cannot be tested without k members.
 
-A tag is made for a *use*, so that those of two uses cannot be compared. The members do not learn which use it is.
+Each tag is specific to a *use*, so tags of different uses are unlinkable. Members do not learn the use.
 
-Sources: RFC 9497 (2HashDH, with verifiable answers); Jarecki, Kiayias, Krawczyk and Xu, "TOPPSS", ACNS 2017 (k of n).
+Sources: RFC 9497 (verifiable 2HashDH); Jarecki, Kiayias, Krawczyk and Xu, "TOPPSS", ACNS 2017 (k of n).
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _TAG: Final = Tag("consilium/number-tag/1")
 
 @dataclass(frozen=True, slots=True)
 class Blinded:
-    """A question about one number. `point` is what the members are shown; the rest stays here."""
+    """A blinded OPRF request for one identifier. Only `point` is sent to the key members."""
 
     point: bytes
     number: bytes = field(repr=False)
@@ -39,20 +39,23 @@ class Blinded:
 
 
 def blind(number: bytes) -> Blinded:
-    """A question that shows nothing of the number, another one each time."""
+    """Blind an identifier with a fresh random factor, so that the request reveals nothing about it."""
     factor = group.random_scalar()
     return Blinded(group.multiply(factor, group.hash_to_point(_POINT, number)), number, factor)
 
 
 def make_part(share: Share, key: TagKey, point: bytes) -> Partial:
-    """A member's part of the answer, with its proof. Raises Refused `sealing.bad_point` for one outside the group."""
+    """Compute a member's partial OPRF evaluation and its proof.
+
+    Raises Refused `sealing.bad_point` for an invalid point.
+    """
     public, power = group.multiply_base(share.scalar), group.multiply(share.scalar, point)
     proof = group.prove_equality(share.scalar, public, point, power, _binding(key, share.index))
     return Partial(share.index, power, proof)
 
 
 def part_is_sound(part: Partial, key: TagKey, point: bytes) -> bool:
-    """Whether it is what member `part.index`, and nobody else, could answer."""
+    """Verify that member `part.index` computed this partial OPRF evaluation correctly."""
     if part.index > len(key.members):
         return False
     public = sharing.verification_key(key.commitments, part.index)
@@ -60,7 +63,10 @@ def part_is_sound(part: Partial, key: TagKey, point: bytes) -> bool:
 
 
 def finish(asked: Blinded, key: TagKey, parts: Iterable[Partial], use: str) -> bytes:
-    """The tag (32 bytes) for one use, from sound parts. Raises Refused `patients.too_few_parts`."""
+    """Combine verified partial evaluations into the 32-byte tag for one use.
+
+    Raises Refused `patients.too_few_parts`.
+    """
     powers = {part.index: part.point for part in parts}
     if len(powers) < key.threshold:
         raise Refused("patients.too_few_parts", f"{len(powers)} of {key.threshold}")

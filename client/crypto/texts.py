@@ -1,9 +1,9 @@
-"""Sealed texts whose length says little: packed, filled up to one of a few lengths, and encrypted under a known key.
+"""Encrypt values with a symmetric key, compressed and padded to a few fixed sizes so that length reveals little.
 
-    letter = 0x01 || nonce (24) || XChaCha20-Poly1305 of: length (4) || zlib of the canonical bytes || zeros
+    ciphertext = 0x01 || nonce (24) || XChaCha20-Poly1305 of: length (4) || zlib of the canonical bytes || zeros
 
-The tag that a text is sealed with keeps one kind from being read as another. What does not open was sealed for somebody
-else, was damaged, or is of another kind; the caller says what that means.
+A domain tag prevents one kind of value from being read as another. Decryption fails if the key is wrong, the data
+is corrupt or the kind differs; the caller decides how to report that.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from consilium.ledger.errors import Refused
 
 VERSION: Final = 1
 LENGTHS: Final = (8 * 1024, 16 * 1024, 32 * 1024, 64 * 1024)
-"""The lengths that letters have."""
+"""The ciphertext sizes to which values are padded."""
 OPEN_BYTES_MAX: Final = 1024 * 1024
-"""Of what a letter says, unpacked."""
+"""The size limit of a decrypted, decompressed value."""
 
 _LENGTH_BYTES: Final = 4
 
@@ -37,22 +37,24 @@ def seal(
     *,
     nonce: bytes | None = None,
 ) -> bytes:
-    """Seal a text under a key of 32 bytes. Raises ValueError where it is too long, and says how long it is. `nonce` (24
-    bytes) is random, unless the caller has one that no other text under this key gets."""
+    """Compress, pad and encrypt a value with a 32-byte key. Raises ValueError, with the size, if it is too large.
+
+    The 24-byte `nonce` is random by default. A caller that supplies one must never reuse it with this key.
+    """
     raw = codec.encode(value)
     packed = zlib.compress(raw, 9)
     around = 1 + boxes.CIPHER_NONCE_BYTES + boxes.CIPHER_OVERHEAD_BYTES
     size = next((size for size in lengths if size >= around + _LENGTH_BYTES + len(packed)), None)
     if size is None or len(raw) > OPEN_BYTES_MAX:
-        raise ValueError(f"{len(packed)} bytes, packed; at most {lengths[-1]}")
+        raise ValueError(f"the value has {len(packed)} bytes after compression; the limit is {lengths[-1]}")
     plain = (len(packed).to_bytes(_LENGTH_BYTES, "big") + packed).ljust(size - around, b"\0")
     nonce = nonce or random(boxes.CIPHER_NONCE_BYTES)
     return bytes([VERSION]) + nonce + boxes.encrypt(key, nonce, plain, tag.prefix)
 
 
 def unseal(key: bytes, sealed: bytes, kind: type[_W], tag: Tag) -> _W:
-    """What `seal` sealed. Raises ValueError where it does not open, Refused `codec.newer_version`."""
-    codec.require_known("the sealed text", sealed[0] if sealed else None, VERSION)
+    """Decrypt the output of `seal`. Raises ValueError if decryption fails, or Refused `codec.newer_version`."""
+    codec.require_known("the encrypted text", sealed[0] if sealed else None, VERSION)
     start = 1 + boxes.CIPHER_NONCE_BYTES
     try:
         plain = boxes.decrypt(key, sealed[1:start], sealed[start:], tag.prefix)

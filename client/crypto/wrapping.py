@@ -1,12 +1,12 @@
-"""The data key, wrapped to a point of the group: ECIES, with the author's proof of knowledge.
+"""Wrap a record's data key to a public point with ECIES and a proof of knowledge by the author.
 
-For a recipient `P = p · G` the author picks a secret `e` and sends `E = e · G`; the data key is encrypted under a hash
-of `e · P`, which the recipient computes as `p · E`: the institution with its own secret, k custodians together without
-ever joining theirs. The proof shows that whoever made the wrap knows `e`, for this record, recipient and header.
-Without it an insider could copy a stranger's `E` into a record of their own, be allowed to read *that*, and receive
-the `p · E` which opens the stranger's.
+For a recipient `P = p · G`, the author picks a secret `e` and sends `E = e · G`. The data key is encrypted under a
+hash of `e · P`, which the recipient computes as `p · E`: an institution with its own secret, or k custodians
+jointly without pooling their shares. The proof shows that the wrap's creator knows `e`, for this record, recipient
+and header. Without it, an insider could copy another patient's `E` into their own record, gain access to that
+record, and receive the `p · E` that decrypts the other patient's.
 
-Sources: ISO/IEC 18033-2 (ECIES-KEM: hash shared secret and ephemeral together); Schnorr's proof as in
+Sources: ISO/IEC 18033-2 (ECIES-KEM: hash the shared secret and ephemeral key together); Schnorr's proof as in
 `client.crypto.group`.
 """
 
@@ -31,7 +31,10 @@ _STATEMENT: Final = Tag("consilium/wrap-statement/1")
 
 
 class Recipient(Enum):
-    """Whom a wrap is for: each kind derives its keys under its own tag, so that one never passes for the other."""
+    """The kind of recipient of a wrapped key.
+
+    Each has its own domain tag, so one cannot be substituted for the other.
+    """
 
     COMPARTMENT = Tag("consilium/wrap-compartment/1")
     AUTHOR = Tag("consilium/wrap-author/1")
@@ -50,7 +53,10 @@ def wrap_key(
 
 
 def verify_wrap(head: EnvelopeHead, recipient: Recipient, point: bytes, context: Context) -> None:
-    """Raises Refused `sealing.bad_proof` unless the author of this head made its wrap, for this point and context."""
+    """Verify the proof that binds a wrapped key to its head, recipient point and context.
+
+    Raises Refused `sealing.bad_proof`.
+    """
     wrap = _wrap_of(head, recipient)
     statement = _statement(recipient, point, wrap.sealed_key, head.key_commitment, head.header, context)
     if not group.verify_knowledge(wrap.point, statement, wrap.proof):
@@ -62,15 +68,15 @@ def verify_wrap(head: EnvelopeHead, recipient: Recipient, point: bytes, context:
 def unwrap_key(
     head: EnvelopeHead, recipient: Recipient, point: bytes, shared: bytes, context: Context
 ) -> bytes:
-    """The data key, from `shared = p · E`.
+    """Unwrap the data key with the shared secret `shared = p · E`.
 
-    Raises Refused `sealing.damaged` when it does not open, or is not the key that the envelope commits to.
+    Raises Refused `sealing.damaged` if decryption fails or the key does not match the envelope's commitment.
     """
     wrap = _wrap_of(head, recipient)
     mask = _mask(recipient, shared, wrap.point, point, context)
     data_key = boxes.decrypt(mask, boxes.SINGLE_USE, wrap.sealed_key, context.digest())
     if key_commitment(data_key, context) != head.key_commitment:
-        raise Refused("sealing.damaged", "the wrapped key is not the one that the envelope commits to")
+        raise Refused("sealing.damaged", "the wrapped key does not match the envelope's key commitment")
     return data_key
 
 

@@ -1,8 +1,8 @@
-"""A file sealed for sending, beside the original: an envelope's digest is known only when all of it is sealed, and
-vaults ask for it first. What is here is ciphertext and ids, so it may lie anywhere.
+"""Stage an encrypted copy of a file for upload, because vaults need the envelope's digest before its content.
 
-Whoever sends the same file again after a crash finds it, and with it the record's id, under which the ledger may have
-it already. A file that was changed meanwhile is sealed anew.
+The staged files hold only ciphertext and ids, so they need no protected location. After a crash, sending the same
+file reuses the copy and its record id, which the ledger may already have. If the file has changed, it is encrypted
+again.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ NOTE_VERSION: Final = 1
 NOTE_BYTES_MAX: Final = 1_024
 
 Sealer = Callable[[Iterator[bytes], int], tuple[Iterator[bytes], Callable[[], Seals]]]
-"""Makes an envelope of pieces that have so many bytes, as `record_streams.seal_pieces` does."""
+"""A function that encrypts pieces of a given total size into an envelope, like `record_streams.seal_pieces`."""
 
 
 class Note(codec.Wire, frozen=True):
-    """What was sealed, and as which record. `source` stands for the file and all that it was sealed to."""
+    """The resume state of an upload. `source` is the fingerprint of the file and its encryption targets."""
 
     version: codec.Uint
     source: codec.Bytes32
@@ -45,22 +45,25 @@ class Note(codec.Wire, frozen=True):
 
 
 def envelope_bytes(payload_bytes: int) -> int:
-    """How long the envelope of so many bytes is at most."""
+    """Return the maximum envelope size for a payload size."""
     return HEAD_LENGTH_BYTES + HEAD_BYTES_MAX + stream.sealed_size(payload_bytes)
 
 
 def fingerprint(source: Path, sealed_to: bytes) -> bytes:
-    """Stands for a file as it is now, and for what it is sealed to (32 bytes)."""
+    """Return a 32-byte fingerprint of a file's path, size, modification time and encryption targets."""
     known = source.stat()
     parts = (str(source.absolute()), str(known.st_size), str(known.st_mtime_ns), sealed_to.hex())
     return hashlib.sha256("\0".join(parts).encode()).digest()
 
 
 class SealedFile:
-    """See the module. A context manager; methods block for the disk."""
+    """The staged, encrypted copy of a file to upload. This is a context manager whose methods block on disk I/O."""
 
     def __init__(self, source: Path, scratch: Path) -> None:
-        """Raises Refused `cli.unwritable`, also where another process is sending the same file."""
+        """Open and lock the staged copy.
+
+        Raises Refused `cli.unwritable`, also if another process is sending the file.
+        """
         self._source = source
         self.path = scratch / f".{source.name}.sealed"
         self._note = scratch / f".{source.name}.sending"
@@ -76,11 +79,13 @@ class SealedFile:
 
     @property
     def size(self) -> int:
-        """Of the envelope, in bytes."""
+        """The envelope's size in bytes."""
         return os.fstat(self._file.fileno()).st_size
 
     def found(self, source: bytes) -> Note | None:
-        """What an earlier attempt sealed of the same; None where it did not come to its end."""
+        """Return the resume state of an earlier attempt with this fingerprint, or None if its encryption did not
+        finish.
+        """
         try:
             note = codec.decode(files.read_bounded(self._note, NOTE_BYTES_MAX), Note, NOTE_BYTES_MAX)
         except Refused:
@@ -88,7 +93,7 @@ class SealedFile:
         return note if (note.version, note.source) == (NOTE_VERSION, source) else None
 
     def seal(self, source: bytes, record: bytes, bundle: bytes, sealer: Sealer) -> Note:
-        """Seal the file. Raises Refused `cli.no_room` at the beginning, `cli.unreadable`, `cli.unwritable`."""
+        """Encrypt the file. Raises Refused `cli.no_room` before starting, `cli.unreadable` or `cli.unwritable`."""
         self._note.unlink(missing_ok=True)
         self._file.seek(0)
         self._file.truncate()
@@ -101,7 +106,10 @@ class SealedFile:
                 self._file.flush()
                 os.fsync(self._file.fileno())
             except ValueError:
-                raise Refused("cli.unreadable", f"{self._source}: it was changed while it was read") from None
+                raise Refused(
+                    "cli.unreadable",
+                    f"{self._source}: the file changed while it was being read; send it again",
+                ) from None
             except OSError as error:
                 raise Refused("cli.unwritable", f"{self.path}: {error.strerror}") from None
         note = Note(NOTE_VERSION, source, record, bundle, *seals())
@@ -109,21 +117,21 @@ class SealedFile:
         return note
 
     def keep(self, note: Note) -> None:
-        """Note it for the next attempt, durably."""
+        """Durably save the resume state for the next attempt."""
         files.write_atomically(self._note, codec.encode(note), files.SECRET_MODE)
 
     def committing(self, note: Note, transaction: bytes) -> None:
-        """Note which transaction is about to anchor it."""
+        """Save the id of the transaction that is about to anchor the record."""
         self.keep(msgspec.structs.replace(note, transaction=transaction))
 
     async def rest(self, start: int) -> AsyncIterator[bytes]:
-        """The envelope from a byte on."""
+        """Yield the envelope's bytes from offset `start`."""
         await asyncio.to_thread(self._file.seek, start)
         while piece := await asyncio.to_thread(self._file.read, READ_BYTES):
             yield piece
 
     def forget(self) -> None:
-        """It was recorded: nothing is left to go on with."""
+        """Delete the staged copy and resume state after the record is anchored."""
         self._note.unlink(missing_ok=True)
         self.path.unlink(missing_ok=True)
 

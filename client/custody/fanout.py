@@ -1,7 +1,7 @@
-"""Handing something to several nodes at a time: shares to custodians, envelopes to vaults, letters to their readers'.
+"""Send key shares, envelopes or private data to several nodes concurrently.
 
-One that is frozen or cut off must not keep a patient's records from everybody. So all are served at a time, and once
-enough have what is theirs, the others are waited for a moment longer, and then named: they are served another time.
+One unresponsive node must not block access to a patient's records. Once enough nodes have confirmed, the rest get a
+short grace period and are then reported so that they can be served later.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
 
 LATE_S: Final = 5.0
-"""For who is left, once enough are served."""
+"""The grace period for the remaining nodes after enough have confirmed."""
 SILENT: Final = frozenset({"rpc.behind", "rpc.timeout", "rpc.unreachable"})
 DEPOSIT_RETRY: Final = Retry(attempts=20, first_s=0.5)
 
@@ -28,8 +28,11 @@ async def hand_over(
     *,
     can_spare: Callable[[Refused], bool] = lambda refusal: refusal.code in SILENT,
 ) -> tuple[bytes, ...]:
-    """Serve everybody. Returns who did not answer, where the others are enough. Raises Refused as they do, and what the
-    silent ones said last where they are not. `can_spare` says whose refusals count as silence."""
+    """Call `hand` for all nodes concurrently and return the ids of those that did not respond.
+
+    `can_spare` selects the errors that count as no response. Any other error is raised, and so is one of these if
+    the nodes that succeeded do not satisfy `is_enough`.
+    """
     served: set[bytes] = set()
     silent: dict[bytes, Refused] = {}
     async with Gathering[bytes, None]() as handing:
@@ -52,8 +55,11 @@ async def hand_over(
 
 
 async def deposit(custodian: RpcClient, parcels: Sequence[bytes], after: bytes | None = None) -> None:
-    """Hand a custodian its shares. It takes those of what its own node knows as certified, so this waits until that is
-    true of the transaction `after`. Raises Refused as the custodian does."""
+    """Deposit encrypted key shares with a custodian, and raise its errors.
+
+    A custodian accepts shares only for certified compartments, so this first waits until its node has certified the
+    transaction `after`.
+    """
     if after is not None:
         await custodian.wait(after, COMMIT_TIMEOUT_S, certified=True)
     for parcel in parcels:
@@ -61,19 +67,21 @@ async def deposit(custodian: RpcClient, parcels: Sequence[bytes], after: bytes |
 
 
 async def _deposited(custodian: RpcClient, parcel: bytes) -> None:
-    """A node that has just started takes a moment to know what was erased."""
+    """Deposit one share, retrying while a newly started node catches up on erasures."""
     await DEPOSIT_RETRY.call(lambda: custodian.deposit_share(parcel), "vault.behind")
 
 
 class Vaults:
-    """Nodes that are given envelopes beside the author's own. They fetch what they miss from there: one that does not
-    answer is left to do so."""
+    """Additional vault nodes that receive envelopes.
+
+    An unresponsive one is dropped and later fetches them from the author's node.
+    """
 
     def __init__(self, nodes: Sequence[RpcClient]) -> None:
         self._nodes = {bytes([place]): node for place, node in enumerate(nodes)}
 
     async def put(self, envelopes: Sequence[bytes]) -> None:
-        """Give envelopes to all that still answer. Raises Refused as they do."""
+        """Store envelopes on all nodes that still respond, and raise their errors."""
 
         async def hand(_: bytes, node: RpcClient) -> None:
             await node.put_envelopes(envelopes)

@@ -51,7 +51,7 @@ async def all_nodes(rpc: RpcClient) -> list[RpcClient]:
 
 
 async def probe(clients: Sequence[RpcClient]) -> Probed:
-    """Ask nodes for their institution, all at once. Observers are left out, and the order of `clients` is kept."""
+    """Ask nodes concurrently for their institution. Observers are omitted, and the order of `clients` is preserved."""
     answers: dict[RpcClient, dict[str, Any] | Refused] = {}
     async with Gathering[RpcClient, dict[str, Any]]() as asking:
         for client in clients:

@@ -1,8 +1,7 @@
-"""A large file in the making: it has its final name only once all of it was checked, and what there is of it before
-lies beside it, as NAME.part, for whoever goes on after a crash.
+"""Download a large file to NAME.part, which can be resumed after a crash, and rename it once it is verified.
 
-That the disk has room is asked at the beginning. Nobody promises that it stays so: what does not fit after all is
-refused then, and the part is kept.
+Free disk space is checked at the start. If the disk fills up later, the write fails and the partial file is
+retained.
 """
 
 from __future__ import annotations
@@ -21,19 +20,21 @@ from consilium.runtime.files import SECRET_MODE, sync_folder
 
 PART_SUFFIX: Final = ".part"
 ROOM_BYTES: Final = 16 * 1024 * 1024
-"""What a disk shall have left when a large file is on it."""
+"""The free space that must remain on the disk after a large file is written."""
 
 
 def require_room(folder: Path, size: int) -> None:
-    """Raises Refused `cli.no_room` where the disk of a folder has no room for so many bytes more."""
+    """Check that a folder's disk has space for `size` more bytes. Raises Refused `cli.no_room`."""
     free = shutil.disk_usage(folder).free
     if size + ROOM_BYTES > free:
-        raise Refused("cli.no_room", f"{folder}: it takes {size + ROOM_BYTES} bytes, and {free} are free")
+        raise Refused(
+            "cli.no_room",
+            f"{folder}: {size + ROOM_BYTES} bytes of disk space are needed, but only {free} are free",
+        )
 
 
 def open_alone(path: Path, buffering: int = -1) -> BinaryIO:
-    """Open a file that its owner alone may read, or make it, and hold it against other processes. Raises Refused
-    `cli.unwritable`."""
+    """Open or create an owner-only file and lock it exclusively. Raises Refused `cli.unwritable`."""
     try:
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, SECRET_MODE)
         file: BinaryIO = os.fdopen(descriptor, "r+b", buffering=buffering)
@@ -48,21 +49,21 @@ def open_alone(path: Path, buffering: int = -1) -> BinaryIO:
 
 
 def part_bytes(target: Path) -> int:
-    """How much there is of a file in the making."""
+    """Return the size of the partial download for `target`, or 0 if there is none."""
     part = target.with_name(target.name + PART_SUFFIX)
     return part.stat().st_size if part.is_file() else 0
 
 
 class PartFile:
-    """See the module. A context manager; methods block for the disk."""
+    """A resumable partial download (NAME.part). This is a context manager whose methods block on disk I/O."""
 
     def __init__(self, target: Path) -> None:
-        """Raises Refused `cli.unwritable`, also where another process is writing the same file."""
+        """Open and lock the partial file. Raises Refused `cli.unwritable`, also if another process is writing it."""
         self._target = target
         self._path = target.with_name(target.name + PART_SUFFIX)
         self._sha256 = hashlib.sha256()
         self.size = 0
-        """Bytes of the payload that are here and right, as far as is known."""
+        """The number of payload bytes written and believed correct so far."""
         self._file = open_alone(self._path, buffering=0)
 
     def __enter__(self) -> PartFile:
@@ -75,12 +76,11 @@ class PartFile:
 
     @property
     def sha256(self) -> str:
-        """Of what is here, in hex."""
+        """The hexadecimal SHA-256 of the bytes written so far."""
         return self._sha256.hexdigest()
 
     def go_on(self, opening: ResumedOpening) -> None:
-        """Tell the opening of what an earlier attempt left, and see that the disk has room for the rest. Raises Refused
-        `cli.no_room`."""
+        """Replay an earlier partial download into the decryptor and check disk space. Raises Refused `cli.no_room`."""
         self._begin()
         while wanted := opening.again_bytes:
             piece = self._file.read(wanted)
@@ -92,12 +92,12 @@ class PartFile:
         require_room(self._path.parent, opening.header.payload_bytes - self.size)
 
     def clear(self) -> None:
-        """Begin again: what is here is of something else."""
+        """Discard the partial content, because it belongs to another file."""
         self._begin()
         self._cut()
 
     def add(self, payload: bytes) -> None:
-        """The next bytes. Raises Refused `cli.unwritable` where they do not fit."""
+        """Append payload bytes. Raises Refused `cli.unwritable` if the write fails."""
         view = memoryview(payload)
         try:
             while view:
@@ -108,7 +108,7 @@ class PartFile:
         self.size += len(payload)
 
     def finish(self) -> None:
-        """Everything is here and was checked: give it its name, durably."""
+        """Durably rename the verified file to its final name."""
         os.fsync(self._file.fileno())
         self._path.replace(self._target)
         sync_folder(self._target.absolute().parent)

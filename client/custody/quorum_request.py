@@ -1,6 +1,7 @@
-"""Asking several nodes the same, and going on as soon as enough of them have answered.
+"""Send a request to several nodes concurrently and continue as soon as enough have responded.
 
-One that is frozen or cut off answers after half a minute, if at all: whoever has what they need does not wait for it.
+A frozen or partitioned node may take half a minute to fail, so callers do not wait for it once they have enough
+responses.
 """
 
 from __future__ import annotations
@@ -17,27 +18,29 @@ _T = TypeVar("_T")
 
 
 class Gathering(Generic[_Whom, _T]):
-    """Questions that run at a time: an async context manager, which ends those that nobody waits for any more."""
+    """A set of concurrent requests. As an async context manager, it cancels the outstanding ones on exit."""
 
     def __init__(self) -> None:
         self._asked: dict[asyncio.Task[_T], _Whom] = {}
 
     def ask(self, whom: _Whom, question: Coroutine[Any, Any, _T]) -> None:
-        """Ask somebody."""
+        """Start a request, identified by `whom`."""
         self._asked[asyncio.create_task(question)] = whom
 
     @property
     def waiting(self) -> tuple[_Whom, ...]:
-        """Who has not answered, or was not heard yet."""
+        """The identifiers of requests whose results `next` has not yet returned."""
         return tuple(self._asked.values())
 
     async def next(self, within_s: float | None = None) -> tuple[_Whom, _T | Refused] | None:
-        """Who answers next, and what; a refusal is an answer. None where nobody does within the time, or nobody is
-        asked."""
+        """Return the next finished request's identifier and its result or `Refused` error.
+
+        Return None on timeout or if none is pending.
+        """
         if not self._asked:
             return None
         done, _ = await asyncio.wait(self._asked, timeout=within_s, return_when=asyncio.FIRST_COMPLETED)
-        for task in self._asked:  # in the order in which they were asked
+        for task in self._asked:  # in request order
             if task in done:
                 whom = self._asked.pop(task)
                 try:

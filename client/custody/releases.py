@@ -1,6 +1,6 @@
-"""What one custodian releases on a decision: all pages of it, or why there are none.
+"""Fetch all pages of envelopes and partial decryptions that one custodian releases for an access decision.
 
-A custodian may take long, and may be gone: who sends nothing for a while is asked whether it is there.
+A custodian may be slow or down, so one that sends nothing for a while gets a liveness check.
 """
 
 from __future__ import annotations
@@ -18,21 +18,23 @@ from consilium.client.rpc.proxy import PIECE_BYTES_MAX, ProxyClient, open_record
 from consilium.ledger.errors import Refused
 
 FETCH_BYTES_MAX: Final = 256 * 1024 * 1024
-"""Of what one custodian answers that `fetch` takes into memory at a time."""
+"""The maximum size of one custodian's response that is held in memory."""
 PAGES_MAX: Final = 4_096
-"""Of one custodian's answer: an honest one is at its end long before."""
+"""The page limit for one custodian's response. An honest custodian needs far fewer."""
 FETCH_TIMEOUT_S: Final = 900.0
-"""For all pages of one custodian: who gives one at a time, each at the last moment, holds a reader no longer. What may
-be fetched at a time comes within it at 3 Mbit/s."""
+"""The timeout for all pages of one custodian, which stops it from stalling a reader page by page.
+
+It suffices for FETCH_BYTES_MAX at 3 Mbit/s.
+"""
 SILENCE_S: Final = 5.0
-"""A custodian that has sent nothing for so long is asked whether it is there, and has as long to say so."""
+"""The idle time after which a custodian gets a liveness check, and the timeout of that check."""
 WITHHELD_BYTES: Final = 256
-"""What a record that is withheld counts, of the bytes of an answer."""
+"""The size that each withheld record counts towards the response limit."""
 
 
 @dataclass
 class Answer:
-    """All pages of one custodian."""
+    """The combined pages of one custodian's response."""
 
     envelopes: dict[bytes, bytes] = field(default_factory=dict)
     partials: dict[bytes, Partial] = field(default_factory=dict)
@@ -46,14 +48,15 @@ async def released(
     custodian: RpcClient,
     envelope_bytes_max: int | None = None,
 ) -> Answer | Refused:
-    """All that one custodian releases, or why it does not; one that repeats itself, or never ends, does not.
+    """Return everything that one custodian releases, or the error. A repeating or endless response is an error.
 
-    `signature` is the reader's, over `access.release_digest`."""
+    `signature` is the reader's signature over `access.release_digest`.
+    """
     try:
         async with asyncio.timeout(FETCH_TIMEOUT_S):
             answer = await _pages(transaction, signature, ephemeral, custodian, envelope_bytes_max)
             if isinstance(answer, Refused) and answer.code == "rpc.invalid_params" and envelope_bytes_max:
-                # A node of an earlier release gives whole what fits into a message.
+                # A node of an older release rejects the size limit and returns whatever fits in one message.
                 answer = await _pages(transaction, signature, ephemeral, custodian, None)
             if isinstance(answer, Answer) and isinstance(custodian, ProxyClient):
                 limit = ENVELOPE_BYTES_MAX if envelope_bytes_max is None else envelope_bytes_max
@@ -62,13 +65,13 @@ async def released(
     except Refused as refusal:
         return refusal
     except TimeoutError:
-        return Refused("rpc.timeout", f"a custodian's answer within {FETCH_TIMEOUT_S:g} s")
+        return Refused("rpc.timeout", f"a custodian did not finish responding within {FETCH_TIMEOUT_S:g} s")
 
 
 async def _add_large(
     answer: Answer, transaction: bytes, signature: bytes, ephemeral: BoxKey, custodian: RpcClient, limit: int
 ) -> None:
-    """Fetch in pieces the envelopes of up to `limit` bytes that were too large for a sealed answer."""
+    """Stream the envelopes of up to `limit` bytes that were too large for an encrypted, relayed response."""
     if limit <= PIECE_BYTES_MAX:
         return
     total = sum(map(len, answer.envelopes.values()))
@@ -78,10 +81,14 @@ async def _add_large(
                 continue
             total += large.size
             if total > FETCH_BYTES_MAX:
-                raise Refused("custodian.release_too_large", f"more than {FETCH_BYTES_MAX} bytes")
+                raise Refused(
+                    "custodian.release_too_large", f"the custodian's response exceeds {FETCH_BYTES_MAX} bytes"
+                )
             partials = open_release(large.sealed_partials, ephemeral, transaction).partials
             if [one.record for one in partials] != [record]:
-                raise Refused("sealing.wrong_request", "a custodian names another record")
+                raise Refused(
+                    "sealing.wrong_request", "a custodian responded with a different record than requested"
+                )
             envelope = b"".join([piece async for piece in large.pieces])
         answer.partials[record] = partials[0].partial
         answer.envelopes[await asyncio.to_thread(envelope_digest, envelope)] = envelope
@@ -95,7 +102,7 @@ async def _pages(
     custodian: RpcClient,
     envelope_bytes_max: int | None,
 ) -> Answer | Refused:
-    """Page after page."""
+    """Fetch and combine all pages of one custodian's response."""
     options = {} if envelope_bytes_max is None else {"envelope_bytes_max": envelope_bytes_max}
     answer = Answer()
     start, size = 0, 0
@@ -107,7 +114,9 @@ async def _pages(
             return refusal
         for item in opened.partials:
             if item.record in answer.partials:
-                return Refused("sealing.wrong_request", "a custodian names one record twice")
+                return Refused(
+                    "sealing.wrong_request", "a custodian's response contains the same record twice"
+                )
             answer.partials[item.record] = item.partial
         answer.envelopes.update((envelope_digest(envelope), envelope) for envelope in page.envelopes)
         answer.withheld += page.withheld
@@ -116,17 +125,22 @@ async def _pages(
         if page.next is None:
             return answer
         if page.next <= start:
-            return Refused("sealing.wrong_request", "a custodian goes round in circles")
+            return Refused("sealing.wrong_request", "a custodian's response pages do not advance")
         if size > FETCH_BYTES_MAX:
-            return Refused("custodian.release_too_large", f"more than {FETCH_BYTES_MAX} bytes")
+            return Refused(
+                "custodian.release_too_large", f"the custodian's response exceeds {FETCH_BYTES_MAX} bytes"
+            )
         start = page.next
-    return Refused("custodian.release_too_large", f"more than {PAGES_MAX} pages")
+    return Refused("custodian.release_too_large", f"the custodian's response exceeds {PAGES_MAX} pages")
 
 
 async def _page(
     custodian: RpcClient, transaction: bytes, signature: bytes, start: int, options: dict[str, int]
 ) -> Released:
-    """A page, however long it takes a custodian that is there. Raises Refused `rpc.timeout` where it is not."""
+    """Fetch one page, waiting as long as the custodian passes a liveness check.
+
+    Raises Refused `rpc.timeout` otherwise.
+    """
     page = asyncio.ensure_future(custodian.release(transaction, 0, signature, start, **options))
     try:
         done, _ = await asyncio.wait({page}, timeout=SILENCE_S)
@@ -135,7 +149,7 @@ async def _page(
                 await custodian.status()
         return await page
     except TimeoutError:
-        raise Refused("rpc.timeout", f"{custodian.urls[0]} says nothing") from None
+        raise Refused("rpc.timeout", f"the custodian at {custodian.urls[0]} does not respond") from None
     finally:
         page.cancel()
         await asyncio.gather(page, return_exceptions=True)

@@ -1,9 +1,9 @@
-"""Whether the files beside an accounting's proof say what the proof does, also where another version wrote them.
+"""Check that the CSV and JSON files of an exported accounting of disclosures agree with its proof.
 
-What this program would write is compared with what is there, value by value. A column or member that only one of the
-two has is no contradiction: it is named, as not compared. One that is missing from some lines, and stands in others of
-the kind, was taken out. Of lines that only a newer program can read (`unread`, their digests in hexadecimal) nothing
-but number and digest is compared.
+The files may come from another release, so they are compared value by value with what this release would write. A
+column or field that only one side has is reported as not compared. A field that is missing from only some events of
+a kind counts as tampering. For entries that only a newer release can read (`unread`, as hexadecimal digests), only
+number and digest are compared.
 """
 
 from __future__ import annotations
@@ -19,15 +19,20 @@ from consilium.formats.json_duplicate_keys import refuse_repeated
 from consilium.ledger.errors import Refused
 
 NAMING: Final = ("number", "digest")
-"""The columns by which a row is that of a line: no table is without them."""
+"""The columns that identify an access log entry. Every table must have them."""
 
 
 def compare_csv(expected: bytes, raw: bytes, unread: Set[str] = frozenset()) -> list[str]:
-    """The columns that were not compared. Raises Refused `accounting.broken` where the files contradict each other."""
+    """Compare an exported CSV with the expected one and return the columns not compared.
+
+    Raises Refused `accounting.broken` on a mismatch.
+    """
     wanted, found = _table(expected), _table(raw)
     head, given = (rows[0] if rows else [] for rows in (wanted, found))
     if len({*given}) != len(given) or not {*NAMING} <= {*given}:
-        raise Refused("accounting.broken", "its columns are not those of an accounting")
+        raise Refused(
+            "accounting.broken", "the file does not have the columns of an accounting of disclosures"
+        )
     if len(wanted) != len(found) or any(len(row) != len(given) for row in found):
         raise Refused("accounting.broken", f"{len(found) - 1} rows, not {len(wanted) - 1}")
     for column in (one for one in head if one in given):
@@ -39,12 +44,12 @@ def compare_csv(expected: bytes, raw: bytes, unread: Set[str] = frozenset()) -> 
 
 
 def compare_json(expected: bytes, raw: bytes, unread: Set[str] = frozenset()) -> list[str]:
-    """The same for the Bundle of AuditEvents, by the places of members."""
+    """Compare an exported Bundle of AuditEvents like `compare_csv`, and return the field paths not compared."""
     try:
         refuse_repeated(raw, "the file")
         found = msgspec.json.decode(raw)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        raise Refused("accounting.broken", "it is no JSON") from None
+        raise Refused("accounting.broken", "the file is not valid JSON") from None
     wanted = msgspec.json.decode(expected)
     if unread and isinstance(found, dict) and isinstance(found.get("entry"), list):
         found["entry"] = [one for one in found["entry"] if _id_of(one) not in unread]
@@ -62,7 +67,7 @@ def _table(raw: bytes) -> list[list[str]]:
         # Releases differ in which cells they escape, so the comparison ignores the apostrophe.
         return [list(map(csv_writer.unescape_formula, row)) for row in csv_reader.read_exact(raw)]
     except ValueError:
-        raise Refused("accounting.broken", "it is no table") from None
+        raise Refused("accounting.broken", "the file is not valid CSV") from None
 
 
 def _count(bundle: Any) -> int:
@@ -71,8 +76,11 @@ def _count(bundle: Any) -> int:
 
 
 def _compared(wanted: Any, found: Any, place: str) -> Iterator[tuple[str, str]]:
-    """Each member's place, and where it stands: in `both`, `missing` from the file, or `more` than this program knows.
-    Events of one kind have places of their own, before a colon."""
+    """Yield each field's path and whether it is in `both`, `missing` from the file, or unknown to this release
+    (`more`).
+
+    Paths are prefixed with the event kind and a colon.
+    """
     wanted, found = _members(wanted), _members(found)
     if not isinstance(wanted, dict) or not isinstance(found, dict):
         if wanted != found or type(wanted) is not type(found):
@@ -101,7 +109,7 @@ def _kind(entry: dict[str, Any]) -> str:
 
 
 def _members(value: Any) -> Any:
-    """A list as members: details by their type, of which each has one; others by their place."""
+    """Convert a list to a mapping: audit details keyed by their unique type, other items by index."""
     if not isinstance(value, list):
         return value
     types = [one.get("type") if isinstance(one, dict) and "valueString" in one else None for one in value]

@@ -1,6 +1,7 @@
-"""The notice that goes with records of substance-use treatment, to whoever gets them (42 CFR 2.32).
+"""The notice that must accompany disclosed substance use treatment records (42 CFR 2.32).
 
-Who reads a record cannot tell its class from the chain, so its author says it in the sealed header: by a label.
+The chain does not reveal a record's sensitivity category, so the author adds a security label to the encrypted
+header.
 """
 
 from __future__ import annotations
@@ -17,11 +18,11 @@ NOTICE: Final = "42 CFR part 2 prohibits unauthorized use or disclosure of these
 """The second of the two statements that 42 CFR 2.32(a) offers."""
 LABEL: Final = "SUD"
 LABELS: Final = frozenset({"ETH", "ETHUD", "OPIOIDUD", LABEL})
-"""Codes of HL7's v3 sensitivities that mean substance use."""
+"""The HL7 v3 sensitivity codes for substance use."""
 
 
 def labelled(fields: HeaderFields, classes: Sequence[int]) -> HeaderFields:
-    """A record's header, with a label that says so where a class of it is substance use."""
+    """Return the header with a substance use label added if one of the record's categories is substance use."""
     if SUBSTANCE_USE not in classes or not LABELS.isdisjoint(fields.labels):
         return fields
     kept = fields.labels[: LABELS_MAX - 1]
@@ -31,5 +32,5 @@ def labelled(fields: HeaderFields, classes: Sequence[int]) -> HeaderFields:
 
 
 def notice_of(fields: HeaderFields) -> str | None:
-    """What must go with a record, or None."""
+    """Return the 42 CFR part 2 notice if the record's labels require it, otherwise None."""
     return None if LABELS.isdisjoint(fields.labels) else NOTICE

@@ -1,9 +1,10 @@
-"""A link by which a patient shares, and the letter behind it.
+"""The cryptography of patient share links and of the private data behind them.
 
-The link is a secret of 16 bytes. From it follows the *door*, a signing key by which nodes know whoever has the link;
-and together with a passcode the *answer*, without which they do not give the letter. The letter has two halves: one
-tells the patient, on any device, what the link is; the other has the keys of the guest, under a key that takes link and
-passcode. So a node has nothing by which to guess the passcode, unless somebody shows it the link.
+A link is a 16-byte secret. It derives the link key (`door_of`), with which the recipient authenticates to nodes,
+and, with the passcode, the *answer* that nodes require before they return the private data. That data has two
+parts. The owner part describes the link to the patient on any device. The guest part holds the recipient's keys,
+encrypted under a key derived from link and passcode. A node therefore cannot guess the passcode offline unless it
+obtains the link.
 """
 
 from __future__ import annotations
@@ -28,9 +29,9 @@ VERSION: Final = 1
 SECRET_BYTES: Final = 16
 PASSCODE_DIGITS: Final = 6
 TEXT_CHARS_MAX: Final = 100
-"""Of a passcode, a label and a name."""
+"""The length limit of a passcode, label or name."""
 PAGE: Final = "#/open/"
-"""Between a portal's address and the token. What is behind `#` reaches no server."""
+"""The text between the portal's address and the token. Browsers do not send the part after `#` to servers."""
 
 _DOOR: Final = Tag("consilium/guest-door/1")
 _ANSWER: Final = Tag("consilium/guest-answer/1")
@@ -38,14 +39,16 @@ _KEY: Final = Tag("consilium/guest-key/1")
 _TOKEN: Final = re.compile(r"[A-Za-z0-9_-]*")
 _TOKEN_CHARS: Final = 22
 _UNSPOKEN: Final = frozenset({"Cc", "Cf", "Pd", "Zl", "Zp", "Zs"})
-"""Unicode's categories of what nobody says of a passcode: gaps, hyphens, and marks that cannot be seen."""
+"""The Unicode categories ignored in a passcode: spaces, hyphens and invisible characters."""
 
 Text = Annotated[str, msgspec.Meta(max_length=TEXT_CHARS_MAX)]
 Secret = Annotated[bytes, msgspec.Meta(min_length=SECRET_BYTES, max_length=SECRET_BYTES)]
 
 
 class GuestLetter(codec.Wire, frozen=True):
-    """What stands behind the check of the answer: a half for each reader."""
+    """The private data of a share link, stored after the passcode check: one part for the patient and one for the
+    guest.
+    """
 
     version: codec.Uint
     owner: bytes
@@ -53,7 +56,7 @@ class GuestLetter(codec.Wire, frozen=True):
 
 
 class Own(codec.Wire, frozen=True):
-    """The patient's half: the link itself, and whom it is for."""
+    """The patient's part of a share link: its secret, passcode and recipient label."""
 
     secret: Secret
     passcode: Text
@@ -64,15 +67,16 @@ class Own(codec.Wire, frozen=True):
 
 
 class SharedClass(codec.Wire, frozen=True):
-    """A compartment that the guest may ask for, and of which class it is."""
+    """A compartment that the guest may request, with its sensitivity category."""
 
     compartment: codec.Bytes16
     class_code: ClassCode
 
 
 class Shared(codec.Wire, frozen=True):
-    """The guest's half: from which `root` their keys follow, whose records, and what the patient says: whom the link is
-    for, and who shares."""
+    """The guest's part of a share link: wallet `root`, patient, shared compartments, recipient label and the sharer's
+    name.
+    """
 
     root: codec.Bytes32
     patient: codec.Bytes16
@@ -85,48 +89,58 @@ class Shared(codec.Wire, frozen=True):
 
 
 def new_secret() -> bytes:
-    """Of a fresh link."""
+    """Generate the secret of a new share link."""
     return secrets.token_bytes(SECRET_BYTES)
 
 
 def new_passcode() -> str:
-    """Digits that can be told by phone."""
+    """Generate a numeric passcode that is easy to give over the phone."""
     return f"{secrets.randbelow(10**PASSCODE_DIGITS):0{PASSCODE_DIGITS}}"
 
 
 def token_of(secret: bytes) -> str:
-    """The secret as it stands in a link."""
+    """Encode a link secret as the URL-safe token in the link."""
     return urlsafe_b64encode(secret).rstrip(b"=").decode()
 
 
 def secret_in(link: str) -> bytes:
-    """The secret of a link, or of its token alone. Mail programs take a dot or a bracket behind a link for a part of
-    it. Raises Refused `guest.bad_link`."""
+    """Extract the secret from a share link or bare token. Raises Refused `guest.bad_link`.
+
+    Trailing punctuation is ignored, because email clients often include it in a link.
+    """
     found = _TOKEN.match(link.strip().rpartition(PAGE)[2])
     token = found[0] if found else ""
     if len(token) != _TOKEN_CHARS:
         raise Refused("guest.bad_link", "a link ends in 22 letters, digits, - and _")
     secret = urlsafe_b64decode(f"{token}==")
     if token_of(secret) != token:
-        raise Refused("guest.bad_link", "no link ends like this one")
+        raise Refused(
+            "guest.bad_link", "the end of the link is not valid; check that it was copied correctly"
+        )
     return secret
 
 
 def door_of(secret: bytes) -> SigningKey:
-    """The link's own key."""
+    """Derive the signing key with which the holder of a link authenticates to nodes."""
     return SigningKey(_DOOR.digest(secret))
 
 
 def answer_of(secret: bytes, passcode: str) -> Digest:
-    """What a node asks for. People write a passcode with gaps and hyphens, and in the digits of their script; one that
-    is empty is none."""
+    """Derive the value that nodes require before they return a link's private data.
+
+    Spaces and hyphens in the passcode are ignored, and digits of any script are accepted. An empty passcode means
+    none.
+    """
     spoken = (one for one in passcode if unicodedata.category(one) not in _UNSPOKEN)
     said = "".join(str(unicodedata.decimal(one, one)) for one in spoken)
     return _ANSWER.digest(secret, said.encode())
 
 
 def seal(own: Own, shared: Shared, patient: bytes) -> bytes:
-    """The letter; `patient` is the X25519 key (32 bytes) of whose link it is. Raises Refused `guest.bad_text`."""
+    """Build a share link's encrypted private data.
+
+    `patient` is the patient's X25519 key. Raises Refused `guest.bad_text`.
+    """
     if max(map(len, (own.passcode, own.label, shared.label, shared.name))) > TEXT_CHARS_MAX:
         raise Refused("guest.bad_text", f"the limit is {TEXT_CHARS_MAX} characters")
     answer = answer_of(own.secret, own.passcode)
@@ -137,12 +151,12 @@ def seal(own: Own, shared: Shared, patient: bytes) -> bytes:
 
 
 def open_own(letter: bytes, key: BoxKey) -> Own:
-    """The patient's half. Raises Refused `codec.*`, `sealing.wrong_key`."""
+    """Decrypt the patient's part of a share link. Raises Refused `codec.*` or `sealing.wrong_key`."""
     return codec.decode(boxes.open_sealed(key, _halves(letter).owner), Own, LETTER_BYTES_MAX)
 
 
 def open_shared(letter: bytes, secret: bytes, answer: bytes) -> Shared:
-    """The guest's half. Raises Refused `codec.*`, `sealing.damaged`."""
+    """Decrypt the guest's part of a share link. Raises Refused `codec.*` or `sealing.damaged`."""
     key = _KEY.digest(secret, answer)
     raw = boxes.decrypt(key, boxes.SINGLE_USE, _halves(letter).guest, b"")
     return codec.decode(raw, Shared, LETTER_BYTES_MAX)
@@ -151,5 +165,5 @@ def open_shared(letter: bytes, secret: bytes, answer: bytes) -> Shared:
 def _halves(letter: bytes) -> GuestLetter:
     found = codec.decode(letter[CHECK_BYTES:], GuestLetter, LETTER_BYTES_MAX)
     if found.version != VERSION:
-        raise Refused("codec.newer_version", f"a guest's letter of version {found.version}")
+        raise Refused("codec.newer_version", f"the share link's data has unsupported version {found.version}")
     return found

@@ -1,1 +1,1 @@
-"""Two accounts of one person: the document that says so, and what a denial on one means for the other."""
+"""Linking two accounts of the same patient: the link document, and how denials carry over between them."""

@@ -1,7 +1,8 @@
-"""What an account's wallet knows of its links: which accounts, since when, and in which records the documents are.
+"""Find an account's links to other accounts from its wallet and the ledger.
 
-The ids of these records follow from the wallet, one after the other, and that of a record's bundle hides the other
-account. So whoever has the wallet finds its links with the ledger alone, asks nobody to read, and leaves no trace.
+The ids of the link records derive sequentially from the wallet, and each record's bundle id conceals the other
+account's id. The wallet holder can therefore list the links without an access request and leaves no access log
+entry.
 """
 
 from __future__ import annotations
@@ -21,18 +22,20 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 
 LINKS_MAX: Final = 64
-"""Of one account, those that ended among them."""
+"""The maximum number of links per account, including ended ones."""
 _NUMBER_BYTES: Final = 2
 
 
 def as_patient(session: Session, wallet: Wallet) -> Session:
-    """A session of an account's own, at the same node."""
+    """Return a session for the patient's wallet on the same node."""
     return Session(session.rpc, session.genesis, wallet, clock_ms=lambda: session.clock_ms, certified=True)
 
 
 async def links_of(session: Session, wallet: Wallet) -> list[Linked]:
-    """The accounts that a wallet's account is linked with, as far as the wallet and the ledger tell: whether the other
-    account took its half back, the document says (`found`)."""
+    """Return the accounts linked to a wallet's account.
+
+    This does not detect that the other account withdrew its half; only the link document (`found`) shows that.
+    """
     found = []
     async for identifier, known in halves_of(session, wallet):
         end = document.end_of(wallet, identifier)
@@ -46,12 +49,12 @@ async def links_of(session: Session, wallet: Wallet) -> list[Linked]:
 
 
 def bundle_of(wallet: Wallet, record: bytes, other: bytes) -> bytes:
-    """The id of the bundle that a half is in, which hides the other account; and from that id the account again."""
+    """Convert the other account's id to the bundle id that conceals it, or back. The function is its own inverse."""
     return hidden_id(wallet, other, "linked account", record)
 
 
 async def halves_of(session: Session, wallet: Wallet) -> AsyncIterator[tuple[bytes, records.Record]]:
-    """The records that ever had a link in a wallet's account, with their entries, oldest first."""
+    """Yield the id and state entry of every link record that the wallet's account ever had, oldest first."""
     for number in range(LINKS_MAX):
         identifier = _half_id(wallet, number)
         known = await session.state(records.RECORDS, identifier)
@@ -70,11 +73,13 @@ def _stands(state: StateReader, account: bytes, record: bytes, end: bytes) -> bo
 
 
 async def record_for(session: Session, wallet: Wallet, other: bytes) -> bytes:
-    """Where the wallet's half goes: where it is, if the two are linked on this side; else a record yet to be made."""
+    """Return the record id for this account's half of a link: the existing one if already linked, otherwise the next
+    unused.
+    """
     for linked in await links_of(session, wallet):
         if linked.account == other:
             return linked.record
     count = len([identifier async for identifier, _ in halves_of(session, wallet)])
     if count == LINKS_MAX:
-        raise Refused("links.too_many", f"an account has at most {LINKS_MAX}")
+        raise Refused("links.too_many", f"an account can have at most {LINKS_MAX} links")
     return _half_id(wallet, count)

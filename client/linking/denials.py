@@ -1,13 +1,12 @@
-"""What one account's denials mean for an account that is linked with it.
+"""Compute the denials to copy from one account to a linked account.
 
-A denial on either counts for both. But linking must not hide what could be read: what the other account opened when the
-two were linked goes on being open as long as it stands. A consent cannot except a reader from a denial without
-permitting, and such a permit would outlive the one that it came from. So a copied denial leaves out, by reader,
-compartment, purpose and time, whatever an opening there touches, as if the accounts were not linked; and it is made
-anew when the opening ends before its time.
+A denial on either account applies to both, but linking must not remove access that the other account already
+permits. A consent cannot exempt a reader from a denial without permitting access, and that permit would outlive the
+original. A copied denial therefore omits the readers, compartments, purposes and times that an existing permit
+covers, and is recomputed if that permit ends early.
 
-Everything here is a `Box`: a set of readers, purposes, compartments and a time. `left_of` takes boxes away from a box,
-and `provisions` says what is left as consents have it.
+A `Box` is a region of readers, purposes, compartments and time. `left_of` subtracts boxes, and `provisions`
+converts the remainder to consent provisions.
 """
 
 from __future__ import annotations
@@ -37,9 +36,10 @@ EVERY_PURPOSE: Final = frozenset(PURPOSES)
 
 @dataclass(frozen=True, slots=True)
 class Box:
-    """Who (an id that consents may name, or EVERYBODY), for which purposes, in which compartments, from when to when.
+    """A region of access: one actor (or EVERYBODY), purposes, compartments (`places`) and a time range with an
+    exclusive end.
 
-    `purposes` are all codes that are meant, those below others too. The end is exclusive.
+    `purposes` lists every covered code, including descendants.
     """
 
     actor: bytes
@@ -50,13 +50,13 @@ class Box:
 
 
 Touches = Callable[[bytes, bytes], bool]
-"""Whether one reader may be meant by both of two ids."""
+"""A predicate for whether two actor ids can cover the same reader."""
 Places = Callable[[Sequence[bytes] | None], frozenset[bytes]]
-"""Compartments of a provision (None: all) as those of the account that is looked at."""
+"""A function that maps a provision's compartments (None for all) to those of the target account."""
 
 
 def covered(purposes: Iterable[str] | None) -> frozenset[str]:
-    """All purposes that a provision with these is about; None is every purpose."""
+    """Return the given purpose codes and all their descendants. None means every purpose."""
     if purposes is None:
         return EVERY_PURPOSE
     named = {*purposes}
@@ -64,7 +64,7 @@ def covered(purposes: Iterable[str] | None) -> frozenset[str]:
 
 
 def boxes_of(provision: Provision, places: Places) -> list[Box]:
-    """A provision, one box for each of its actors."""
+    """Convert a provision to one box per actor."""
     return [
         Box(
             actor,
@@ -78,14 +78,17 @@ def boxes_of(provision: Provision, places: Places) -> list[Box]:
 
 
 def permitted(consent: Consent, places: Places) -> list[Box]:
-    """What a consent permits, its exceptions aside."""
+    """Return the boxes that a consent permits, ignoring its exceptions."""
     found = [boxes_of(one, places) for one in consent.provisions if one.effect == PERMIT]
     return [box for boxes in found for box in boxes]
 
 
 def denied(consent: Consent, places: Places, touches: Touches) -> list[Box]:
-    """What a consent denies for certain, its exceptions left out: for whole days (UTC), because two accounts with a
-    denial that ends in the same millisecond would show that they belong together."""
+    """Return the boxes that a consent denies unconditionally, minus its exceptions.
+
+    Times are rounded to whole UTC days, because denials that end in the same millisecond would reveal that two
+    accounts are linked.
+    """
     found = []
     for provision in consent.provisions:
         if provision.effect != DENY or provision.conditional:
@@ -107,9 +110,9 @@ def _whole_days(box: Box) -> Box:
 
 
 def left_of(box: Box, openings: Iterable[Box], touches: Touches) -> list[Box]:
-    """What is left of a box when openings are taken away, as boxes that do not overlap.
+    """Subtract permitted boxes from a box and return the remainder as disjoint boxes.
 
-    A purpose is left only with all that lie below it: a denial of treatment denies emergencies too.
+    A purpose remains only if all its descendants remain, because denying treatment also denies emergency treatment.
     """
     inside = [
         one
@@ -137,7 +140,7 @@ def left_of(box: Box, openings: Iterable[Box], touches: Touches) -> list[Box]:
 
 
 def _joined(boxes: Sequence[Box]) -> list[Box]:
-    """Boxes of which one begins where the other, its equal, ends are one."""
+    """Merge boxes that are adjacent in time and otherwise equal."""
     joined: list[Box] = []
     for box in boxes:
         for place, before in enumerate(joined):
@@ -153,7 +156,7 @@ def _joined(boxes: Sequence[Box]) -> list[Box]:
 
 
 def provisions(boxes: Iterable[Box], every_place: frozenset[bytes], now_ms: int) -> list[list[Provision]]:
-    """Denials as consents have them, from now on: a list of provisions for each consent, each about one actor."""
+    """Convert denied boxes to provisions that start no earlier than now, grouped into one list per consent and actor."""
     by_actor: dict[bytes, dict[Box, None]] = {}
     for box in boxes:
         if box.end_ms > now_ms:
@@ -189,7 +192,7 @@ def _rooted(rules: Sequence[Provision]) -> list[Provision]:
 
 
 def _named(purposes: frozenset[str]) -> list[list[str] | None]:
-    """The fewest codes that cover these purposes, as many at a time as a provision has room for."""
+    """Return the minimal codes that cover these purposes, in groups that each fit one provision."""
     if purposes == EVERY_PURPOSE:
         return [None]
     top = sorted(one for one in purposes if PARENT.get(one) not in purposes)

@@ -1,12 +1,12 @@
-"""The document that says that two accounts are one person's, and who says so.
+"""The signed document that states that two accounts belong to the same patient.
 
-It is sealed as an ordinary record into the general compartment of both accounts, and stands nowhere else: whoever may
-read one chart learns of the other. It has two halves, one for each account: the account's own key signs which record of
-it has the document. The patient's word is enough. Where an institution keeps an account's wallet for the patient, that
-institution signs as well; and where it is so with both, there must be two institutions that sign.
+It is stored only as an ordinary encrypted record in both accounts' general compartments, so any reader of one chart
+learns of the other. It has one half per account, in which the account's key signs the id of the record that holds
+the document. The patient's signatures suffice. An institution that manages an account's wallet must also sign, and
+if both wallets are managed, two institutions must sign.
 
-The document counts while both records can be seen and neither account ordered its erasure: who takes back one half ends
-the link for everybody, also where a law keeps the record itself.
+The link is valid while both records are visible and neither account has requested its erasure. Withdrawing one half
+ends the link, even if a legal hold retains the record.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ DOCUMENT_BYTES_MAX: Final = 16 * 1024
 REASON_CHARS_MAX: Final = 500
 VOUCHERS_MAX: Final = 4
 HEADER: Final = HeaderFields("Binary", "", "application/json")
-"""What custodians see of it: a file like any other."""
+"""The record header that custodians see, which is indistinguishable from any other JSON file."""
 
 _LINK: Final = Tag("consilium/account-link/1")
 _HALF: Final = Tag("consilium/account-link-half/1")
@@ -46,8 +46,11 @@ _VOUCHER: Final = Tag("consilium/account-link-voucher/1")
 
 
 class Half(msgspec.Struct, frozen=True):
-    """One account's word: `record` has the document there, and an erasure `end` of that record takes it back. `kept_by`
-    is the institution that keeps the account's wallet, None where the patient does."""
+    """One account's signed half of a link.
+
+    `record` holds the document in that account, and the erasure with id `end` withdraws it. `kept_by` is the
+    institution that manages the wallet, or None if the patient does.
+    """
 
     account: Hex16
     record: Hex16
@@ -58,7 +61,7 @@ class Half(msgspec.Struct, frozen=True):
 
 
 class Voucher(msgspec.Struct, frozen=True):
-    """An institution's word that the two are one person's."""
+    """An institution's signed attestation that two accounts belong to the same patient."""
 
     institution: Hex16
     key: Hex32
@@ -66,7 +69,7 @@ class Voucher(msgspec.Struct, frozen=True):
 
 
 class Link(msgspec.Struct, frozen=True):
-    """See the module. `accounts` ascend. Half done, it goes from one who signs to the next as a file."""
+    """A document that links two accounts (in ascending order). Signers pass it on as a file until it is complete."""
 
     format: str
     version: int
@@ -78,25 +81,28 @@ class Link(msgspec.Struct, frozen=True):
     vouchers: Annotated[tuple[Voucher, ...], msgspec.Meta(max_length=VOUCHERS_MAX)] = ()
 
     def half(self, account: bytes) -> Half | None:
-        """An account's half; None where it is missing."""
+        """Return an account's half of the link, or None if it has not signed."""
         return next((one for one in self.halves if one.account == account), None)
 
     def record_in(self, account: bytes) -> bytes:
-        """The record that has the document in an account which signed. Raises Refused `links.other_account`."""
+        """Return the id of the record that holds the document in an account.
+
+        Raises Refused `links.other_account` if it has not signed.
+        """
         half = self.half(account)
         if half is None:
             raise Refused("links.other_account", account.hex())
         return bytes(half.record)
 
     def other(self, account: bytes) -> bytes:
-        """The other account. Raises Refused `links.other_account` where this is neither."""
+        """Return the other linked account. Raises Refused `links.other_account` if `account` is not in the link."""
         if account not in self.accounts:
             raise Refused("links.other_account", account.hex())
         return bytes(self.accounts[0] if account == self.accounts[1] else self.accounts[1])
 
     @property
     def lacks(self) -> str | None:
-        """What is missing until the link is whole, in words; None where nothing is."""
+        """A description of the next missing signature, or None if the link is complete."""
         unsigned = [one.hex() for one in self.accounts if self.half(one) is None]
         if unsigned:
             return f"the signature of account {unsigned[0]}"
@@ -110,12 +116,12 @@ class Link(msgspec.Struct, frozen=True):
         return None
 
     def to_json(self) -> bytes:
-        """The document's bytes."""
+        """Encode the document as JSON."""
         return encode_json(self)
 
 
 def draw_up(chain_id: bytes, accounts: Sequence[bytes], time_ms: int, reason: str) -> Link:
-    """A link that nobody signed yet. Raises Refused `links.one_account`, `links.bad_document`."""
+    """Create an unsigned link document. Raises Refused `links.one_account` or `links.bad_document`."""
     first, second = sorted(accounts)
     if first == second:
         raise Refused("links.one_account", first.hex())
@@ -125,8 +131,10 @@ def draw_up(chain_id: bytes, accounts: Sequence[bytes], time_ms: int, reason: st
 
 
 def read_link(raw: bytes) -> Link:
-    """A link from its bytes; its signatures are not checked. Raises Refused `links.bad_document`,
-    `codec.newer_version`."""
+    """Parse a link document without verifying signatures.
+
+    Raises Refused `links.bad_document` or `codec.newer_version`.
+    """
     try:
         if len(raw) > DOCUMENT_BYTES_MAX:
             raise ValueError(f"more than {DOCUMENT_BYTES_MAX} bytes")
@@ -138,14 +146,14 @@ def read_link(raw: bytes) -> Link:
         if link.accounts[0] >= link.accounts[1] or len({*named}) != len(named):
             raise ValueError("an account is named twice")
         if not {*named} <= {*link.accounts}:
-            raise ValueError("a half is of another account")
+            raise ValueError("the document is signed by an account that it does not link")
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
         raise Refused("links.bad_document", str(error)) from None
     return link
 
 
 def signed_by_account(link: Link, wallet: Wallet, record: bytes, kept_by: bytes | None) -> Link:
-    """The link with the half of the wallet's account, in place of an earlier one."""
+    """Return the link with the wallet's account's half signed, replacing any earlier one."""
     link.other(wallet.identity)
     end = end_of(wallet, record)
     signature = wallet.signing.sign(_half_digest(link, wallet.identity, record, end, kept_by))
@@ -162,18 +170,18 @@ def signed_by_account(link: Link, wallet: Wallet, record: bytes, kept_by: bytes 
 
 
 def end_of(wallet: Wallet, record: bytes) -> bytes:
-    """The id of the erasure by which a wallet's account takes its half back."""
+    """Derive the id of the erasure with which the wallet's account withdraws its half of a link."""
     return own_id(wallet, "end of an account link", record)
 
 
 def vouched_for(link: Link, institution: Session) -> Link:
-    """The link with an institution's word beside the others'."""
+    """Return the link with an institution's attestation added."""
     signing = institution.wallet.signing
     signature = signing.sign(_voucher_digest(link, institution.identity))
     voucher = Voucher(Hex16(institution.identity), Hex32(signing.public), Hex64(signature))
     others = [one for one in link.vouchers if one.institution != institution.identity]
     if len(others) == VOUCHERS_MAX:
-        raise Refused("links.bad_document", f"at most {VOUCHERS_MAX} institutions sign")
+        raise Refused("links.bad_document", f"at most {VOUCHERS_MAX} institutions can sign a link")
     return msgspec.structs.replace(link, vouchers=(*others, voucher))
 
 
@@ -191,16 +199,16 @@ def _voucher_digest(link: Link, institution: bytes) -> Digest:
     return _VOUCHER.digest(codec.encode((_core(link), bytes(institution))))
 
 
-# --- whom to believe ------------------------------------------------------------------------------------------------
+# --- verification -----------------------------------------------------------------------------------------------------
 
 
 def require_signed(state: StateReader, link: Link, chain_id: bytes, at_ms: int) -> None:
-    """Whether what is signed was signed by who it says, with keys that spoke for them at block time `at_ms`.
+    """Verify the signatures on a link against the keys that were valid at block time `at_ms`.
 
-    What is missing is not asked (`Link.lacks`). Raises Refused `links.bad_document`.
+    This does not check for missing signatures (see `Link.lacks`). Raises Refused `links.bad_document`.
     """
     if link.chain != chain_id:
-        raise Refused("links.bad_document", "it is of another network")
+        raise Refused("links.bad_document", "the link document belongs to another network")
     for half in link.halves:
         digest = _half_digest(link, half.account, half.record, half.end, half.kept_by)
         _require_word(state, half.account, half.key, half.signature, digest, identity.PATIENT, at_ms)
@@ -214,17 +222,21 @@ def _require_word(
 ) -> None:
     known, entry = identity.IDENTITIES.get(state, who), identity.KEYS.get(state, key)
     if known is None or known.kind != kind or entry is None or entry.identity != who:
-        raise Refused("links.bad_document", f"{key.hex()[:16]}… is no key of a {kind} {who.hex()}")
+        raise Refused("links.bad_document", f"{key.hex()[:16]}… is not a key of {kind} {who.hex()}")
     if (entry.revoked_ms is not None and entry.revoked_ms <= at_ms) or entry.not_after is not None:
-        raise Refused("links.bad_document", f"the key of {who.hex()} no longer spoke for it")
+        raise Refused(
+            "links.bad_document", f"the key of {who.hex()} was revoked or temporary at the time of linking"
+        )
     if not verify(key, digest, signature):
-        raise Refused("links.bad_document", f"the signature of {who.hex()} is not over this link")
+        raise Refused("links.bad_document", f"the signature of {who.hex()} on this link is invalid")
 
 
 @dataclass(frozen=True, slots=True)
 class Linked:
-    """An account that another one is linked with since `since_ms` (block time). `record` has the document there, and an
-    erasure `end` takes it back."""
+    """An account linked since block time `since_ms`.
+
+    `record` holds the link document, and the erasure `end` withdraws it.
+    """
 
     account: bytes
     record: bytes
@@ -234,9 +246,11 @@ class Linked:
 
 @dataclass(frozen=True, slots=True)
 class Sealed:
-    """A document that was found in a chart, and whether the link stands: both halves are there, and nobody took one
-    back. `is_pending` says that one is not there yet. `linked` is the other account, None where this one took its half
-    back."""
+    """A verified link document found in a chart, with its status.
+
+    `stands` means that both halves exist and neither was withdrawn. `is_pending` means that one half is not
+    anchored yet. `linked` is the other account, or None if this account withdrew its half.
+    """
 
     link: Link
     other: bytes
@@ -246,8 +260,10 @@ class Sealed:
 
 
 async def sealed_in(session: Session, record: bytes, header: HeaderFields, payload: bytes) -> Sealed | None:
-    """The link that a record has; None where it is something else, or nobody's word whom readers believe: any author
-    may put any document into a chart."""
+    """Return the verified link in a record, or None if it holds none.
+
+    Any author can add a forged document to a chart.
+    """
     kind = (header.resource_type, header.media_type)
     if kind != (HEADER.resource_type, HEADER.media_type) or FORMAT.encode() not in payload[:100]:
         return None
@@ -266,7 +282,7 @@ def _judged(state: StateReader, link: Link, chain_id: bytes, record: bytes) -> S
     here = next((one for one in link.halves if one.record == record), None)
     known = records.visible_record(state, record)
     if here is None or known is None or records.patient_of(state, known) != here.account:
-        raise Refused("links.bad_document", "it is of another record")
+        raise Refused("links.bad_document", "the link document belongs to another record")
     if link.lacks is not None:
         raise Refused("links.bad_document", link.lacks)
     require_signed(state, link, chain_id, known.anchored_ms)
@@ -289,6 +305,6 @@ def _is_there(state: StateReader, half: Half) -> bool:
 
 
 def is_taken_back(state: StateReader, account: bytes, end: bytes) -> bool:
-    """Whether an account ordered the erasure that ends a link, whatever became of it."""
+    """Return whether an account requested the erasure that ends a link, regardless of the erasure's outcome."""
     ordered = forgetting.ERASURES.get(state, end)
     return ordered is not None and ordered.requested_by == account

@@ -1,9 +1,8 @@
-"""What a reader does: ask, have it decided, fetch what custodians release, open it.
+"""Request access to records, fetch what custodians release, and decrypt it.
 
-A decision is of the ledger; a release is of a custodian, and needs the decision. The reader checks the custodian as
-much as the custodian checks the reader: every envelope is held against its anchor on the chain, every partial against
-its proof, so that what comes out is what the author sealed, or nothing. One record that does not come out keeps no
-other back: it is named, with the reason.
+The ledger decides on a request, and custodians release only what a decision allows. The reader verifies each
+envelope against its on-chain anchor and each partial decryption against its proof, so the result is exactly what
+the author encrypted. A record that cannot be decrypted is reported with the reason and does not block the others.
 """
 
 from __future__ import annotations
@@ -51,21 +50,24 @@ COPIED_S: Final = 15.0
 COPIED_POLL_S: Final = 0.25
 NOT_COPIED: Final = "vault.unknown"
 LARGE: Final = "vault.oversized"
-"""With this code custodians name what does not fit into memory: `files.fetch` reads it in pieces."""
+"""The error code for a record too large for memory. `files.fetch` streams such records."""
 
 LATE_S: Final = 0.5
-"""Behind others that answered, before the ledger is asked which records there are, to do without whoever is late."""
+"""How long to wait for slower custodians before checking on the ledger whether the responses so far suffice."""
 OPENING_THREADS: Final = min(4, os.cpu_count() or 1)
-"""Of one reading. More than there are cores only take the interpreter from each other."""
+"""The number of decryption threads per read. More threads than cores only contend for the GIL."""
 RECORDS_PER_THREAD_MIN: Final = 16
 RECORDS_TOGETHER_MAX: Final = 32
-"""Their proofs are computed in one call of some milliseconds, during which another thread has the interpreter."""
+"""The batch size for proof verification. Each batch is one call of a few milliseconds that releases the GIL."""
 
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """A decided request. `ephemeral` opens what custodians release for it: it is stored nowhere but sealed to the
-    reader's own wallet (`decisions`)."""
+    """An access request with the ledger's decision.
+
+    The `ephemeral` key decrypts the custodians' responses. It is only ever stored encrypted to the reader's wallet
+    (`decisions`).
+    """
 
     transaction: bytes
     height: int
@@ -74,14 +76,15 @@ class Asked:
 
     @property
     def allowed(self) -> bool:
-        """Whether every verdict is an allow."""
+        """Whether every verdict allows access."""
         return all(verdict.allow for verdict in self.decision.verdicts)
 
 
 @dataclass(frozen=True, slots=True)
 class Opened:
-    """A record that was read: the bytes that its author sealed. `written` says why they were written, and whether that
-    is confirmed; None where the network did not ask yet."""
+    """A decrypted record. `written` gives the basis for writing it and whether that is confirmed, or None if the
+    network did not yet require one.
+    """
 
     record: bytes
     payload: bytes
@@ -90,13 +93,16 @@ class Opened:
 
     @property
     def notice(self) -> str | None:
-        """What the law wants to go with the record, wherever it goes, or None."""
+        """The legal notice (42 CFR part 2) that must accompany the record, or None."""
         return part2_notice.notice_of(self.header.fields)
 
 
 @dataclass(frozen=True, slots=True)
 class Withheld:
-    """What was allowed and did not come out: one record, or (None) a whole verdict of the decision, and why."""
+    """An allowed record that could not be fetched or decrypted, with the error.
+
+    `record` is None for a whole verdict.
+    """
 
     verdict: int
     record: bytes | None
@@ -105,8 +111,7 @@ class Withheld:
 
 @dataclass(frozen=True, slots=True)
 class Fetched(Sequence[Opened]):
-    """The records that were opened, in the order of the decision, what is not confirmed behind the others; and what was
-    withheld, by name."""
+    """The decrypted records in decision order, unconfirmed ones last, and the list of withheld records."""
 
     opened: tuple[Opened, ...]
     withheld: tuple[Withheld, ...] = ()
@@ -125,7 +130,7 @@ class Fetched(Sequence[Opened]):
 
 
 class _Wanted(NamedTuple):
-    """What it takes to open one record."""
+    """The inputs needed to decrypt one record."""
 
     identifier: bytes
     record: records.Record
@@ -135,7 +140,7 @@ class _Wanted(NamedTuple):
 
 
 class _Known:
-    """What the ledger says of records and compartments, asked once for a reading."""
+    """A cache of record entries and compartment keys for the duration of one read."""
 
     def __init__(self, session: Session) -> None:
         self.session = session
@@ -144,21 +149,23 @@ class _Known:
         self._allowed: list[bytes] | None = None
 
     async def entries(self, identifiers: Sequence[bytes]) -> dict[bytes, records.Record | None]:
-        """The records' entries in certified state."""
+        """Return the records' entries in certified state."""
         unknown = [one for one in identifiers if one not in self._records]
         found = await self.session.states(records.RECORDS, unknown)
         self._records.update(zip(unknown, found, strict=True))
         return {one: self._records[one] for one in identifiers}
 
     async def key(self, record: records.Record) -> CompartmentKey:
-        """The key that a record is sealed to. Raises Refused `records.unknown_compartment`."""
+        """Return the compartment key to which a record is encrypted. Raises Refused `records.unknown_compartment`."""
         place = (record.compartment, record.epoch)
         if place not in self._keys:
             self._keys[place] = await compartment_key(self.session, *place)
         return self._keys[place]
 
     async def allowed(self, asked: Asked) -> dict[bytes, records.Record | None]:
-        """Every record that the decision opens: those that it names, and the visible ones of whole compartments."""
+        """Return all records that the decision allows: those it lists, and the visible records of allowed
+        compartments.
+        """
         if self._allowed is None:
             allows = [one for one in asked.decision.verdicts if one.allow]
             named = [record for one in allows for record in one.records or ()]
@@ -175,14 +182,14 @@ class _Known:
         return await self.entries(self._allowed)
 
     async def prepare(self, asked: Asked) -> None:
-        """Ask for the entries and keys that opening the decision's records takes. Raises as `key`."""
+        """Prefetch the entries and keys needed to decrypt the decision's records. Raises like `key`."""
         for record in (await self.allowed(asked)).values():
             if record is not None:
                 await self.key(record)
 
 
 def release_digest(chain_id: bytes, transaction: bytes, operation_index: int) -> Digest:
-    """What a reader signs to ask a custodian for the release of a decision, with the key that asked the ledger."""
+    """Return the digest that a reader signs, with the key of the access request, to obtain a custodian's release."""
     return _RELEASE_TAG.digest(chain_id, transaction, operation_index.to_bytes(2, "big"))
 
 
@@ -196,13 +203,26 @@ async def request(
     application: bytes | None = None,
     automated: bool = False,
 ) -> Asked:
-    """Ask the ledger for records or whole compartments, for one purpose. A denial is an answer, not an error.
+    """Request access to records or whole compartments for one purpose.
 
-    `application` is the identity of the program that asks in the reader's name; `automated` says that no hand did.
+    Args:
+        session: The reader's session.
+        purpose: The purpose of use code, such as `TREAT`.
+        record_ids: The records to read.
+        compartments: The compartments to read instead.
+        certified: Whether to wait until the decision is certified.
+        application: The identity of the application that acts for the reader.
+        automated: Whether software made the request without a user action.
+
+    Returns:
+        The request and its decision. A denial is a result and raises no error.
+
+    Raises:
+        Refused: if the request lists too many records or compartments, or as `Session.submit`.
     """
-    way = "`charts.read_records` reads any number"
+    way = "use `charts.read_records` to read any number"
     require_at_most(record_ids, access.RECORDS_PER_REQUEST_MAX, "records", way)
-    way = "ask for them in several requests; `charts.read_patient` reads all of a patient"
+    way = "split them over several requests, or use `charts.read_patient` to read a patient's whole chart"
     require_at_most(compartments, access.COMPARTMENTS_PER_REQUEST_MAX, "compartments", way)
     ephemeral = boxes.new_box_key()
     body = access.AccessRequest(
@@ -219,13 +239,23 @@ async def request(
 
 
 async def fetch(session: Session, asked: Asked, *custodians: RpcClient, partial: bool = False) -> Fetched:
-    """Fetch and open everything that the decision allows, from as many custodians as its records take to open.
+    """Fetch and decrypt all records that a decision allows.
 
-    Without `custodians`, all institutions are asked through the session's node. A custodian that refuses, lies or
-    is silent does no harm while enough others answer, and is not waited for. Raises Refused with the reason where a
-    record cannot be opened; with `partial` only where none can, and the others are withheld by name. Raises
-    `custodian.incomplete` where a record is left out without any reason. What answers something else than what was
-    asked is as good as a refusal, `sealing.*`.
+    A failing, dishonest or unresponsive custodian is ignored if enough others respond.
+
+    Args:
+        session: The reader's session.
+        asked: The result of `request`.
+        custodians: The custodians to ask. By default, all institutions are asked through the session's node.
+        partial: Whether to return the readable records and list the others as withheld.
+
+    Returns:
+        The decrypted records.
+
+    Raises:
+        Refused: the reason why a record cannot be decrypted (with `partial`, only if none can);
+            `custodian.incomplete` if a record is omitted without a reason; `sealing.*` for a response that does not
+            match the request.
     """
     found = await collect(session, asked, *custodians)
     if found.withheld and not (partial and found.opened):
@@ -234,13 +264,13 @@ async def fetch(session: Session, asked: Asked, *custodians: RpcClient, partial:
 
 
 def withheld_refusal(found: Fetched) -> Refused:
-    """The first reason why something was withheld; and how to get what was opened, if anything was."""
+    """Build the error for the first withheld record, with a hint about `partial=True` if others were decrypted."""
     first = found.withheld[0]
     if not found.opened:
         return Refused(first.refusal.code, first.refusal.detail)
     count = f"{len(found.withheld)} of {len(found.withheld) + len(found.opened)} records could not be opened"
     told = first.refusal.words.removesuffix(".")
-    return Refused(first.refusal.code, f"{told}. {count}; `partial=True` gives the others")
+    return Refused(first.refusal.code, f"{told}. {count}; pass `partial=True` to get the others")
 
 
 async def collect(
@@ -250,11 +280,16 @@ async def collect(
     envelope_bytes_max: int | None = None,
     opening: Callable[[], None] = lambda: None,
 ) -> Fetched:
-    """As `fetch`, and what cannot be opened is withheld by name, be it everything.
+    """Fetch and decrypt like `fetch`, but list every unreadable record as withheld, even if that is all of them.
 
-    So is an envelope that is longer than `envelope_bytes_max`, with the code LARGE. `opening` is called once, as soon
-    as a custodian has released a record. Raises Refused where every custodian refuses the whole, and as `fetch` for the
-    rest. If custodians are still copying a new record from its author, this waits for them for up to COPIED_S.
+    If custodians are still copying a new record from its author, this waits for up to COPIED_S.
+
+    Args:
+        envelope_bytes_max: Larger envelopes are withheld with the code LARGE.
+        opening: Called once, when the first custodian releases a record.
+
+    Raises:
+        Refused: if every custodian rejects the whole request; otherwise as `fetch`.
     """
     custodians = custodians or tuple(await institutions.all_nodes(session.rpc))
     known = _Known(session)
@@ -315,8 +350,8 @@ async def _collect(
         for place, custodian in enumerate(custodians):
             custody.ask(place, release(custodian))
         if names_all:
-            with suppress(Refused):  # whoever needs it asks again
-                await known.prepare(asked)  # while custodians are at work
+            with suppress(Refused):  # the code that needs these entries retries later
+                await known.prepare(asked)  # while the custodians are working
         while custody.waiting:
             late_s = None if len(answers) == tried else 0.0 if names_all else LATE_S
             if (heard := await custody.next(late_s)) is not None:
@@ -377,7 +412,7 @@ def _in_order(answers: Mapping[int, Answer | Refused]) -> list[Answer | Refused]
 
 
 async def _early(known: _Known, asked: Asked, answers: Sequence[Answer | Refused]) -> Fetched | None:
-    """What the decision allows, where these answers open all of it; None where others may have to say more."""
+    """Return the allowed records if these responses suffice to decrypt all of them, otherwise None."""
     heard = [answer for answer in answers if isinstance(answer, Answer)]
     if not heard:
         return None
@@ -387,13 +422,13 @@ async def _early(known: _Known, asked: Asked, answers: Sequence[Answer | Refused
             if record is None or given < (await known.key(record)).threshold:
                 return None
         found = await _read(known, asked, answers)
-    except Refused:  # somebody lies
+    except Refused:  # a custodian sent invalid data
         return None
     return None if found.withheld else found
 
 
 async def _read(known: _Known, asked: Asked, answers: Sequence[Answer | Refused]) -> Fetched:
-    """Open what was released, as `collect`."""
+    """Decrypt the released records and list the rest as withheld."""
     session = known.session
     refusals = by_relevance([answer for answer in answers if isinstance(answer, Refused)])
     sent = [answer for answer in answers if isinstance(answer, Answer)]
@@ -401,7 +436,12 @@ async def _read(known: _Known, asked: Asked, answers: Sequence[Answer | Refused]
     decided = _decided(asked, await known.entries(named))
     heard = [answer for answer in sent if all(one in decided for one in answer.partials)]
     if len(heard) < len(sent):
-        refusals.append(Refused("sealing.wrong_request", "a custodian names what was not decided on"))
+        refusals.append(
+            Refused(
+                "sealing.wrong_request",
+                "a custodian returned a record that the access decision does not cover",
+            )
+        )
     if not heard:
         raise refusals[0] if refusals else Refused("sealing.too_few_partials", "no custodian was asked")
     withheld = _left_out(asked, heard, refusals)
@@ -439,7 +479,7 @@ async def _read(known: _Known, asked: Asked, answers: Sequence[Answer | Refused]
 async def _with_reasons(
     session: Session, opened: Sequence[Opened], decided: Mapping[bytes, tuple[records.Record, int]]
 ) -> tuple[Opened, ...]:
-    """The records with why they were written, what is not confirmed behind the others."""
+    """Attach each record's basis for writing, and sort unconfirmed records last."""
     bundles = list(
         dict.fromkeys((decided[one.record][0].author, decided[one.record][0].bundle) for one in opened)
     )
@@ -455,7 +495,7 @@ async def _with_reasons(
 def _decided(
     asked: Asked, found: Mapping[bytes, records.Record | None]
 ) -> dict[bytes, tuple[records.Record, int]]:
-    """Of what custodians named, the records that the decision opens, each with its verdict."""
+    """Select the records that the decision allows, each with the index of its verdict."""
     decided: dict[bytes, tuple[records.Record, int]] = {}
     for identifier, record in found.items():
         verdict = verdict_of(asked, identifier, record)
@@ -465,10 +505,10 @@ def _decided(
 
 
 def _left_out(asked: Asked, heard: Sequence[Answer], refusals: Sequence[Refused]) -> list[Withheld]:
-    """What nobody released of what is named, with the reasons that were given.
+    """List the allowed records that no custodian released, with the reasons given.
 
-    What the patient's conditions withhold is left out rightly, and nobody here knows what that is. Raises Refused
-    `custodian.incomplete` where another record is left out without any reason.
+    Records excluded by the patient's consent conditions are omitted legitimately, and the reader cannot tell which
+    they are. Raises Refused `custodian.incomplete` if any other record is omitted without a reason.
     """
     released = {record for answer in heard for record in answer.partials}
     withheld: list[Withheld] = []
@@ -484,7 +524,7 @@ def _left_out(asked: Asked, heard: Sequence[Answer], refusals: Sequence[Refused]
             if sum(one.record is None for one in said) == len(heard) and whole is not None:
                 withheld.append(whole)
             continue
-        # That it comes in pieces counts before what another custodian says, who may not have it yet.
+        # "Too large" takes precedence over the error of another custodian, which may not have the record yet.
         last_first = said[::-1]
         reasons = {one.record: one for one in sorted(last_first, key=lambda one: one.refusal.code == LARGE)}
         for record in verdict.records:
@@ -503,7 +543,7 @@ def _left_out(asked: Asked, heard: Sequence[Answer], refusals: Sequence[Refused]
 
 
 def _said(verdict: int, heard: Sequence[Answer]) -> list[Withheld]:
-    """What custodians said of a verdict that they withhold."""
+    """Return the custodians' reasons for withholding records of one verdict."""
     return [
         Withheld(verdict, one.record, Refused(one.code, one.detail))
         for answer in heard
@@ -513,7 +553,7 @@ def _said(verdict: int, heard: Sequence[Answer]) -> list[Withheld]:
 
 
 def _reason(verdict: int, record: bytes, heard: Sequence[Answer], refusals: Sequence[Refused]) -> Refused:
-    """Why a record has too few partials."""
+    """Return the error that explains why a record has too few partial decryptions."""
     named = [one.refusal for one in _said(verdict, heard) if one.record in (record, None)]
     if named or refusals:
         return [*named, *refusals][0]
@@ -521,7 +561,7 @@ def _reason(verdict: int, record: bytes, heard: Sequence[Answer], refusals: Sequ
 
 
 def verdict_of(asked: Asked, identifier: bytes, record: records.Record | None) -> int | None:
-    """The verdict of a decision that opens a record, by its place; None where none does."""
+    """Return the index of the verdict that allows reading a record, or None."""
     if record is None:
         return None
     for index, verdict in enumerate(asked.decision.verdicts):
@@ -533,7 +573,7 @@ def verdict_of(asked: Asked, identifier: bytes, record: records.Record | None) -
 async def _vouched(
     session: Session, read: Sequence[tuple[Opened, bytes]]
 ) -> dict[tuple[bytes, bytes], Refused]:
-    """The signing keys of headers that do not speak for the author, with the refusal."""
+    """Return an error for each (header signing key, author) pair whose key is not authorised to sign for the author."""
     found: dict[tuple[bytes, bytes], Refused] = {}
     for signer in dict.fromkeys((one.header.key, author) for one, author in read):
         try:
@@ -546,17 +586,23 @@ async def _vouched(
 
 
 async def check_author(session: Session, key: bytes, author: bytes) -> None:
-    """The header's signature is good by now; here, that its key is or was the author's, or of the author's staff."""
+    """Check that a header's signing key belongs, or belonged, to the authoring institution or its staff.
+
+    Raises Refused `sealing.bad_signature`. The signature itself must already be verified.
+    """
     entry = await session.state(identities.KEYS, key)
     if entry is not None and entry.identity == author:
         return
     signer = None if entry is None else await session.state(identities.IDENTITIES, entry.identity)
     if signer is None or (signer.kind, signer.sponsor) != (identities.PRACTITIONER, author):
-        raise Refused("sealing.bad_signature", f"key {key.hex()[:16]}… does not speak for the author")
+        raise Refused(
+            "sealing.bad_signature",
+            f"key {key.hex()[:16]}… is not authorised to sign for the record's author",
+        )
 
 
 async def compartment_key(session: Session, compartment: bytes, number: int) -> CompartmentKey:
-    """The public key of a compartment's epoch. Raises Refused `records.unknown_compartment`."""
+    """Return the public key of a compartment's epoch. Raises Refused `records.unknown_compartment`."""
     epoch = await session.state(records.EPOCHS, compartment, records.epoch_bytes(number))
     if epoch is None:
         raise Refused("records.unknown_compartment", compartment.hex())
@@ -564,7 +610,7 @@ async def compartment_key(session: Session, compartment: bytes, number: int) -> 
 
 
 async def _open_in_threads(chain_id: bytes, wanted: Sequence[_Wanted]) -> list[Opened | Refused]:
-    """Each record, or why it does not open. Most of it is curve arithmetic, which lets go of the interpreter."""
+    """Decrypt records in threads, returning each record or its error. The curve arithmetic releases the GIL."""
     size = max(RECORDS_PER_THREAD_MIN, -(-len(wanted) // OPENING_THREADS))
     parts = [wanted[start : start + size] for start in range(0, len(wanted), size)]
     opened = await asyncio.gather(*(asyncio.to_thread(_open_all, chain_id, part) for part in parts))
@@ -572,13 +618,13 @@ async def _open_in_threads(chain_id: bytes, wanted: Sequence[_Wanted]) -> list[O
 
 
 def _open_all(chain_id: bytes, wanted: Sequence[_Wanted]) -> list[Opened | Refused]:
-    """Each record, or why it does not open."""
+    """Decrypt records in batches, returning each record or its error."""
     starts = range(0, len(wanted), RECORDS_TOGETHER_MAX)
     return [one for at in starts for one in _open_together(chain_id, wanted[at : at + RECORDS_TOGETHER_MAX])]
 
 
 def _open_together(chain_id: bytes, wanted: Sequence[_Wanted]) -> list[Opened | Refused]:
-    """As `_open_all`, with the arithmetic of all proofs done at once."""
+    """Decrypt one batch of records, computing the arithmetic of all proofs in one call."""
     read: dict[int, Opened | Refused] = {}
     anchored: dict[int, tuple[ParsedEnvelope, Context]] = {}
     for place, (identifier, record, _, envelope, _) in enumerate(wanted):

@@ -1,5 +1,8 @@
-"""An accounting for people: CSV. It is made from the lines alone, so whoever has the proof makes the same bytes again
-and compares (`disclosures.Accounting.to_json`). `gateway.consent.audit_events` does the same for other programs."""
+"""Export an accounting of disclosures as CSV.
+
+The CSV derives only from the access log entries, so a holder of the proof (`disclosures.Accounting.to_json`) can
+regenerate and compare it. `gateway.consent.audit_events` provides the FHIR export.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ from consilium.contracts.access.emergency import EMERGENCY_PURPOSE
 from consilium.formats import csv_writer
 
 SUMMARY: Final = "emergency summary"
-"""The category of what is opened without a quorum."""
+"""The category shown for offline emergency access, which needs no quorum."""
 RECEIPTS_FOLDER: Final = "receipts"
 COLUMNS: Final = (
     "number",
@@ -50,39 +53,43 @@ COLUMNS: Final = (
     "digest",
     "receipt",
 )
-"""Of the CSV. A line that may not be seen, or that only a newer program can read (`unknown`), has a number, a kind and
-a digest, and nothing else."""
+"""The CSV columns. An entry that is withheld, or that only a newer release can read (`unknown`), has only number, kind
+and digest.
+"""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 Names = Mapping[bytes, str]
-"""What whoever exports calls some identities."""
+"""Display names for identities, supplied by the exporter."""
 NO_NAMES: Final[Names] = {}
 
 
 def receipt_file(transaction: bytes) -> str:
-    """Where an export has the receipt of a transaction's verdict."""
+    """Return the relative path of a transaction's receipt within an export."""
     return f"{RECEIPTS_FOLDER}/{transaction.hex()}.receipt"
 
 
 def instant(time_ms: int) -> str:
-    """Block time as FHIR writes an instant, in UTC."""
+    """Format a block time as a FHIR instant in UTC."""
     moment = _EPOCH + timedelta(milliseconds=time_ms)
     return moment.strftime("%Y-%m-%dT%H:%M:%S.") + f"{time_ms % 1_000:03d}Z"
 
 
 def to_csv(found: Accounting, names: Names = NO_NAMES) -> bytes:
-    """One row a line, oldest first; a verdict's row also says what was released on it since (RFC 4180, UTF-8)."""
+    """Return the accounting as CSV (RFC 4180, UTF-8), one row per entry, oldest first.
+
+    A decision's row includes later releases.
+    """
     return csv_writer.write([COLUMNS, *(map(row.get, COLUMNS) for row in rows(found, names))])
 
 
 def rows(found: Accounting, names: Names = NO_NAMES) -> list[dict[str, object]]:
-    """The rows of the CSV, as values of JSON; what does not apply is left out."""
+    """Return the CSV rows as JSON-compatible dictionaries, omitting columns that do not apply."""
     released = _releases(found.lines)
     return [_row(entry, found, released, names) for entry in found.entries]
 
 
 def _releases(lines: Sequence[Line]) -> dict[tuple[bytes, int, int], dict[bytes, Released]]:
-    """By verdict and custodian, the last word of each: a custodian's number only grows."""
+    """Return the latest release entry per verdict and custodian. A custodian's record count only increases."""
     found: dict[tuple[bytes, int, int], dict[bytes, Released]] = {}
     for line in lines:
         content = line.content
@@ -167,7 +174,7 @@ def _kind(content: Content) -> str:
 
 
 def category_of(line: Line, found: Accounting) -> str:
-    """Of which classes the records of a line are, in words."""
+    """Return the names of the sensitivity categories that an access log entry concerns."""
     return "; ".join(found.categories.get(place, "unknown") for place in compartments_of(line))
 
 

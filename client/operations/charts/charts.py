@@ -1,4 +1,4 @@
-"""Reading more than one decision has room for: many records, slice by slice, each decided and fetched on its own."""
+"""Read any number of records by splitting them into slices, each with its own access decision."""
 
 from __future__ import annotations
 
@@ -33,32 +33,36 @@ from consilium.runtime.clock import monotonic_s
 from consilium.runtime.retry import Retry
 
 Custodians = RpcClient | Sequence[RpcClient]
-"""The node of one custodian, or those of several: sensitive records take several to open."""
+"""One custodian's node or several. Sensitive records need several custodians to decrypt."""
 SLICE_RECORDS: Final = access.RECORDS_PER_REQUEST_MAX
 WHOLE_BYTES_MAX: Final = 4 * 1024 * 1024
-"""Of an envelope that is opened in memory where a longer one can be read as a file."""
+"""The largest envelope that is decrypted in memory if the caller can stream larger ones to files."""
 WITHHELD_SLICES_MAX: Final = 4
-"""After so many slices of which nothing that was allowed came out, it is the custodian's fault."""
+"""Reading stops after this many consecutive slices in which every allowed record was withheld, because the custodian
+is then at fault.
+"""
 
 AHEAD_S: Final = 60.0
-"""Files of a slice that was read ahead are fetched on its decision for so long; then the ledger is asked anew, as the
-decision's window may close meanwhile."""
+"""How long a prefetched slice's decision is used for files.
+
+After that it is requested again, because its window may close.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Chart(Fetched):
-    """All of a patient's records that were opened; what was allowed and withheld; and the verdicts that deny."""
+    """A patient's decrypted records, the allowed records that were withheld, and the verdicts that denied access."""
 
     denied: tuple[access.Verdict, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Slice:
-    """One decided request, and what was opened on it; nothing is fetched where every verdict is a denial.
+    """One access decision and the records decrypted under it. Nothing is fetched if every verdict denies access.
 
-    `withheld` names what was allowed and could not be opened, with the reasons. `linked` are other accounts of the same
-    person, as a patient's chart tells (`read_patient`). `files` are records that are too large for memory, for who asks
-    `with_files`: `files.fetch` reads them.
+    `withheld` lists allowed records that could not be decrypted. `linked` lists the patient's other accounts
+    (`read_patient`). `files` lists records too large for memory if `with_files` was set; read them with
+    `files.fetch`.
     """
 
     asked: Asked
@@ -70,7 +74,7 @@ class Slice:
 
 @dataclass(frozen=True, slots=True)
 class Asker:
-    """What the accounting shall say of who asks: through which application, and whether no hand does."""
+    """How a request appears in the access log: the application that made it, and whether it was automated."""
 
     application: bytes | None = None
     automated: bool = False
@@ -91,11 +95,19 @@ async def read_chart(
     patience_s: float = COPIED_S,
     partial: bool = False,
 ) -> Chart:
-    """Every record of a patient that the ledger lets the session's identity read, in memory together; none where it
-    denies all. `read_patient` gives the same slice by slice.
+    """Read into memory all of a patient's records that the session's identity may access.
 
-    Raises Refused as `read_patient`: one record that cannot be opened, such as a sensitive one by a single custodian,
-    refuses the chart. With `partial`, `withheld` names it, and the others are given.
+    The other arguments are those of `read_patient`, which streams the same records in slices.
+
+    Args:
+        partial: Whether to return the readable records and list the others in `withheld`.
+
+    Returns:
+        The chart, which is empty if the ledger denies all access.
+
+    Raises:
+        Refused: as `read_patient`. Without `partial`, one unreadable record fails the call, such as a sensitive
+            record requested from a single custodian.
     """
     slices: list[Slice] = []
     parts = read_patient(
@@ -107,7 +119,7 @@ async def read_chart(
     except Refused as refusal:
         if not partial:
             opened = sum(len(part.opened) for part in slices)
-            way = f" `partial=True` gives the {opened} that opened." if opened else ""
+            way = f" Pass `partial=True` to get the {opened} that were decrypted." if opened else ""
             raise Refused(refusal.code, f"{refusal.words}{way}") from None
         last = slices[-WITHHELD_SLICES_MAX:]
         given_up = len(last) == WITHHELD_SLICES_MAX and not any(part.opened for part in last)
@@ -131,16 +143,27 @@ async def read_records(
     decisions: Decisions = FROM_LEDGER,
     with_files: bool = False,
 ) -> AsyncIterator[Slice]:
-    """Ask for the records in slices, and fetch what is allowed. A slice that is denied ends nothing: the records of a
-    ward are of many patients, and one denial must not fail the others. Of one that does not fit into memory halves are
-    asked for anew.
+    """Request, fetch and decrypt records in slices, prefetching the next slice.
 
-    Any author may anchor a record that nobody can open: it must not close the rest of the chart, nor go unnoticed. It
-    is withheld by name in its slice, and at the end, when all others were read, the last reason is raised.
+    A denied slice does not stop the others, because the records may belong to many patients. A slice too large for
+    memory is halved and requested again. Any author can anchor an undecryptable record, so such a record is listed
+    as withheld in its slice, and the error is raised only after all others were read.
 
-    While a slice is opened, the next one is asked for. For `patience_s` a slice waits for custodians that
-    are still fetching its records from their author. `decisions` may have some of an earlier attempt. Raises Refused as
-    `reading.request` and `reading.collect`.
+    Args:
+        session: The reader's session.
+        custodian: The custodians to fetch from.
+        purpose: The purpose of use code.
+        record_ids: The records to read.
+        asker: The application and automation flag for the access log.
+        patience_s: How long to wait for custodians that are still copying records from their author.
+        decisions: The source of decisions, which may reuse those of an earlier attempt.
+        with_files: Whether to list large records in `Slice.files` instead of loading them.
+
+    Yields:
+        One slice per access decision.
+
+    Raises:
+        Refused: the last withheld record's error, or as `access.request` and `access.collect`.
     """
     withheld: list[Withheld] = []
     in_a_row = 0
@@ -160,7 +183,7 @@ async def read_records(
             return asked, refusal
 
     def following() -> Sequence[bytes] | None:
-        # Not where this slice may be the last: a request stands in the patient's access log.
+        # Do not prefetch if this slice may be the last, because every request appears in the patient's access log.
         return waiting[0] if waiting and in_a_row < WITHHELD_SLICES_MAX - 1 else None
 
     async with _Ahead(read, following) as ahead:
@@ -195,8 +218,10 @@ _Outcome = tuple[Asked, Slice | Refused]
 
 
 class _Ahead:
-    """Reads a slice, and begins with the `following` one as soon as custodians have released something of this: at most
-    two are in memory. An async context manager, which ends what nobody waits for any more."""
+    """Prefetches the next slice once custodians start releasing the current one, so at most two are in memory.
+
+    As an async context manager, it cancels an unused prefetch on exit.
+    """
 
     def __init__(
         self,
@@ -210,7 +235,7 @@ class _Ahead:
         self._released: Sequence[bytes] | None = None
 
     async def read(self, part: Sequence[bytes]) -> _Outcome:
-        """What became of a slice, whether or not it was begun before."""
+        """Return a slice's decision and result, using the prefetched one if available."""
         self._current = part
         if self._next is None or self._next[0] is not part:
             return await self._read(part, partial(self._opening, part))
@@ -258,14 +283,24 @@ async def read_patient(
     decisions: Decisions = FROM_LEDGER,
     with_files: bool = False,
 ) -> AsyncIterator[Slice]:
-    """Ask for every visible record of a patient: first what is confirmed, then what is not, and what the patient hid
-    only with `hidden`. Of what was corrected that is the newest version, and with `older` all. Where there is none, the
-    compartments are asked for: the request stands in the patient's access log either way. `places` are the compartments
-    that the reader asks for, where that is not all.
+    """Read a patient's visible records in slices, confirmed records first.
 
-    Slices name the accounts that the patient's is linked with; with `linked`, these are read too, each as far as the
-    ledger lets this reader. Raises Refused as `read_records`, once all was read; `records.unknown_compartment` where
-    the patient has no compartments.
+    If there are no records, the compartments are requested instead, so the request always appears in the access
+    log. The other arguments are those of `read_records`.
+
+    Args:
+        patient: The patient's id.
+        hidden: Whether to include records that the patient has hidden.
+        older: Whether to include superseded versions of corrected records.
+        linked: Whether to also read linked accounts, as far as the reader is allowed.
+        places: The compartments to read. The default is all.
+
+    Yields:
+        One slice per access decision, with any linked accounts found in it.
+
+    Raises:
+        Refused: as `read_records`, after all readable records; `records.unknown_compartment` if the patient has no
+            compartments.
     """
     accounts, problem = [patient], None
     for account in accounts:
@@ -314,7 +349,7 @@ async def _read_account(
         for line in lines
         if line.visible and (hidden or line.written is None or not line.written.is_hidden)
     ]
-    # What a record elsewhere corrects is outdated here too.
+    # A record is outdated even if its correction is in another compartment.
     standing = shown if older else newest_lines(lines, shown)
     visible = [line.record for line in standing if places is None or line.compartment in places]
     if visible:
@@ -350,8 +385,10 @@ async def _read_account(
 async def links_in(
     session: Session, wallet: Wallet, custodians: Sequence[RpcClient], asker: Asker = BY_HAND
 ) -> list[Linked]:
-    """The accounts that a wallet's account is linked with, also from before the wallet took the place of another: these
-    the patient finds by reading the chart, from `custodians` or else through the session's node."""
+    """Return the accounts linked to a wallet's account, including links made with an earlier wallet.
+
+    Finding those earlier links reads the chart, from `custodians` or else through the session's node.
+    """
     found = await linking.links_of(session, wallet)
     if identity_of(wallet.signing.public) == wallet.identity:
         return found
@@ -379,7 +416,10 @@ async def _fetched(
     with_files: bool = False,
     opening: Callable[[], None] = lambda: None,
 ) -> Slice:
-    """What a decision opens. `opening` is called when custodians have released something of it."""
+    """Fetch and decrypt the slice that a decision allows.
+
+    `opening` is called when custodians first release a record.
+    """
     if not any(verdict.allow for verdict in asked.decision.verdicts):
         return Slice(asked, ())
     several = custodian if isinstance(custodian, Sequence) else (custodian,)

@@ -1,9 +1,8 @@
-"""Decisions that outlast a process: a reading that was cut off goes on under the one that it began with, and patients
-see one request in their access log, not one for each attempt.
+"""Persist access decisions, so that an interrupted read resumes without a second entry in the patient's access log.
 
-A decision is kept in the folder that is read into, with the key that opens what custodians release for it, sealed to
-the reader's wallet. It is used again by the same reader for the very same request, while the ledger's window for it is
-open. Whether it still stands is the custodians' to say: where it has ended, the ledger is asked anew.
+A decision and its ephemeral key are stored in the output folder, encrypted to the reader's wallet. The same reader
+reuses it for an identical request while its validity window is open. If a custodian reports that it has ended, a
+new decision is requested.
 """
 
 from __future__ import annotations
@@ -32,13 +31,13 @@ NAME_BYTES: Final = 8
 ENDED: Final = frozenset(
     {"access.consent_ended", "access.epoch_ended", "access.not_allowed", "access.window_closed"}
 )
-"""Codes with which a custodian says that a decision stands no more."""
+"""The error codes with which a custodian reports that a decision is no longer valid."""
 
 _REQUEST: Final = Tag("consilium/kept-decision/1")
 
 
 class Decisions(Protocol):
-    """Where readings get their decisions from."""
+    """A source of access decisions for reading records."""
 
     async def request(
         self,
@@ -50,16 +49,19 @@ class Decisions(Protocol):
         application: bytes | None = None,
         automated: bool = False,
     ) -> Asked:
-        """As `access.request`."""
+        """Return a decision for the request, like `access.request`."""
         ...
 
     def ended(self, asked: Asked, refusal: Refused) -> bool:
-        """A custodian says that the decision stands no more. True where it is worth asking anew: it was an old one."""
+        """Report that a custodian considers the decision ended.
+
+        Return True if it was reused, so that a new request may succeed.
+        """
         ...
 
 
 class FromLedger:
-    """Every decision is asked for, and none is kept."""
+    """A decision source that always asks the ledger and stores nothing."""
 
     async def request(
         self,
@@ -88,7 +90,7 @@ FROM_LEDGER: Final = FromLedger()
 
 
 class _Wanted(codec.Wire, frozen=True):
-    """What makes two requests the same."""
+    """The fields that identify an access request for reuse."""
 
     chain_id: codec.Bytes32
     reader: codec.Bytes16
@@ -109,7 +111,10 @@ class _Kept(codec.Wire, frozen=True):
 
 
 class KeptDecisions:
-    """Keeps decisions in `folder` until `forget_all`. `tell` hears why one that was kept is asked for anew."""
+    """A decision source that stores decisions in `folder` until `forget_all`.
+
+    `tell` is called when a stored one has ended.
+    """
 
     def __init__(
         self, folder: Path, tell: Callable[[Asked, Refused], None] = lambda asked, why: None
@@ -129,7 +134,10 @@ class KeptDecisions:
         application: bytes | None = None,
         automated: bool = False,
     ) -> Asked:
-        """The decision that is kept for this request, else as `access.request`. Raises Refused as that, and OSError."""
+        """Return the stored decision for this request, or request a new one.
+
+        Raises OSError and the errors of `access.request`.
+        """
         wanted = _Wanted(
             session.chain_id,
             session.identity,
@@ -162,7 +170,7 @@ class KeptDecisions:
         return asked
 
     def ended(self, asked: Asked, refusal: Refused) -> bool:
-        """See `Decisions.ended`. It is kept no longer."""
+        """Delete an ended decision. Return True if it came from an earlier attempt."""
         path = self._files.pop(asked.transaction, None)
         if path is not None:
             path.unlink(missing_ok=True)
@@ -173,14 +181,14 @@ class KeptDecisions:
         return True
 
     def forget_all(self) -> None:
-        """Everything was read: nothing is left to go on with."""
+        """Delete the stored decisions after the read has completed."""
         for path in self._files.values():
             path.unlink(missing_ok=True)
         self._files.clear()
 
 
 def _read(path: Path, session: Session) -> Asked | None:
-    """What is kept there; None where nothing is, or nothing that this wallet opens: it is asked for then."""
+    """Load a stored decision. Return None if it is missing, invalid or encrypted to another wallet."""
     try:
         raw = boxes.open_sealed(session.wallet.encryption, files.read_bounded(path, KEPT_BYTES_MAX))
         kept = codec.decode(raw, _Kept, KEPT_BYTES_MAX)

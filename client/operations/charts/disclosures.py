@@ -53,7 +53,9 @@ _REQUEST_TAG: Final = Tag("consilium/accounting-request/1")
 
 
 def accounting_digest(chain_id: bytes, transaction: bytes, operation_index: int) -> Digest:
-    """What is signed to ask a node for the accounting that a consultation opens, with the key that consulted."""
+    """Return the digest that the requester signs, with the key of the `disclosure.consult` request, to fetch the
+    accounting.
+    """
     return _REQUEST_TAG.digest(
         chain_id, transaction, operation_index.to_bytes(access.OPERATION_INDEX_BYTES, "big")
     )
@@ -61,22 +63,26 @@ def accounting_digest(chain_id: bytes, transaction: bytes, operation_index: int)
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """One line of an accounting. `line` is None where only its digest may be seen, and where only a newer program can
-    read it: then `unread` has its bytes."""
+    """One entry of an accounting of disclosures.
+
+    `line` is None if only the digest may be shown, or if only a newer release can decode it; in that case `unread`
+    holds its bytes.
+    """
 
     number: int
     digest: bytes
     line: Line | None
     height: int | None = None
-    """Where the ledger has it: the node's word, None in what was read from a file."""
+    """The block height as reported by the node (unverified), or None if the entry was read from a file."""
     unread: bytes | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Accounting:
-    """A whole accounting: every line up to `head`, which `receipt` proves as of block time `time_ms`.
+    """A complete accounting of disclosures: every entry up to `head`, which `receipt` proves as of block time
+    `time_ms`.
 
-    `categories` says of which class the compartments are, as far as who exported it knows.
+    `categories` gives each compartment's sensitivity category as far as the exporter knows it.
     """
 
     chain_id: bytes
@@ -89,11 +95,11 @@ class Accounting:
 
     @property
     def lines(self) -> tuple[Line, ...]:
-        """The lines that may be seen."""
+        """The access log entries whose content is visible."""
         return tuple(entry.line for entry in self.entries if entry.line is not None)
 
     def to_json(self) -> bytes:
-        """The proof: all lines, and the receipt of their head. `verify` reads it."""
+        """Export the proof as JSON: all entries and the receipt for their head. `verify` checks it."""
         proof = _Proof(
             format=PROOF_FORMAT,
             version=PROOF_VERSION,
@@ -123,7 +129,7 @@ class _ProofEntry(msgspec.Struct, frozen=True):
 
 
 class _Proof(msgspec.Struct, frozen=True):
-    """Members that a later program adds are no part of what is proved, and are passed over."""
+    """The JSON form of an exported accounting. Fields added by a later release are unproven and ignored."""
 
     format: str
     version: int
@@ -133,7 +139,7 @@ class _Proof(msgspec.Struct, frozen=True):
     categories: dict[str, str]
 
 
-# --- asking ---------------------------------------------------------------------------------------------------------
+# --- requesting -------------------------------------------------------------------------------------------------------
 
 
 async def consult(
@@ -142,11 +148,20 @@ async def consult(
     credential: bytes | None = None,
     class_map: ClassMap | None = None,
 ) -> Accounting:
-    """Ask the ledger for a patient's accounting, fetch it, and check that it is whole.
+    """Request a patient's accounting of disclosures, fetch it and verify that it is complete.
 
-    `credential` is an auditor's; with `class_map` (the patient's) the sensitive classes have their names. Raises
-    Refused `accounting.denied` where it is not this session's to see (which stands in the accounting),
-    `accounting.broken` where the node leaves out or changes a line, and the node's codes.
+    Args:
+        session: The requester's session.
+        patient: The patient's id.
+        credential: An auditor's credential, if the requester is an auditor.
+        class_map: The patient's category map, to name the sensitive categories.
+
+    Returns:
+        The verified accounting.
+
+    Raises:
+        Refused: `accounting.denied` if access is denied (the denial is logged), `accounting.broken` if the node
+            omits or alters an entry, or the node's errors.
     """
     body = ConsultAccounting(patient, credential)
     committed = await session.submit([operation("disclosure.consult", body)], certified=True)
@@ -154,7 +169,7 @@ async def consult(
     if not decided.allow:
         raise Refused("accounting.denied", f"transaction {committed.id.hex()}")
     signature = session.wallet.signing.sign(accounting_digest(session.chain_id, committed.id, 0))
-    # First the head, then the lines: what is entered meanwhile is beyond the head.
+    # Fetch the head before the entries, so that entries added meanwhile lie beyond it.
     receipt = await session.rpc.state_receipt(accounting.HEADS.key(patient))
     head, time_ms = _proved_head(receipt, session.genesis, patient)
     entries: list[Entry] = []
@@ -169,7 +184,7 @@ async def consult(
 
 
 def check_chain(entries: Sequence[Entry], head: AccountingHead, patient: bytes) -> None:
-    """Whether these are all lines of the patient, in order, as the head commits to them.
+    """Verify that the entries are the patient's complete, ordered hash chain up to `head`.
 
     Raises Refused `accounting.broken`.
     """
@@ -179,20 +194,24 @@ def check_chain(entries: Sequence[Entry], head: AccountingHead, patient: bytes) 
         if line is not None:
             own = (line.patient, line.number) == (patient, number)
             if not own or accounting.line_digest(line) != entry.digest:
-                raise Refused("accounting.broken", f"line {number} is not what it says")
+                raise Refused(
+                    "accounting.broken", f"line {number} does not match its digest, number or patient"
+                )
         if entry.number != number:
             raise Refused("accounting.broken", f"line {number} is missing")
         running = accounting.link(running, entry.digest)
     if len(entries) != head.lines:
         raise Refused("accounting.broken", f"{len(entries)} of {head.lines} lines")
     if running != head.head:
-        raise Refused("accounting.broken", "the lines do not lead to the head")
+        raise Refused(
+            "accounting.broken", "the access log entries do not hash to the head proved by the receipt"
+        )
 
 
 async def _categories(
     session: Session, entries: Sequence[Entry], class_map: ClassMap | None
 ) -> dict[bytes, str]:
-    """Of which class each compartment is, in words: from the class map, else as much as the chain says."""
+    """Name each compartment's sensitivity category from the category map, or else as general or sensitive."""
     found: dict[bytes, str] = {}
     lines = (entry.line for entry in entries if entry.line is not None)
     for place in dict.fromkeys(one for line in lines for one in accounting.compartments_of(line)):
@@ -206,12 +225,14 @@ async def _categories(
 
 
 def _entry(number: int, digest: bytes, raw: bytes | None, height: int | None) -> Entry:
-    """A line as it came. One that does not have its digest was changed; one that has, and cannot be read, is of newer
-    rules than this program knows."""
+    """Decode an entry from a node or file.
+
+    A digest mismatch means tampering; an undecodable entry is from a newer protocol version.
+    """
     if raw is None:
         return Entry(number, digest, None, height)
     if len(raw) > accounting.LINE_BYTES_MAX or accounting.digest_of_bytes(raw) != digest:
-        raise Refused("accounting.broken", f"line {number} is not what it says")
+        raise Refused("accounting.broken", f"line {number} does not match its digest, number or patient")
     try:
         return Entry(number, digest, codec.decode(raw, Line, accounting.LINE_BYTES_MAX), height)
     except Refused:
@@ -219,24 +240,31 @@ def _entry(number: int, digest: bytes, raw: bytes | None, height: int | None) ->
 
 
 def _proved_head(receipt: bytes, genesis: Genesis, patient: bytes) -> tuple[AccountingHead, int]:
-    """The head that a receipt proves, and as of which block time. Raises Refused `receipt.*`, `accounting.broken`."""
+    """Return the head and block time that a receipt proves. Raises Refused `receipt.*` or `accounting.broken`."""
     proved = verify_receipt(receipt, genesis)
     if proved.kind != "state" or proved.key != accounting.HEADS.key(patient):
-        raise Refused("accounting.broken", "the receipt is of something else")
+        raise Refused("accounting.broken", "the receipt does not prove this patient's access log")
     if proved.value is None:
         return AccountingHead(0, accounting.EMPTY_HEAD), proved.time_ms
     return accounting.HEADS.decode(proved.value), proved.time_ms
 
 
-# --- proving offline ------------------------------------------------------------------------------------------------
+# --- offline verification ---------------------------------------------------------------------------------------------
 
 
 def verify(raw: bytes, genesis: Genesis) -> Accounting:
-    """An exported accounting, checked with the genesis document alone: every line, their order, and that none is
-    missing up to the time of its receipt. The categories are the exporter's word.
+    """Verify an exported accounting offline: every entry, their order, and completeness up to the receipt's time.
 
-    Raises Refused `codec.*` (`codec.newer_version` where a newer program exported it), `accounting.broken`,
-    `receipt.*`.
+    Args:
+        raw: The output of `Accounting.to_json`.
+        genesis: The network's genesis document.
+
+    Returns:
+        The accounting. Its categories come from the exporter and are not verified.
+
+    Raises:
+        Refused: `codec.*` (`codec.newer_version` for an export by a newer release), `accounting.broken`,
+            `receipt.*`.
     """
     if len(raw) > PROOF_BYTES_MAX:
         raise Refused("codec.oversized", f"an accounting has at most {PROOF_BYTES_MAX} bytes")
@@ -249,9 +277,9 @@ def verify(raw: bytes, genesis: Genesis) -> Accounting:
         entries = [_read(one) for one in proof.entries]
         categories = {bytes.fromhex(one): name for one, name in proof.categories.items()}
     except (msgspec.DecodeError, ValueError) as error:
-        raise Refused("codec.malformed", f"no proof of an accounting: {error}") from None
+        raise Refused("codec.malformed", f"the file is not a valid accounting proof: {error}") from None
     if (proof.format, proof.version) != (PROOF_FORMAT, PROOF_VERSION):
-        raise Refused("codec.malformed", f"{proof.format} version {proof.version}")
+        raise Refused("codec.malformed", f"unsupported format {proof.format} version {proof.version}")
     head, time_ms = _proved_head(receipt, genesis, patient)
     check_chain(entries, head, patient)
     return Accounting(genesis.chain_id, patient, tuple(entries), head, time_ms, receipt, categories)

@@ -1,13 +1,12 @@
-"""Files of any size: an image, a scan, an export. They are sealed, sent, fetched and opened in pieces, so memory holds
-one or two, and both ways go on where a crash or a broken line ended them.
+"""Upload and download large files, such as images and exports, as streams that resume after a crash or lost
+connection.
 
-Sending: the file is sealed beside the original, sent to the own institution's node, and anchored once it is durable
-there. The patient's custodians fetch it from that node by themselves.
+Upload encrypts the file to a staged copy, sends it to the author's node, and anchors it once it is stored durably.
+The patient's custodians then fetch it from that node automatically.
 
-Reading: custodians give a partial each, as for any record, and one of them the envelope, from any byte on. Each piece
-is opened, which checks it, before it is written, and the file gets its name once all of it is what the chain anchors.
-
-FILE_BYTES_MAX is the limit, held against a file before anything is done with it.
+Download gets a partial decryption from each custodian and the envelope from one of them, starting at any offset.
+Each piece is authenticated before it is written, and the file gets its final name only after it matches the
+on-chain anchor. The size limit FILE_BYTES_MAX is checked first.
 """
 
 from __future__ import annotations
@@ -49,15 +48,15 @@ from consilium.ledger.transaction import Transaction, Verified
 from consilium.runtime.retry import Retry
 
 FILE_BYTES_MAX: Final = 60 * 1024**3
-"""Sealed, and padded so that its length says little, it is no longer than vaults take (`STREAM_BYTES_MAX`)."""
+"""The largest file. After encryption and padding it still fits the vaults' `STREAM_BYTES_MAX`."""
 ATTEMPTS_MAX: Final = 8
-"""So often in a row a transfer is begun again without that anything came through."""
+"""The maximum number of consecutive transfer attempts without progress."""
 BACKOFF: Final = Retry(first_s=0.5, max_s=8.0)
 ANCHOR_WAIT_S: Final = 5.0
 TYPES: Final = {".dcm": "application/dicom", ".ndjson": "application/fhir+ndjson"}
 
 Progress = Callable[[int, int], None]
-"""Told of bytes that are done, and of all."""
+"""A progress callback that receives the completed and total byte counts."""
 
 
 def _quiet(done: int, total: int) -> None:
@@ -66,7 +65,7 @@ def _quiet(done: int, total: int) -> None:
 
 @dataclass(frozen=True, slots=True)
 class ReadFile:
-    """A record that was read into a file: as `access.Opened`, with the file in place of the bytes."""
+    """A record that was downloaded and decrypted to a file. It is the file counterpart of `access.Opened`."""
 
     record: bytes
     path: Path
@@ -77,13 +76,13 @@ class ReadFile:
 
     @property
     def notice(self) -> str | None:
-        """What the law wants to go with the record, wherever it goes, or None."""
+        """The legal notice (42 CFR part 2) that must accompany the record, or None."""
         return part2_notice.notice_of(self.header.fields)
 
 
 @dataclass(frozen=True, slots=True)
 class SentFile:
-    """A file that was recorded."""
+    """A file that was uploaded and anchored as a record."""
 
     record: bytes
     size: int
@@ -101,7 +100,7 @@ class _Source(NamedTuple):
 
 
 def header_of(source: Path) -> HeaderFields:
-    """What is said of a file by its name: `resource_id` is that name, as far as it fits."""
+    """Build a record header from a file name: the guessed media type, and the truncated name as `resource_id`."""
     kind = TYPES.get(source.suffix.lower()) or mimetypes.guess_type(source.name)[0]
     return HeaderFields("Binary", source.name[:RESOURCE_ID_CHARS_MAX], kind or "application/octet-stream")
 
@@ -117,12 +116,25 @@ async def send(
     class_map: ClassMap | None = None,
     scratch: Path | None = None,
 ) -> SentFile:
-    """Seal a file to a compartment of the patient, store it at the own institution's node, and anchor it.
+    """Encrypt a file to a patient's compartment, store it on the institution's node and anchor it.
 
-    The session's client has the node's token. `scratch` is a folder with room for the file once more, that of the file
-    where none is given: called again after a crash, it goes on with what it finds there. Classes are those of
-    `records.place_for`. Raises Refused `sealing.too_large`, `cli.no_room` and `vault.no_room` at the beginning, and as
-    `records.import_records`.
+    Args:
+        session: The author's session, whose client must have the node's token.
+        patient: The patient's id.
+        source: The file to send.
+        header: The record header. By default it is derived from the file name.
+        progress: The progress callback.
+        classes: The sensitivity categories, as in `records.place_for`.
+        class_map: The patient's category map.
+        scratch: A folder with space for a copy of the file, from which a retry resumes. The default is the file's
+            folder.
+
+    Returns:
+        The anchored record and its transaction.
+
+    Raises:
+        Refused: `sealing.too_large`, `cli.no_room` or `vault.no_room` before the upload, and as
+            `records.import_records`.
     """
     rpc = session.rpc
     size = await asyncio.to_thread(_size, source)
@@ -146,7 +158,9 @@ async def send(
         note = await asyncio.to_thread(sealed.found, mark)
         if note is None:
             if sealed_bytes > room.free:
-                raise Refused("vault.no_room", f"{sealed_bytes} bytes, and {room.free} are free")
+                raise Refused(
+                    "vault.no_room", f"the vault needs {sealed_bytes} bytes, but only {room.free} are free"
+                )
             record = new_id()
             note = await asyncio.to_thread(sealed.seal, mark, record, new_id(), sealer(record))
         done = await _anchored(session, note)
@@ -183,7 +197,7 @@ def _size(source: Path) -> int:
 
 
 async def _anchored(session: Session, note: Note) -> Committed | None:
-    """What anchored the record, where an earlier attempt did and did not hear of it."""
+    """Return the transaction that anchored the record if an earlier attempt succeeded without seeing the result."""
     if note.transaction is None:
         return None
     try:
@@ -196,7 +210,7 @@ async def _anchored(session: Session, note: Note) -> Committed | None:
 
 
 async def _upload(rpc: RpcClient, digest: bytes, sealed: SealedFile, progress: Progress) -> None:
-    """Until the vault has all of it. What was sent before a line broke is not sent again."""
+    """Upload until the vault has the whole envelope, resuming after lost connections."""
     url, token = rpc.urls[0], rpc.token
     failures, before = 0, -1
     while True:
@@ -235,11 +249,19 @@ async def read(
     asked: Asked | None = None,
     decisions: KeptDecisions | None = None,
 ) -> ReadFile:
-    """Ask the ledger for a record, and read it into a file of this name, which is replaced.
+    """Request access to a record and download it to `target`, replacing any existing file.
 
-    Called again after a crash it goes on where it stopped, under the same decision while that stands. `asked` is a
-    decision to begin with, `decisions` where it is kept: then its keeper forgets it in the end. Raises Refused
-    `access.not_allowed` where the ledger denies, and as `fetch`.
+    After a crash, calling this again resumes the download under the same decision while it is valid.
+
+    Args:
+        asked: An existing decision to try first.
+        decisions: A store for decisions. If given, the caller must call its `forget_all` at the end.
+
+    Returns:
+        The file's path, size, hash and record header.
+
+    Raises:
+        Refused: `access.not_allowed` if the ledger denies access, and as `fetch`.
     """
     kept = decisions or KeptDecisions(target.parent)
     while True:
@@ -251,7 +273,7 @@ async def read(
         try:
             found = await fetch(session, asked, custodians, record, target, progress)
         except Refused as refusal:
-            # A file may take longer than a decision stands: whoever got on with it asks again.
+            # A download may outlast its decision, so request a new one if there was progress.
             if refusal.code not in ENDED:
                 raise
             if not kept.ended(asked, refusal) and part_bytes(target) <= before:
@@ -271,22 +293,26 @@ async def fetch(
     target: Path,
     progress: Progress = _quiet,
 ) -> ReadFile:
-    """Read a record that a decision allows into a file of this name, which is replaced.
+    """Download a record that a decision allows to `target`, replacing any existing file.
 
-    If `custodians` is empty, all institutions are asked through the session's node.
+    If `custodians` is empty, all institutions are asked through the session's node. An interrupted download stays
+    in a `.part` file, from which the next attempt resumes.
 
-    Raises Refused as `access.fetch` does for one record, `cli.no_room` before anything was fetched, `cli.unwritable`,
-    `rpc.*`. What came is kept beside the name, and is the beginning of the next attempt.
+    Returns:
+        The file's path, size, hash and record header.
+
+    Raises:
+        Refused: as `access.fetch`, `cli.no_room` before the download, `cli.unwritable`, `rpc.*`.
     """
     known = await session.state(records.RECORDS, record)
     if known is None or reading.verdict_of(asked, record, known) is None:
-        raise Refused("access.not_allowed", f"the decision does not open record {record.hex()}")
+        raise Refused("access.not_allowed", f"the access decision does not cover record {record.hex()}")
     key = await reading.compartment_key(session, known.compartment, known.epoch)
     context = Context(session.chain_id, record, known.compartment, known.epoch, known.author)
     signature = session.wallet.signing.sign(release_digest(session.chain_id, asked.transaction, 0))
 
     def opening(sources: Sequence[_Source]) -> ResumedOpening:
-        """By the first envelope that is the record's: a custodian may show another."""
+        """Start decrypting with the first valid envelope, because a custodian may send a wrong one."""
         problem = Refused("sealing.too_few_partials", f"record {record.hex()}")
         for source in sources:
             try:
@@ -322,7 +348,7 @@ async def fetch(
             await asyncio.to_thread(part.clear)
             if not was_begun:
                 raise
-            # What lay there may not have been the beginning of this record: all of it is fetched.
+            # The partial file may have belonged to another record, so download from the start.
             await download.run(await asyncio.to_thread(opening, sources), part)
         await asyncio.to_thread(part.finish)
         written = await session.state(writing.WRITTEN, known.author, known.bundle)
@@ -337,8 +363,10 @@ async def _sources(
     threshold: int,
     opening: Callable[[Sequence[_Source]], object],
 ) -> tuple[list[_Source], tuple[RpcClient, ...]]:
-    """The first custodians whose answers open the record, and who has not answered by then. Raises Refused as the first
-    that refused, where too few do not."""
+    """Return the first custodians whose responses decrypt the record, and those still pending.
+
+    Raises the most relevant custodian error if too few release the record.
+    """
     sources: list[_Source] = []
     refusals: list[Refused] = []
     async with Gathering[RpcClient, _Source]() as asking:
@@ -350,7 +378,8 @@ async def _sources(
                 continue
             sources.append(answer[1])
             if len(sources) >= threshold:
-                with contextlib.suppress(Refused):  # one of them lies: another may know better
+                # one response is invalid; another custodian may send a valid one
+                with contextlib.suppress(Refused):
                     await asyncio.to_thread(opening, sources)
                     return sources, asking.waiting
     if len(sources) < threshold:
@@ -363,17 +392,19 @@ async def _sources(
 
 
 async def _ask(asked: Asked, custodian: RpcClient, record: bytes, signature: bytes) -> _Source:
-    """A custodian's partial, and the beginning of the envelope. Raises Refused where it gives none."""
+    """Fetch a custodian's partial decryption and the start of the envelope. Raises Refused if it releases nothing."""
     async with open_record(custodian, asked.transaction, record, signature, end=BEGINNING_BYTES) as released:
         opened = open_release(released.sealed_partials, asked.ephemeral, asked.transaction)
         if [one.record for one in opened.partials] != [record]:
-            raise Refused("sealing.wrong_request", "a custodian names another record")
+            raise Refused(
+                "sealing.wrong_request", "a custodian responded with a different record than requested"
+            )
         beginning = b"".join([piece async for piece in released.pieces])
     return _Source(custodian, opened.partials[0].partial, beginning[:BEGINNING_BYTES])
 
 
 class _Download(NamedTuple):
-    """Gets an envelope from whichever custodian gives it, and goes on with the next where one fails."""
+    """An envelope download that fails over from one custodian to the next."""
 
     asked: Asked
     record: bytes
@@ -382,14 +413,14 @@ class _Download(NamedTuple):
     progress: Progress
 
     async def run(self, opening: ResumedOpening, part: PartFile) -> None:
-        """Until all is there and was checked. Raises Refused."""
+        """Download and verify the rest of the envelope. Raises Refused."""
         self.progress(part.size, opening.header.payload_bytes)
         turn = failures = 0
         while not opening.is_whole():
             before = opening.wanted
             try:
                 await self._from(self.custodians[turn % len(self.custodians)], opening, part)
-                problem = Refused("rpc.unreachable", "the envelope ended early")
+                problem = Refused("rpc.unreachable", "the download of the encrypted record ended early")
             except Refused as refusal:
                 if refusal.code in ENDED or refusal.code.startswith("cli."):
                     raise

@@ -1,12 +1,12 @@
-"""Sharing by a link, with somebody whom no member enrolled: a guest.
+"""Share records by link with a guest, who needs no account on the network.
 
-    link = await invite(session, "Dr Miller", not_after_ms=next_week)       # the patient
-    print(link.token, link.passcode)                                        # two ways, never in one message
+    link = await invite(session, "Dr Miller", not_after_ms=next_week)  # the patient
+    print(link.token, link.passcode)  # send these separately
+    opened = await open_link(any_session, token, passcode)  # the recipient
+    async for part in read(any_session, custodians, opened): ...
 
-    opened = await open_link(anybody, token, passcode)                      # whoever has both
-    async for part in read(anybody, custodians, opened): ...
-
-The guest reads as every reader does, in their own name: each request is decided, and is in the patient's access log.
+The guest reads under their own identity like any reader: the ledger decides each request and adds it to the
+patient's access log.
 """
 
 from __future__ import annotations
@@ -45,13 +45,15 @@ PURPOSE: Final = "PATRQT"
 """Guests read at the patient's request."""
 
 Standing = Literal["active", "ended", "over"]
-"""`over` where the day came, `ended` where it opened nothing any more before that: the patient ended it, revoked its
-consent, erased everything, or took the account over."""
+"""A link's status. `over` means expired.
+
+`ended` means that the patient cancelled it early, revoked its consent, erased everything or claimed the account.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Invited:
-    """A link that was made. The `token` goes to the guest in a message, the `passcode` another way; it may be empty."""
+    """A new share link. Send the `token` and the `passcode` (which may be empty) to the guest by separate channels."""
 
     guest: bytes
     token: str
@@ -61,8 +63,11 @@ class Invited:
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """One of a patient's own links. `own` is None where no node has its letter: then only its end can be said.
-    `opened_ms` is when the guest was last allowed to read something, `opened` how often; `made_ms` when it was made."""
+    """One of a patient's share links.
+
+    `own` is None if no node has the link's private data. `opened` counts the guest's allowed requests, `opened_ms`
+    is the time of the last one, and `made_ms` is the creation time.
+    """
 
     guest: bytes
     standing: Standing
@@ -75,7 +80,7 @@ class Link:
 
 @dataclass(frozen=True, slots=True)
 class Opened:
-    """What somebody with a link has: the guest's wallet, and what was shared until when."""
+    """An opened share link: the guest's wallet, what is shared, and the expiry time."""
 
     wallet: Wallet
     shared: Shared
@@ -92,11 +97,22 @@ async def invite(
     passcode: str | None = None,
     clients: Sequence[RpcClient] = (),
 ) -> Invited:
-    """Let whoever has the link and the passcode read the patient's records of these classes, for at most 90 days.
+    """Create a share link that lets its holder read the patient's records for at most 90 days.
 
-    `label` is whom the link is for, and `name` who shares, as the wallet's label has it where none is given: the guest
-    reads both, and the ledger neither. Without `passcode` six digits are drawn; an empty one is none. `clients` are
-    further nodes that shall keep the letter.
+    Args:
+        session: The patient's session.
+        label: The intended recipient. The guest sees it; the ledger does not.
+        not_after_ms: The expiry time.
+        classes: The sensitivity categories to share.
+        name: The sharer's name, shown only to the guest. The default is the wallet's label.
+        passcode: The passcode. None generates six digits, and an empty string means no passcode.
+        clients: Additional nodes that should store the link's private data.
+
+    Returns:
+        The link's token and passcode.
+
+    Raises:
+        Refused: `guest.bad_text`, or an error from the ledger or from storing the private data.
     """
     named = await _compartments(session, classes)
     own = Own(share_link.new_secret(), share_link.new_passcode() if passcode is None else passcode, label)
@@ -138,17 +154,18 @@ async def invite(
     )
     granting = consent.GrantConsent(new_id(), session.identity, [permitting])
     operations = [operation("guest.invite", inviting), operation("consent.grant", granting)]
-    done = await session.submit(operations, certified=True)  # nodes keep what certified state names
+    # nodes store only data that certified state references
+    done = await session.submit(operations, certified=True)
     try:
         await leave(session, clients, guests.LETTER, guests.door_id(door), letter)
     except Refused:
-        await dismiss(session, wallet.identity)  # it would open nothing
+        await dismiss(session, wallet.identity)  # the link is useless without its data
         raise
     return Invited(wallet.identity, share_link.token_of(own.secret), own.passcode, done)
 
 
 async def dismiss(session: Session, guest: bytes) -> Committed:
-    """End a link: from that block on nothing is decided, and nothing released, for the guest."""
+    """Cancel a share link and revoke its consents. From that block on, the guest gets no decisions or releases."""
     operations = [operation("guest.dismiss", guests.Dismiss(guest))]
     grants = await session.state(consent.GRANTS, session.identity, guest)
     for identifier in grants.consents if grants is not None else []:
@@ -157,7 +174,7 @@ async def dismiss(session: Session, guest: bytes) -> Committed:
 
 
 async def links(session: Session, clients: Sequence[RpcClient] = ()) -> list[Link]:
-    """The patient's own links, oldest first, with those that are over."""
+    """Return the patient's share links, including expired ones, oldest first."""
     invited = [
         (codec.decode(item.event.data, guests.GuestChanged, EVENT_BYTES_MAX), item.event.time_ms)
         async for item in events_of(session.rpc, (guests.INVITED.name,), session.identity)
@@ -187,23 +204,30 @@ async def links(session: Session, clients: Sequence[RpcClient] = ()) -> list[Lin
 async def open_link(
     session: Session, link: str, passcode: str = "", clients: Sequence[RpcClient] = ()
 ) -> Opened:
-    """What lies behind a link, for whoever has it and the passcode; the session may be anybody's.
+    """Open a share link with its passcode. Any session can be used.
 
-    Raises Refused `guest.bad_link`, `guest.unknown`, `guest.over`, `letters.wrong_answer`, `letters.locked`, and as
-    `letters.fetch`.
+    Returns:
+        The guest's wallet and what is shared, for use with `read`.
+
+    Raises:
+        Refused: `guest.bad_link`, `guest.unknown`, `guest.over`, `letters.wrong_answer`, `letters.locked`, and as
+            `private_data.fetch`.
     """
     secret = share_link.secret_in(link)
     door, answer = share_link.door_of(secret), share_link.answer_of(secret, passcode)
     place = guests.door_id(door.public)
     known = await session.state(guests.GUESTS, place)
     if known is None:
-        raise Refused("guest.unknown", "the link is of another network, or older than its patient's decision")
+        raise Refused(
+            "guest.unknown",
+            "the link belongs to another network, or the patient's invitation is not on this ledger",
+        )
     if min(known.not_after, await _erased_ms(session, known.patient)) <= await session.tip_ms():
         raise Refused("guest.over")
     try:
         letter = await fetch(session, clients, guests.LETTER, place, door, digest=known.sealed, answer=answer)
     except Refused as refusal:
-        if refusal.code == "letters.not_yours":  # nodes go by their newest block, which is not certified yet
+        if refusal.code == "letters.not_yours":  # nodes use their newest block, which is not yet certified
             raise Refused("guest.over") from refusal
         raise
     shared = share_link.open_shared(letter, secret, answer)
@@ -213,7 +237,7 @@ async def open_link(
 async def read(
     session: Session, custodian: charts.Custodians, opened: Opened, *, with_files: bool = False
 ) -> AsyncIterator[charts.Slice]:
-    """The records behind a link, slice by slice, as `charts.read_patient`; the session may be anybody's."""
+    """Read the records that a share link allows, in slices like `charts.read_patient`. Any session can be used."""
     guest = Session(session.rpc, session.genesis, opened.wallet, clock_ms=lambda: session.clock_ms)
     places = {one.compartment for one in opened.shared.compartments}
     parts = charts.read_patient(
@@ -224,7 +248,7 @@ async def read(
 
 
 async def _compartments(session: Session, classes: Sequence[int]) -> tuple[SharedClass, ...]:
-    if list(classes) == [GENERAL]:  # which the chain itself tells
+    if list(classes) == [GENERAL]:  # the chain identifies the general compartment
         general, _, _ = await general_compartment(session, session.identity)
         return (SharedClass(general, GENERAL),)
     known = await class_map_from(session, session.wallet)
@@ -232,13 +256,13 @@ async def _compartments(session: Session, classes: Sequence[int]) -> tuple[Share
 
 
 async def _erased_ms(session: Session, patient: bytes) -> int:
-    """When all of the patient was erased, and every link of theirs ended with it; beyond all times where it was not."""
+    """Return when the patient was fully erased, which ends all their links, or UINT_MAX if they were not."""
     found = await session.state(tombstones.ERASED_PATIENTS, patient)
     return codec.UINT_MAX if found is None else found.stones[0].until_ms
 
 
 async def _shut_ms(session: Session, guest: bytes, granted: Sequence[ConsentLine], now_ms: int) -> int:
-    """Since when no consent opens anything to a guest; beyond all times while one does, as state proves it."""
+    """Return when the guest's last permitting consent ended, or UINT_MAX while one is in force."""
 
     def opens(state: StateReader) -> bool:
         return any(
@@ -261,4 +285,4 @@ async def _own(session: Session, clients: Sequence[RpcClient], place: bytes, dig
     except Refused as refusal:
         if refusal.code.partition(".")[0] not in ("letters", "sealing"):
             raise
-        return None  # it was never left, nodes have dropped it, or an earlier wallet made it
+        return None  # never stored, already deleted by nodes, or made by an earlier wallet

@@ -1,10 +1,10 @@
-"""Linking two accounts of one person: who may read one chart learns of the other, and a denial counts for both.
+"""Link two accounts of the same patient, so that readers of one chart learn of the other and denials apply to both.
 
     await linking.link(hospital, ada, ada_elsewhere)
 
-What is signed, and by whom, stands in `client.linking.document`. No function here takes two charts and finds that they
-are one person's: somebody says so. On the chain the two accounts have nothing in common: each gets a record like any
-other, in a transaction of its own. `unlinking` parts them again.
+`client.linking.document` describes who signs what. Nothing here matches patients automatically; the signers assert
+the link. The chain does not connect the accounts, because each gets an ordinary record in a separate transaction.
+`unlinking` reverses a link.
 """
 
 from __future__ import annotations
@@ -32,7 +32,10 @@ from consilium.ledger.errors import Refused
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """An account whose wallet is at hand. `kept` says that the session's institution keeps it for the patient."""
+    """An account whose wallet is available locally.
+
+    `kept` means that the session's institution manages it for the patient.
+    """
 
     wallet: Wallet
     kept: bool = False
@@ -41,10 +44,20 @@ class Held:
 async def link(
     session: Session, one: Wallet, other: Wallet, reason: str = "", *, vaults: Sequence[RpcClient] = ()
 ) -> Link:
-    """Link two accounts whose patient is here with the wallets of both. The session's institution records it.
+    """Link two accounts for a patient who has both wallets. Calling it again resumes after an interruption.
 
-    Called again after it was cut off, it goes on. Raises Refused `links.one_account`, `links.linked_already`, and as
-    `import_records`.
+    Args:
+        session: The session of the institution that records the link.
+        one: One account's wallet.
+        other: The other account's wallet.
+        reason: Free text for the link document.
+        vaults: Additional nodes that store the records.
+
+    Returns:
+        The signed link document.
+
+    Raises:
+        Refused: `links.one_account`, `links.linked_already`, and as `import_records`.
     """
     held = [Held(one), Held(other)]
     drawn = await sign(session, await propose(session, one.identity, other.identity, reason), held)
@@ -53,7 +66,10 @@ async def link(
 
 
 async def propose(session: Session, one: bytes, other: bytes, reason: str = "") -> Link:
-    """A link that nobody signed yet. Raises Refused `records.not_a_patient`, `links.one_account`."""
+    """Create an unsigned link between two patient accounts.
+
+    Raises Refused `records.not_a_patient` or `links.one_account`.
+    """
     for account in (one, other):
         if (await session.identity_of(account)).kind != identity.PATIENT:
             raise Refused("records.not_a_patient", account.hex())
@@ -61,11 +77,13 @@ async def propose(session: Session, one: bytes, other: bytes, reason: str = "") 
 
 
 async def sign(session: Session, drawn: Link, held: Sequence[Held]) -> Link:
-    """The link with what is said here: by the accounts whose wallets are at hand, and by the session's institution
-    where it keeps one of these, or has none of them: then it is another institution that vouches for the link.
+    """Sign a link with the available wallets and return it.
 
-    Raises Refused `links.not_managed` where an institution would speak for an account that it does not manage,
-    `links.linked_already`, `links.bad_document`.
+    The session's institution also attests if it manages one of the wallets, or if no wallet is given.
+
+    Raises:
+        Refused: `links.not_managed` if the institution does not manage a `kept` account, `links.linked_already`,
+            `links.bad_document`.
     """
     for one in held:
         if one.kept:
@@ -83,13 +101,18 @@ async def sign(session: Session, drawn: Link, held: Sequence[Held]) -> Link:
 async def enter(
     session: Session, drawn: Link, held: Sequence[Held], *, vaults: Sequence[RpcClient] = ()
 ) -> list[KeptUp]:
-    """Record a link that everybody signed in the accounts whose wallets are at hand, and copy the denials there.
+    """Record a fully signed link in the available accounts and copy denials to them.
 
-    Each account has a transaction of its own. The link counts once it is in both. Raises Refused `links.incomplete`,
-    `links.bad_document`, and as `import_records`.
+    Each account gets its own transaction. The link takes effect once both accounts have it.
+
+    Returns:
+        The result of copying denials, for each account.
+
+    Raises:
+        Refused: `links.incomplete`, `links.bad_document`, and as `import_records`.
     """
     if drawn.lacks is not None:
-        raise Refused("links.incomplete", f"it lacks {drawn.lacks}")
+        raise Refused("links.incomplete", f"the link still needs {drawn.lacks}")
     await _require_signed(session, drawn)
     wallets = {one.wallet.identity: one.wallet for one in held}
     for account, wallet in wallets.items():
@@ -110,7 +133,7 @@ async def enter(
 
 
 async def found(session: Session, opened: Iterable[Opened]) -> list[Sealed]:
-    """The links that stand in records that were read together, one for each other account."""
+    """Return the verified link documents among decrypted records, one per linked account."""
     sealed = {}
     for one in opened:
         known = await document.sealed_in(session, one.record, one.header.fields, one.payload)
@@ -119,7 +142,7 @@ async def found(session: Session, opened: Iterable[Opened]) -> list[Sealed]:
     return list(sealed.values())
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 async def _require_signed(session: Session, drawn: Link) -> None:
@@ -130,15 +153,15 @@ async def _require_signed(session: Session, drawn: Link) -> None:
 
 
 async def _require_managed(session: Session, account: bytes) -> None:
-    """Who keeps a wallet for a patient manages the account: after a take-over nobody does."""
+    """Check that the session's institution manages the account. After the patient claims it, no institution does."""
     known = await CertifiedState(session.rpc).judge(lambda state: representation.account_of(state, account))
     if known.manager != session.identity:
         raise Refused("links.not_managed", account.hex())
 
 
 async def _require_new(session: Session, held: Sequence[Held]) -> None:
-    """Accounts that are linked by way of a third would copy each other's denials for ever."""
+    """Reject accounts already linked through a third, because they would copy each other's denials endlessly."""
     neighbours = [{linked.account for linked in await links_of(session, one.wallet)} for one in held]
     if len(neighbours) == 2 and neighbours[0] & neighbours[1]:
         shared = min(neighbours[0] & neighbours[1])
-        raise Refused("links.linked_already", f"by way of account {shared.hex()}")
+        raise Refused("links.linked_already", f"they are linked through account {shared.hex()}")

@@ -1,14 +1,14 @@
-"""Moving a record that stands in the wrong place: another class, or another account of the same person.
+"""Move a misfiled record to another sensitivity category or another account.
 
-What was sealed to a compartment stays sealed to it. So the record is sealed anew, under a new id, and the old one is
-erased. Beside the new one stands a note, a FHIR Provenance sealed like it, that names the old one. In another account
-it names it by a mark that only readers of the old one can tell: whose chart a record stood in by mistake is nobody
-else's business. Nothing on the chain connects the two: they are anchored and erased by acts of their own, with ids that
-look random.
+A record cannot leave the compartment it was encrypted to, so it is re-encrypted under a new id and the original is
+erased. An encrypted FHIR Provenance note accompanies the new record and references the old one. Across accounts,
+the reference is a hash that only readers of the old record can recognise, so it does not disclose the wrong chart.
+The chain does not connect the two records: separate operations with random-looking ids anchor one and erase the
+other.
 
-The new record comes first. Whoever is cut off has both or only the old one, and the same call goes on from there: the
-new record's id follows from the institution's wallet and the old id, so that it is never made twice. Until the old one
-is gone, `replaced` tells readers of both which one counts.
+The new record is written first, and its id derives from the institution's wallet and the old id. A move is
+therefore idempotent and resumes after an interruption. Until the old record is erased, `replaced` tells readers
+which one is current.
 """
 
 from __future__ import annotations
@@ -54,11 +54,12 @@ _MARK: Final = Tag("consilium/record-mark/1")
 
 @dataclass(frozen=True, slots=True)
 class Moved:
-    """What became of a record: `record` stands in its place, in the chart of `patient`.
+    """The result of a move: `record` in the chart of `patient` replaces `old`.
 
-    `erasure` is what was decided about the old one. It is `pending` where only its author ordered it: until `due_ms`
-    the patient may contest it, and the old record can still be read. Moving it again after that carries it out, and
-    with the patient's wallet at any time. `read_by` are those who were allowed to read the old one, oldest first.
+    `erasure` is the verdict on the old record. It is `pending` if only the author requested it: the patient can
+    contest it until `due_ms`, and the old record stays readable. Repeating the move after that time, or at any time
+    with the patient's wallet, carries out the erasure. `read_by` lists who was allowed to read the old record,
+    oldest first.
     """
 
     old: bytes
@@ -69,7 +70,7 @@ class Moved:
 
     @property
     def is_done(self) -> bool:
-        """Whether the old record is gone."""
+        """Whether the old record has been erased."""
         return self.erasure.outcome == "carried-out"
 
 
@@ -91,25 +92,40 @@ async def move(
     custodians: Sequence[RpcClient] = (),
     vaults: Sequence[RpcClient] = (),
 ) -> Moved:
-    """Seal a record anew to other `classes` (None: those that it has), or to another account, and erase the old one.
+    """Re-encrypt a record to other categories or another account, and erase the original with its earlier versions.
 
-    The session is an institution's, with its node's token. What it authored it opens by itself; what another did, the
-    patient reads from `custodians`. `wallet` is the patient's: with it the old record is erased at once, and sensitive
-    classes can be sealed to. `to` is the other account: its wallet, or its id, for general records alone. `vaults` are
-    as in `import_records`.
+    Calling it again resumes after an interruption. A record that has been corrected cannot be moved.
 
-    Earlier versions of the record are erased with it, as with every erasure; one that was corrected is not moved.
+    Args:
+        session: The institution's session, with its node's token.
+        record: The id of the record to move.
+        classes: The new sensitivity categories. None keeps the current ones.
+        wallet: The patient's wallet. It makes the erasure immediate, and is required for sensitive categories and
+            for another author's records.
+        to: The target account's wallet, or its id for general records only.
+        custodians: The custodians from which the patient reads another author's record.
+        vaults: Additional nodes that store the new record.
 
-    Calling it again after it was cut off goes on where it stopped. Raises Refused, with the old record as it was:
-    `erasure.unknown_record`, `erasure.erased`, `erasure.not_yours` where this institution is not the author and the
-    wallet is missing, `records.held`, `records.moved_already` where it was moved to another place before,
-    `records.same_place`, `corrections.outdated`, and as `import_records`.
+    Returns:
+        The new record, the erasure verdict and the old record's readers.
+
+    Raises:
+        Refused: `erasure.unknown_record`, `erasure.erased`, `erasure.not_yours`, `records.held`,
+            `records.moved_already`, `records.same_place`, `corrections.outdated`, and as `import_records`. The old
+            record is then unchanged.
     """
     old = await _known(session, record)
     if wallet is not None and wallet.identity != old.patient:
-        raise Refused("erasure.unknown_record", f"{record.hex()} is not of patient {wallet.identity.hex()}")
+        raise Refused(
+            "erasure.unknown_record",
+            f"record {record.hex()} does not belong to patient {wallet.identity.hex()}",
+        )
     if wallet is None and old.record.author != session.identity:
-        raise Refused("erasure.not_yours", f"record {record.hex()} is of author {old.record.author.hex()}")
+        raise Refused(
+            "erasure.not_yours",
+            f"record {record.hex()} was written by {old.record.author.hex()}; moving it needs the patient's "
+            "wallet",
+        )
     of_source = None if wallet is None else await recording.class_map_from(session, wallet)
     codes = (
         tuple(sorted({*classes})) if classes is not None else await _classes(session, old.record, of_source)
@@ -123,7 +139,10 @@ async def move(
     made = await session.state(records.RECORDS, new)
     version = await session.state(corrections.VERSIONS, record)
     if version is not None and version.later is not None:
-        raise Refused("corrections.outdated", f"record {version.later.hex()} took its place: move that one")
+        raise Refused(
+            "corrections.outdated",
+            f"record {version.later.hex()} has replaced this record; move that one instead",
+        )
     if made is None:
         if old.is_erased:
             raise Refused("erasure.erased", record.hex())
@@ -138,29 +157,32 @@ async def move(
             Payload(_note(new, old, named, session.identity, now_ms), _NOTE_HEADER, codes, noted),
         ]
         target_wallet = to if isinstance(to, Wallet) else wallet if target == old.patient else None
-        if target_wallet is not None:  # what stood confirmed in one place is so in the other
+        if target_wallet is not None:  # a confirmed record stays confirmed after the move
             await writing.invite(as_patient(session, target_wallet), session.identity)
         try:
             await recording.import_records(session, target, payloads, class_map=of_target, vaults=vaults)
         except Refused as refusal:
-            # Certified state is a block behind: an earlier call may have come so far just now.
+            # Certified state lags by one block, so an earlier call may have just anchored the record.
             if refusal.code != "records.id_taken":
                 raise
     elif _all_places(made) != places:
-        raise Refused("records.moved_already", f"record {new.hex()} stands in its place: move that one")
+        raise Refused(
+            "records.moved_already",
+            f"this record was already moved to record {new.hex()}; move that one instead",
+        )
     erased = await _erase(session, old, wallet)
     return Moved(record, new, target, erased, await read_by(session, record))
 
 
 def made_of(institution: Wallet, record: bytes) -> tuple[bytes, bytes]:
-    """The ids of the record that an institution puts in the place of another, and of the note beside it."""
+    """Derive the ids of a moved record's replacement and of its Provenance note."""
     return own_id(institution, "moved record", record), own_id(institution, "note of a moved record", record)
 
 
 async def read_by(session: Session, record: bytes) -> tuple[ReadBy, ...]:
-    """Who was allowed to read a record since it was recorded, by the ledger's log: oldest first.
+    """Return who was allowed to read a record according to the ledger's access log, oldest first.
 
-    Its author reads what it recorded without the ledger, and is not in the list for that. Raises Refused
+    The author's reads of its own records bypass the ledger and are not listed. Raises Refused
     `erasure.unknown_record`.
     """
     known = await _known(session, record)
@@ -168,9 +190,9 @@ async def read_by(session: Session, record: bytes) -> tuple[ReadBy, ...]:
 
 
 async def replaced(session: Session, opened: Sequence[Opened]) -> dict[bytes, bytes]:
-    """Of records that were read together, the ids of those that were moved, each with the one that stands in its place.
+    """Map each moved record among these decrypted records to its replacement.
 
-    Only the author of a record says so: nobody else's note makes readers overlook it.
+    Only a note by the record's own author counts, so that other authors cannot hide a record.
     """
     here = {(RECORD_SYSTEM, one.record): one.record for one in opened}
     here |= {(MARK_SYSTEM, _mark(one)): one.record for one in opened}
@@ -185,7 +207,7 @@ async def replaced(session: Session, opened: Sequence[Opened]) -> dict[bytes, by
     return found
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 _NOTE_HEADER: Final = HeaderFields(NOTE_TYPE, "", "application/fhir+json")
 
@@ -204,7 +226,7 @@ def _all_places(record: records.Record) -> set[bytes]:
 
 
 async def _classes(session: Session, record: records.Record, class_map: ClassMap | None) -> tuple[int, ...]:
-    """The classes that a record has."""
+    """Return a record's sensitivity categories."""
     if class_map is not None:
         found = [class_map.class_of(place) for place in _all_places(record)]
         return tuple(sorted(code for code in found if code is not None))
@@ -217,7 +239,7 @@ async def _classes(session: Session, record: records.Record, class_map: ClassMap
 async def _places(
     session: Session, patient: bytes, classes: Sequence[int], class_map: ClassMap | None
 ) -> set[bytes]:
-    """The compartments of a patient that records of these classes are in."""
+    """Return the patient's compartments for these sensitivity categories."""
     sensitive = [code for code in classes if code != GENERAL]
     if not sensitive:
         return {(await recording.general_compartment(session, patient))[0]}
@@ -227,7 +249,7 @@ async def _places(
 
 
 async def _require_unheld(session: Session, old: _Old) -> None:
-    """A record that a law keeps where it is would count beside the new one."""
+    """Reject a record under legal hold, because it would remain next to its replacement."""
     now_ms = await session.tip_ms()
     holds = await CertifiedState(session.rpc).judge(
         lambda reader: retention.holds_on(reader, old.patient, now_ms)
@@ -252,9 +274,9 @@ async def _open(
 
 
 async def open_own(session: Session, identifier: bytes, record: records.Record) -> Opened:
-    """A record that this session's institution authored, from its own node, with its own key.
+    """Decrypt a record that the session's institution authored, using its own node and key.
 
-    Raises Refused `vault.unknown`, `rpc.unauthorised` without the node's token, `sealing.*`.
+    Raises Refused `vault.unknown`, `rpc.unauthorised` without the node's token, or `sealing.*`.
     """
     envelope = await session.rpc.get_envelope(record.envelope)
     context = Context(session.chain_id, identifier, record.compartment, record.epoch, record.author)
@@ -264,7 +286,9 @@ async def open_own(session: Session, identifier: bytes, record: records.Record) 
 
 
 async def _erase(session: Session, old: _Old, wallet: Wallet | None) -> forgetting.ErasureVerdict:
-    """Order the erasure, or carry out what was ordered before: as the patient, else as the author."""
+    """Request the old record's erasure or carry out a pending one, as the patient if possible and otherwise as the
+    author.
+    """
     who = session if wallet is None else as_patient(session, wallet)
     identifier = own_id(who.wallet, "erasure of a moved record", old.identifier)
     known = await session.state(forgetting.ERASURES, identifier)
@@ -273,7 +297,7 @@ async def _erase(session: Session, old: _Old, wallet: Wallet | None) -> forgetti
             who, BASIS, patient=old.patient, record_ids=[old.identifier], identifier=identifier
         )
         return verdict
-    if known is None:  # the other of the two ordered it
+    if known is None:  # the other party (patient or author) already erased it
         return forgetting.ErasureVerdict(identifier, "carried-out", 0, [], [])
     if known.outcome == "pending" and await session.tip_ms() >= known.due_ms:
         verdict, _ = await erasing.carry_out(who, identifier)
@@ -282,12 +306,12 @@ async def _erase(session: Session, old: _Old, wallet: Wallet | None) -> forgetti
 
 
 def _mark(opened: Opened) -> bytes:
-    """What only those know of a record who can open it: its author's signature, in short."""
+    """Return a short hash of the author's signature, which only readers of the record can compute."""
     return _MARK.digest(opened.header.signature)[:ID_BYTES]
 
 
 def _note(new: bytes, old: _Old, named: tuple[str, bytes], mover: bytes, time_ms: int) -> bytes:
-    """What says from where the new record came: readable for whoever reads that."""
+    """Build the FHIR Provenance resource that links the new record to the old one."""
     recorded = datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="seconds")
     return json.dumps(
         {
@@ -311,7 +335,7 @@ def _reference(system: str, identifier: bytes) -> dict[str, Any]:
 
 
 def _named(opened: Opened) -> tuple[tuple[str, bytes], tuple[str, bytes]]:
-    """How a note names the old and the new record; what is no such note names nothing."""
+    """Return a Provenance note's references to the old and new record, or empty references for any other record."""
     nothing = ("", b"")
     if opened.header.fields.resource_type != NOTE_TYPE or len(opened.payload) > NOTE_BYTES_MAX:
         return nothing, nothing

@@ -1,7 +1,7 @@
-"""An institution's own records: read by its practitioners without waiting for the ledger, and who did, for the patient.
+"""Let practitioners read their institution's own records without the ledger, and let patients audit those reads.
 
-The institution's node writes each reading into its log before anything opens, and has the ledger commit to the log
-within an hour. The patient gets the lines about themselves from that node, and holds them against the commitment.
+The institution's node logs each read before it releases a key, and commits the log to the ledger within an hour.
+Patients fetch their entries from that node and verify them against the commitment.
 """
 
 from __future__ import annotations
@@ -38,14 +38,14 @@ from consilium.ledger.merkle import InclusionProof, leaf_hash, verify_inclusion
 
 KEYS_BYTES_MAX: Final = 4_096
 OF_ONE_RECORD: Final = ("erasure", "sealing", "vault")
-"""Areas of refusals that are about one record, and must not keep back the others."""
+"""The error code prefixes that concern a single record and must not block the others."""
 
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """Who read which of an institution's own records of a patient, why and when; signed by the reader.
+    """An access log entry, signed by the reader, for a read of an institution's own records.
 
-    `committed_ms` is when the ledger made the line unchangeable (block time), None while it has not.
+    `committed_ms` is the block time at which the ledger committed to the entry, or None if it has not yet.
     """
 
     institution: bytes
@@ -58,7 +58,7 @@ class Reading:
     proof: ProvedReading
 
     def is_late(self, now_ms: int) -> bool:
-        """Whether the commitment took too long, or should be there by now."""
+        """Return whether the ledger commitment was late or is overdue."""
         return (self.committed_ms or now_ms) > self.read_ms + COMMITTED_WITHIN_MS
 
 
@@ -71,12 +71,22 @@ async def read_own(
     older: bool = False,
     partial: bool = False,
 ) -> Fetched:
-    """Read what the practitioner's institution recorded about a patient, at its own node, whether the ledger answers or
-    not. Without `record_ids` it is all of it: of what was corrected the newest version, and with `older` all.
+    """Read the records that a practitioner's institution wrote about a patient, even if the ledger is unavailable.
 
-    `session` is the practitioner's, with the node's token. Raises Refused where a record cannot be opened: it was
-    erased (`erasure.erased`), or its envelope is missing or damaged (`vault.*`, `sealing.*`). With `partial`, it is
-    withheld by name, with the reason. Also raises `readings.*`, `identity.*`, `rpc.*`, `consent.unknown_purpose`.
+    Args:
+        session: The practitioner's session, with the node's token.
+        purpose: The purpose of use code.
+        patient: The patient's id.
+        record_ids: The records to read. The default is all.
+        older: Whether to include superseded versions of corrected records.
+        partial: Whether to list unreadable records as withheld instead of raising.
+
+    Returns:
+        The decrypted records.
+
+    Raises:
+        Refused: `erasure.erased`, `vault.*` or `sealing.*` for an unreadable record; `readings.*`, `identity.*`,
+            `rpc.*`, `consent.unknown_purpose`.
     """
     employer = (await session.identity_of(session.identity)).sponsor or session.identity
     if record_ids is None:
@@ -91,7 +101,7 @@ async def read_own(
         part = waiting.pop(0)
         try:
             found += await _read(session, purpose, patient, employer, part)
-        except Refused as refusal:  # before anything was logged
+        except Refused as refusal:  # raised before the node logged anything
             if refusal.code.partition(".")[0] not in OF_ONE_RECORD:
                 raise
             if len(part) == 1:
@@ -108,10 +118,13 @@ async def read_own(
 
 
 async def readings_of(session: Session) -> list[Reading]:
-    """Who read the own records of the institution whose node is asked, about this session's patient, oldest first.
+    """Return the connected institution's log of reads of its own records about the session's patient, oldest first.
 
-    Every line is held against its signatures and the ledger's commitment; none may be missing between others. Raises
-    Refused `accounting.broken` where one is wrong, `readings.not_yours` where the node is no institution's.
+    Each entry is verified against its signatures and the ledger's commitment, and the sequence must have no gaps.
+
+    Raises:
+        Refused: `accounting.broken` for an invalid entry, `readings.not_yours` if the node belongs to no
+            institution.
     """
     found: list[Reading] = []
     while True:
@@ -155,7 +168,7 @@ async def _read(
     sealed = await rpc.open_readings(session.rpc, replace(asked, signature=signature))
     keys = codec.decode(boxes.open_sealed(ephemeral, sealed), list[codec.Bytes32], KEYS_BYTES_MAX)
     if len(keys) != len(part):
-        raise Refused("sealing.wrong_request", "the node opened something else than what was asked")
+        raise Refused("sealing.wrong_request", "the node returned keys for different records than requested")
     return await in_parts(zip(part, keys, strict=True), lambda one: _open(session, *one))
 
 
@@ -177,7 +190,9 @@ async def _open(session: Session, identifier: bytes, key: bytes) -> Opened | Wit
 async def _verified(session: Session, institution: bytes, line: ProvedReading, number: int) -> Reading:
     logged, entry = line.logged, line.logged.entry
     if (entry.institution, entry.patient, entry.number) != (institution, session.identity, number):
-        raise Refused("accounting.broken", f"reading {number} is missing, or another's")
+        raise Refused(
+            "accounting.broken", f"access log entry {number} is missing or belongs to another patient"
+        )
     digest = entry.request.digest(session.chain_id, institution)
     for who, key, signed, signature in (
         (institution, logged.institution_key, entry.hash, logged.signature),
@@ -185,10 +200,10 @@ async def _verified(session: Session, institution: bytes, line: ProvedReading, n
     ):
         known = await session.state(identity.KEYS, key)
         if known is None or known.identity != who or not verify(key, signed, signature):
-            raise Refused("accounting.broken", f"reading {number} is not signed by {who.hex()}")
+            raise Refused("accounting.broken", f"access log entry {number} is not signed by {who.hex()}")
     committed_ms = None
     if line.batch is not None and line.proof is not None:
-        # None where no header has certified it yet.
+        # The batch is None until a header certifies it.
         batch = await session.state(readings.BATCHES, institution, readings.batch_bytes(line.batch))
         if batch is not None:
             _require_proved(line.proof, entry, batch)
@@ -210,5 +225,5 @@ def _require_proved(proof: InclusionProof, entry: OwnReading, batch: readings.Re
     leaf = leaf_hash(entry.hash)
     if not at_place or not verify_inclusion(leaf, proof.index, proof.size, proof.path, batch.root):
         raise Refused(
-            "accounting.broken", f"reading {entry.number} is not what the ledger has a commitment to"
+            "accounting.broken", f"access log entry {entry.number} does not match the ledger's commitment"
         )

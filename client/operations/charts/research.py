@@ -1,7 +1,7 @@
-"""Who may be in research now, and their charts: only of who permits it.
+"""Check which patients currently permit research use of their data, and read their charts.
 
-The ledger is asked for each person, every time anew: whoever takes back a consent is read no more from then on, and
-sees in their own access log that somebody asked.
+Every call asks the ledger about each patient, so a revoked consent takes effect immediately and each request
+appears in the patient's access log.
 """
 
 from __future__ import annotations
@@ -21,23 +21,31 @@ from consilium.ledger.errors import Refused
 
 RESEARCH: Final = "HRESCH"
 SILENT: Final = "no-basis"
-"""What the ledger says where nobody permitted or denied anything."""
+"""The ledger's verdict basis if the patient has neither permitted nor denied access."""
 NO_ACCOUNT: Final = "unknown"
 CONDITIONAL: Final = "conditional"
-"""A consent with sealed conditions is about single records. A row of a table cannot be held against them."""
+"""The exclusion reason for a consent with encrypted conditions, which apply to single records and cannot be checked
+for a table row.
+"""
 
 
 async def kept_out(
     session: Session, patients: Sequence[bytes], *, by_objection: bool = False, whole: bool = False
 ) -> dict[bytes, str]:
-    """Whose data the session's institution may not use for research now, and on which basis.
+    """Return the patients whose data the session's institution may not currently use for research.
 
-    It is asked about the general class; with `whole` about all classes, for data that have something of the sensitive
-    ones. Where the law lets data be used unless somebody objects (`by_objection`), silence keeps nobody out.
+    Args:
+        session: The researching institution's session.
+        patients: The patients to check.
+        by_objection: Whether an opt-out regime applies, in which patients without any decision are included.
+        whole: Whether to check all sensitivity categories instead of only the general one.
+
+    Returns:
+        The reason for each excluded patient.
     """
     found = await _compartments(session, patients, whole=whole)
     asked = list(found)
-    SystemRandom().shuffle(asked)  # the order of the data is not for the chain
+    SystemRandom().shuffle(asked)  # do not reveal the data's order on the chain
     out = dict.fromkeys(set(patients).difference(found.values()), NO_ACCOUNT)
     for start in range(0, len(asked), COMPARTMENTS_PER_REQUEST_MAX):
         part = asked[start : start + COMPARTMENTS_PER_REQUEST_MAX]
@@ -49,8 +57,11 @@ async def kept_out(
 
 
 async def chart_for(session: Session, purpose: str, patient: bytes) -> list[Resource] | None:
-    """What FHIR the general class of a chart has; None where the ledger does not let this session read it for that
-    purpose, or the patient has no chart. Raises Refused as `read_patient`."""
+    """Return the FHIR resources in the general category of a patient's chart.
+
+    Returns None if the ledger denies access for this purpose or the patient has no chart. Raises Refused as
+    `read_patient`.
+    """
     found: list[Resource] = []
     is_in = False
     try:
@@ -65,7 +76,7 @@ async def chart_for(session: Session, purpose: str, patient: bytes) -> list[Reso
 
 
 async def _compartments(session: Session, patients: Sequence[bytes], *, whole: bool) -> Mapping[bytes, bytes]:
-    """By compartment, whose it is."""
+    """Map each of the patients' compartments to its patient."""
     opened = await session.states(records.PATIENTS, patients)
     places = {
         place: patient

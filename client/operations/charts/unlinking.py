@@ -1,7 +1,7 @@
-"""Parting two linked accounts: what was read and recorded meanwhile, and whose each new record is.
+"""Unlink two accounts, and review what was read and recorded while they were linked.
 
-Two people may have been taken for one. Whatever was recorded since may then stand in the wrong chart, and only somebody
-who knows them can say: so every new record takes an answer, and what belongs to the other account is moved there.
+If two patients were mistaken for one, records made since may be in the wrong chart. The caller must therefore
+assign every new record to an account, and misfiled records are moved.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from consilium.ledger.errors import Refused
 
 @dataclass(frozen=True, slots=True)
 class Meanwhile:
-    """What happened in an account while it was linked: who was allowed to read, and what was recorded."""
+    """The reads and new records of one account during the time it was linked."""
 
     account: bytes
     read: tuple[AccessLine, ...]
@@ -42,7 +42,7 @@ class Meanwhile:
 async def since(
     session: Session, wallet: Wallet, other: Wallet | bytes, custodians: Sequence[RpcClient] = ()
 ) -> list[Meanwhile]:
-    """What happened since two accounts were linked, in those whose wallets are given.
+    """Return the activity since two accounts were linked, for each account whose wallet is given.
 
     Raises Refused `links.unknown`.
     """
@@ -54,9 +54,10 @@ async def since(
 async def headers_of(
     session: Session, held: Sequence[Wallet], happened: Sequence[Meanwhile], custodians: Sequence[RpcClient]
 ) -> dict[bytes, HeaderFields]:
-    """What the authors of new records say about them, for who must say whose they are: by record.
+    """Return the headers of the new records by id, so that a user can decide which patient each belongs to.
 
-    The session's institution opens what it recorded, the patients the rest. What does not open is left out.
+    The session's institution decrypts its own records, and the patients' wallets decrypt the rest. Unreadable
+    records are omitted.
     """
     wallets = {one.identity: one for one in held}
     found: dict[bytes, HeaderFields] = {}
@@ -88,12 +89,21 @@ async def unlink(
     custodians: Sequence[RpcClient] = (),
     vaults: Sequence[RpcClient] = (),
 ) -> list[moving.Moved]:
-    """Part two accounts. `other` is the other account's wallet; with its id alone this side takes its half back, which
-    ends the link too, and the copied denials of the other side stay until that does the same.
+    """Unlink two accounts and move misfiled records. Calling it again resumes after an interruption.
 
-    `moves` says of every record that was made meanwhile (`since`) whether it belongs to the other account. What was
-    copied of denials is revoked, unless `keep_denials`. Called again after it was cut off, it goes on. Raises Refused
-    `links.unknown`, `links.unanswered`, and as `moving.move`.
+    Args:
+        session: The institution's session.
+        wallet: One account's wallet.
+        other: The other account's wallet or id. With only the id, the link ends too, but the other account's copied
+            denials remain until it also unlinks.
+        moves: For every record made while linked (see `since`), whether it belongs to the other account.
+        keep_denials: Whether to retain the copied denials instead of revoking them.
+
+    Returns:
+        The moved records.
+
+    Raises:
+        Refused: `links.unknown`, `links.unanswered`, and as `moving.move`.
     """
     held = _held(wallet, other)
     halves = await _links_between(session, held, _identity(other), custodians)
@@ -133,7 +143,7 @@ def _held(wallet: Wallet, other: Wallet | bytes) -> list[Wallet]:
 async def _links_between(
     session: Session, held: Sequence[Wallet], other: bytes, custodians: Sequence[RpcClient]
 ) -> dict[bytes, list[Linked]]:
-    """The halves that stand in the accounts at hand: after a crash it may be one."""
+    """Return the link halves that remain in the available accounts. After a crash, only one may remain."""
     both = {held[0].identity, other}
     found = {
         one.identity: [
@@ -147,8 +157,9 @@ async def _links_between(
 
 
 async def _meanwhile(session: Session, held: Sequence[Wallet], halves: Sequence[Linked]) -> list[Meanwhile]:
-    """Records that this session's institution moved from one account to the other, and those that linking itself made,
-    are no new ones."""
+    """Collect each account's reads and new records, excluding records created by linking or by this institution's
+    moves.
+    """
     charts = {wallet.identity: await records_of(session.rpc, wallet.identity) for wallet in held}
     since_ms = min(one.since_ms for one in halves)
     known = {one.record for one in halves}

@@ -1,4 +1,4 @@
-"""What a patient, or who speaks for a patient, does: grant and revoke consent, with conditions or without."""
+"""Grant, revoke and delegate consents, as a patient or the patient's representative."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ from consilium.ledger.codec import UINT_MAX
 from consilium.ledger.errors import Refused
 
 FOREVER: Final = UINT_MAX
-"""The end of a consent that has none: it holds until it is revoked."""
+"""The end time of a consent that lasts until it is revoked."""
 EVERYTHING: Final = "everything"
-"""All compartments of a patient, the sensitive ones too."""
+"""Selects all of a patient's compartments, including the sensitive ones."""
 
 
 async def grant(
@@ -44,13 +44,24 @@ async def grant(
     effect: consent.Effect = "permit",
     transferable: bool = False,
 ) -> tuple[bytes, Committed]:
-    """Permit (or deny) a grantee to read for these purposes while not_before <= block time < not_after.
+    """Grant a consent that permits or denies one grantee access to the session's patient's records.
 
-    Without `not_before_ms` it holds at once; `FOREVER` is an end that never comes.
+    Args:
+        session: The patient's session.
+        grantee: The id of the identity or team that the consent concerns.
+        purposes: The purpose of use codes.
+        not_before_ms: The inclusive start in block time. The default is immediately.
+        not_after_ms: The exclusive end in block time, or `FOREVER`.
+        compartments: The compartments, or EVERYTHING. By default a permit covers only the general category and a
+            denial covers all.
+        effect: `permit` or `deny`.
+        transferable: Whether the grantee may delegate the consent with `pass_on`.
 
-    Without `compartments` it permits the general class alone, and denies all. EVERYTHING is all of them, the sensitive
-    ones too. Returns the new consent's id and where it was committed. Raises Refused `records.unknown_compartment`
-    where the patient has no compartments yet.
+    Returns:
+        The consent's id and the committed transaction.
+
+    Raises:
+        Refused: `records.unknown_compartment` if the patient has no compartments yet, and as `Session.submit`.
     """
     if compartments is None and effect == consent.PERMIT:
         compartments = [await _general_compartment(session)]
@@ -80,12 +91,25 @@ async def grant_provisions(
     identifier: bytes | None = None,
     on_undelivered: Callable[[Sequence[bytes]], None] = lambda custodians: None,
 ) -> tuple[bytes, Committed]:
-    """Grant a consent of several provisions. `patient` is whose, where somebody else speaks.
+    """Grant a consent with several provisions and optional encrypted conditions.
 
-    `conditions` are sealed to every custodian of the patient, and to the patient, and stored at the session's node and
-    those of `vaults`. The patient's other custodians get them through the session's node. A custodian without them
-    releases nothing on the consent; `on_undelivered` is called with the custodians that did not confirm them.
-    `source` is the record with the consent as the patient signed it. Returns as `grant`.
+    A custodian that lacks the conditions releases nothing under the consent.
+
+    Args:
+        session: The session of the patient or a representative.
+        provisions: The consent's provisions.
+        patient: The patient, if a representative grants the consent.
+        conditions: Record-level conditions. They are encrypted to the patient and custodians, and delivered through
+            the session's node.
+        vaults: Additional nodes that store the conditions.
+        source: The id of the record that holds the signed consent form.
+        transferable: Whether the grantee may delegate the consent.
+        countersignature: A second party's signature, if one is required.
+        identifier: The consent's id. The default is a random one.
+        on_undelivered: Called with the custodians that did not confirm the conditions.
+
+    Returns:
+        The consent's id and the committed transaction.
     """
     consent_id = identifier or new_id()
     whose = patient or session.identity
@@ -149,7 +173,7 @@ async def _general_compartment(session: Session) -> bytes:
 
 
 async def custodian_keys(session: Session, patient: bytes) -> list[bytes]:
-    """The X25519 keys of everybody who keeps a compartment of the patient now."""
+    """Return the X25519 keys of all current custodians of the patient's compartments."""
     return [(await session.identity_of(one)).encryption_key for one in await _custodians_of(session, patient)]
 
 
@@ -165,7 +189,7 @@ async def _custodians_of(session: Session, patient: bytes) -> list[bytes]:
 
 
 async def revoke(session: Session, identifier: bytes) -> Committed:
-    """Revoke a consent: from that block on nothing is decided, and nothing released, on its ground."""
+    """Revoke a consent. From that block on, it supports no access decisions or releases."""
     return await session.submit([operation("consent.revoke", consent.RevokeConsent(identifier))])
 
 
@@ -179,9 +203,19 @@ async def pass_on(
     not_after_ms: int,
     compartments: Sequence[bytes] | None = None,
 ) -> tuple[bytes, Committed]:
-    """Let another read on the ground of a transferable consent to this session's identity: once, never more than it.
+    """Delegate a transferable consent that the session's identity holds. Delegation is one level deep and cannot widen
+    access.
 
-    Without `compartments` it is about those of the consent. Returns the new consent's id (16 bytes).
+    Args:
+        parent: The id of the transferable consent.
+        actor: The id of the new grantee.
+        compartments: The compartments to delegate. The default is those of the parent.
+
+    Returns:
+        The new consent's id and the committed transaction.
+
+    Raises:
+        Refused: `delegation.wider`, `consent.unknown`, and as `Session.act`.
     """
     known = await session.state(consent.CONSENTS, parent) if compartments is None else None
     if known is not None:
@@ -201,7 +235,7 @@ async def pass_on(
     except Refused as refusal:
         if refusal.code != "delegation.wider" or compartments is not None or known is not None:
             raise
-    # The consent was so new that no header had certified it. The block with the refusal did.
+    # The parent consent was not yet certified. The block that rejected the operation has certified it.
     known = await session.state(consent.CONSENTS, parent)
     if known is None:
         raise Refused("consent.unknown", parent.hex())

@@ -1,7 +1,7 @@
-"""Emergencies: two licensed persons break the glass, another institution reviews, and what is overdue is seen.
+"""Break-glass access: two licensed clinicians declare an emergency, and another institution reviews it.
 
-Both sign with the keys that their licences are bound to, never with the key of a shift. What they then read, they ask
-for as always (`reading`), for an emergency purpose.
+Both must sign with the keys bound to their licences, not with session keys. They then request records as usual
+(`charts.access`) with an emergency purpose.
 """
 
 from __future__ import annotations
@@ -25,15 +25,17 @@ from consilium.ledger import codec
 from consilium.ledger.execution import EVENT_BYTES_MAX
 
 PURPOSE: Final = "BTG"
-"""HL7's break the glass, below `ETREAT`."""
+"""The HL7 purpose code for break the glass, a child of `ETREAT`."""
 _CORRECTIONS: Final = (corrections.CORRECTED.name, corrections.READ_BEFORE.name)
 
 
 @dataclass(frozen=True, slots=True)
 class Notice:
-    """Something that a patient is told: `kind` is the event's, `glass` names the emergency. Of what was recorded
-    without a reason, `author` is the institution that did it, and `bundle` what it recorded. Where a record was
-    corrected, `record` is the new version, and `outdated` the one before."""
+    """A notification for a patient, derived from a ledger event of type `kind`.
+
+    `glass` is the emergency's id. For records written without a basis, `author` is the institution and `bundle` the
+    bundle. For a correction, `record` is the new version and `outdated` the old one.
+    """
 
     time_ms: int
     kind: str
@@ -53,7 +55,10 @@ def declaration(
     not_after_ms: int,
     second_credential: bytes | None,
 ) -> emergency.Declare:
-    """The body of a declaration, without the second person's signature. The credentials are the two licences."""
+    """Build an emergency declaration without the second clinician's signature.
+
+    The credentials are the two licences.
+    """
     return emergency.Declare(new_id(), patient, reason, credential, not_after_ms, second_credential, None)
 
 
@@ -68,7 +73,21 @@ async def declare(
     second_credential: bytes | None = None,
     second_as: bytes | None = None,
 ) -> tuple[bytes, Committed]:
-    """Break the glass for one patient, until then. The second person signs here and now. Returns the emergency's id."""
+    """Declare a break-glass emergency for one patient.
+
+    Args:
+        session: The declaring clinician's session.
+        patient: The patient's id.
+        reason: The coded reason.
+        credential: The declaring clinician's licence.
+        not_after_ms: When the emergency access ends.
+        second: The wallet of the second clinician, who co-signs locally.
+        second_credential: The second clinician's licence.
+        second_as: The identity that `second` signs for. The default is its own.
+
+    Returns:
+        The emergency's id and the committed transaction.
+    """
     body = declaration(patient, reason, credential, not_after_ms, second_credential)
     if second is not None:
         body = attested(session, "emergency.declare", body, second, second_as)
@@ -76,30 +95,31 @@ async def declare(
 
 
 async def close(session: Session, glass: bytes) -> Committed:
-    """End an emergency before its time, as the clinician or the employer."""
+    """End an emergency early, as the declaring clinician or their employer."""
     return await session.act("emergency.close", emergency.Close(glass))
 
 
 async def review(session: Session, glass: bytes, outcome: emergency.Outcome) -> Committed:
-    """Say what another institution found: this session's is neither the clinician's nor the second person's."""
+    """Record the outcome of an emergency's review. The reviewer must not be either clinician's institution."""
     return await session.act("emergency.review", emergency.ReviewEmergency(glass, outcome))
 
 
 async def report_overdue(session: Session, glass: bytes) -> Committed:
-    """Say on the chain that a review is overdue: anybody may. Nodes do it by themselves too."""
+    """Report on the chain that an emergency's review is overdue. Any identity may; nodes also do so automatically."""
     return await session.act("emergency.report_overdue", emergency.ReportOverdue(glass))
 
 
 async def glass_of(session: Session, glass: bytes) -> emergency.Glass | None:
-    """An emergency as certified state has it."""
+    """Return an emergency from certified state, or None if it is unknown."""
     return await session.state(emergency.GLASSES, glass)
 
 
 async def notices_of(rpc: RpcClient, subject: bytes) -> list[Notice]:
-    """What a patient (or clinician, or institution) was told of emergencies and their reviews, of what was recorded
-    without a reason, and of corrections of what they have or read, oldest first.
+    """Return the notifications for a patient, clinician or institution, oldest first.
 
-    Alarms about a clinician who declares too many reach clinician and institution; they name no emergency.
+    They cover emergencies and their reviews, records written without a basis, and corrections of records that the
+    subject owns or has read. Alarms about too many declarations go to the clinician and institution, and name no
+    emergency.
     """
     found: list[Notice] = []
     kinds = (
@@ -142,7 +162,7 @@ def _glass(kind: str, raw: bytes) -> bytes | None:
 
 
 def _recorded(kind: str, raw: bytes, subjects: Sequence[bytes]) -> tuple[bytes | None, bytes | None]:
-    """Who recorded what, where the notice is about that."""
+    """Return the author and bundle from a notification about written records, otherwise two Nones."""
     match kind:
         case writing.WITHOUT_REASON.name:
             return subjects[1], codec.decode(raw, writing.Recorded, EVENT_BYTES_MAX).bundle
@@ -153,7 +173,7 @@ def _recorded(kind: str, raw: bytes, subjects: Sequence[bytes]) -> tuple[bytes |
 
 
 def _corrected(kind: str, raw: bytes) -> tuple[bytes | None, bytes | None]:
-    """The new version of a record and the one before, where the notice is about that."""
+    """Return the new and old record from a correction notification, otherwise two Nones."""
     if kind not in _CORRECTIONS:
         return None, None
     told = codec.decode(raw, corrections.Corrected, EVENT_BYTES_MAX)

@@ -1,9 +1,8 @@
-"""Denials of linked accounts: what one denies counts for the other, without a rule of the ledger that knows of links.
+"""Synchronise denials between linked accounts, although the ledger itself knows nothing about links.
 
-The denials are copied, as consents of the other account's own, which whoever speaks for that account grants. What is
-copied follows from what stands in both accounts (`client.linking.denials`), so `keep_up` can be called at any time and
-as often as one likes. The ids of copies follow from a secret that the two wallets share: each recognises them, and a
-copy is never copied back.
+Each denial is copied as an ordinary consent of the other account. The copies are a function of both accounts'
+current consents (`client.linking.denials`), so `keep_up` is idempotent. Their ids derive from a secret that the two
+wallets share, so both recognise a copy and never copy it back.
 """
 
 from __future__ import annotations
@@ -36,14 +35,17 @@ from consilium.ledger.execution import EVENT_BYTES_MAX
 from consilium.ledger.state import StateReader
 
 COPIES_MAX: Final = 4_096
-"""Denials that were ever copied to one account from another."""
+"""The lifetime limit of denials copied from one account to another."""
 _NUMBER_BYTES: Final = 2
 
 
 @dataclass(frozen=True, slots=True)
 class KeptUp:
-    """What became of the copied denials of an account: consents that were granted and revoked. `conditional` counts the
-    other account's denials that have sealed conditions: these are not copied, and somebody must grant them here."""
+    """The ids of the copied denials that a synchronisation granted and revoked.
+
+    `conditional` counts the other account's denials with encrypted conditions, which are not copied and must be
+    granted manually.
+    """
 
     granted: tuple[bytes, ...]
     revoked: tuple[bytes, ...]
@@ -53,13 +55,23 @@ class KeptUp:
 async def keep_up(
     session: Session, other: bytes, other_wallet: Wallet | None = None, *, linked: Linked | None = None
 ) -> KeptUp:
-    """Have the denials of a linked account count in this session's, the patient's own or one that is kept.
+    """Copy a linked account's denials to the session's account. Call it whenever either account's consents change.
 
-    Those of before the link leave out what this account opened then, while it stands; later ones count in full. Call it
-    whenever a consent of either account changed: it grants and revokes what it takes, and does nothing where all is as
-    it should be. Without `other_wallet`, nobody here knows which of the other account's compartments is of which
-    class: a denial of a sensitive one then counts for all sensitive ones. `linked` is the link, where the session's
-    wallet cannot find it (`charts.links_in`). Raises Refused `links.unknown`.
+    Denials that predate the link exempt what this account permitted then, while that permit lasts. Later denials
+    apply in full. The call is idempotent.
+
+    Args:
+        session: The session of the patient's wallet, whether self-held or managed.
+        other: The linked account's id.
+        other_wallet: Its wallet. Without it, a denial of one sensitive category applies to all sensitive
+            categories.
+        linked: The link, if the session's wallet cannot derive it (see `charts.links_in`).
+
+    Returns:
+        The copies that were granted and revoked.
+
+    Raises:
+        Refused: `links.unknown`.
     """
     account, now_ms = session.identity, await session.tip_ms()
     found = [linked] if linked is not None else await links_of(session, session.wallet)
@@ -84,7 +96,7 @@ async def keep_up(
 
 
 async def drop_copies(session: Session, other: bytes) -> tuple[bytes, ...]:
-    """Revoke all denials that were copied to this session's account from another one."""
+    """Revoke all denials that were copied from `other` to the session's account, and return their ids."""
     mine, here = await _copies(session, other, session.identity), await _consents(session, session.identity)
     now_ms = await session.tip_ms()
     done = await _put_right(session, other, mine, here, [], now_ms, 0)
@@ -100,7 +112,7 @@ async def _put_right(
     now_ms: int,
     conditional: int,
 ) -> KeptUp:
-    """Revoke the copies that say something else than what is wanted, and grant what they lack, in one transaction."""
+    """Revoke outdated copies and grant missing ones, together in one transaction if they fit."""
     lacking = {_meaning(one, now_ms): one for one in wanted}
     revoked = []
     for identifier in copies:
@@ -124,7 +136,7 @@ async def _put_right(
 
 
 def _meaning(provisions: Sequence[Provision], now_ms: int) -> frozenset[tuple[object, ...]]:
-    """What denials say from now on, however they are written down."""
+    """Normalise denial provisions from `now_ms` on, for comparison."""
     return frozenset(
         (
             tuple(one.actors or ()),
@@ -149,7 +161,7 @@ def _copy_id(session: Session, key: bytes, account: bytes, number: int) -> bytes
 
 
 async def _copies(session: Session, other: bytes, account: bytes) -> list[bytes]:
-    """The consents of one of the two accounts that were copied from the other: both wallets know them."""
+    """Return the ids of the consents in `account` that are copies from the other account."""
     key = (await session.identity_of(other)).encryption_key
     found: list[bytes] = []
     while len(found) < COPIES_MAX:
@@ -161,7 +173,7 @@ async def _copies(session: Session, other: bytes, account: bytes) -> list[bytes]
 
 
 async def _consents(session: Session, patient: bytes) -> dict[bytes, Consent]:
-    """The consents of a patient behind which somebody stands; of those from before a take-over, what they deny."""
+    """Return a patient's consents that are in force. Those from before an account claim keep only their denials."""
     named: list[bytes] = []
     async for item in events_of(session.rpc, (consent.GRANTED.name, delegation.PASSED_ON.name), patient):
         if item.event.subjects[0] != patient:
@@ -183,7 +195,9 @@ def _standing(state: StateReader, identifier: bytes) -> Consent | None:
 
 
 async def _openings(session: Session, account: bytes, own: Iterable[Consent], since_ms: int) -> list[Box]:
-    """What stands of what an account opened by the time that it was linked: by consent, policy and guardianship."""
+    """Return the access that the account allowed when it was linked and still allows, by consent, policy or
+    guardianship.
+    """
     opened = await session.state(records.PATIENTS, account)
     every = frozenset(opened.compartments if opened is not None else ())
     found = [
@@ -230,7 +244,7 @@ def _guarding(state: StateReader, account: bytes, general: bytes, now_ms: int) -
 async def _places_here(
     session: Session, other: bytes, other_wallet: Wallet | None
 ) -> tuple[frozenset[bytes], denials.Places]:
-    """All compartments of this session's account, and those that stand for compartments of the other account."""
+    """Return this account's compartments, and a function that maps the other account's compartments to them."""
     opened = await session.state(records.PATIENTS, session.identity)
     every = frozenset(opened.compartments if opened is not None else ())
     general, _, _ = await recording.general_compartment(session, session.identity)
@@ -251,7 +265,7 @@ async def _places_here(
 
 
 async def _class_map(session: Session, wallet: Wallet) -> ClassMap | None:
-    """None where another wallet opened the compartments."""
+    """Return the wallet's category map, or None if another wallet created the compartments."""
     try:
         return await recording.class_map_from(session, wallet)
     except Refused as refusal:
@@ -261,7 +275,10 @@ async def _class_map(session: Session, wallet: Wallet) -> ClassMap | None:
 
 
 async def _touching(session: Session, values: Sequence[Consent], openings: Sequence[Box]) -> denials.Touches:
-    """Whether one reader may be meant by two ids: an institution and its staff, a team and anybody."""
+    """Build a predicate for whether two actor ids overlap.
+
+    An institution overlaps its staff, and a team overlaps everyone.
+    """
     named = {actor for value in values for actor in consent.actors_of(value.provisions)}
     named |= {one.actor for one in openings}
     listed = sorted(named - {EVERYBODY})

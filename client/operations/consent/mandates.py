@@ -1,4 +1,4 @@
-"""Legal mandates: issued by an authority, countersigned by another institution, withdrawn by who issued them."""
+"""Legal mandates for access, which an authority issues or withdraws and another institution countersigns."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def mandate(
     not_after_ms: int,
     compartments: Sequence[bytes] | None = None,
 ) -> mandates.IssueMandate:
-    """The body of a mandate, without its countersignature. `compartments` None means all."""
+    """Build a mandate without its countersignature. If `compartments` is None, it covers all of them."""
     named = None if compartments is None else list(compartments)
     return mandates.IssueMandate(
         new_id(), patient, reader, list(purposes), named, not_before_ms, not_after_ms, None
@@ -28,10 +28,10 @@ def mandate(
 
 
 async def issue(session: Session, body: mandates.IssueMandate, countersigner: Wallet) -> Committed:
-    """Issue a mandate that another institution, not the reader's, countersigns here and now."""
+    """Issue a mandate, countersigned locally with the wallet of another institution that is not the reader's."""
     return await session.act("mandate.issue", attested(session, "mandate.issue", body, countersigner))
 
 
 async def withdraw(session: Session, identifier: bytes) -> Committed:
-    """Withdraw a mandate: from that block on it opens nothing."""
+    """Withdraw a mandate. From that block on, it authorises no access."""
     return await session.act("mandate.withdraw", mandates.WithdrawMandate(identifier))

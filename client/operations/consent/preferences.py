@@ -1,4 +1,4 @@
-"""What a patient decides once for everybody: emergencies, the network's policy, emergency summaries."""
+"""A patient's network-wide preferences on emergency access, default access policy and emergency summaries."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from consilium.ledger import codec
 from consilium.ledger.execution import RESULT_BYTES_MAX
 
 SHARED_VERSION_MIN: Final = 4
-"""Of the shared rules: since then the ledger changes one preference and leaves the others."""
+"""The protocol version from which the ledger can change one preference independently."""
 
 
 async def preferences_of(session: Session, patient: bytes) -> preferences.Preferences:
-    """A patient's preferences; what was never said is False."""
+    """Return a patient's preferences. Any that was never set is False."""
     return await session.state(preferences.PREFERENCES, patient) or preferences.DEFAULTS
 
 
@@ -30,8 +30,17 @@ async def set_preferences(
     opt_out: bool | None = None,
     summary_opt_out: bool | None = None,
 ) -> tuple[preferences.Preferences, Committed]:
-    """Change this patient's preferences; None leaves one as it is, whatever other devices say at the same time.
-    Returns what they are now."""
+    """Change the session's patient's preferences. An argument of None leaves that one unchanged, even under concurrent
+    updates.
+
+    Args:
+        emergency_deny: Whether to deny break-glass access.
+        opt_out: Whether to opt out of the network's default access policy.
+        summary_opt_out: Whether to opt out of emergency summaries.
+
+    Returns:
+        The resulting preferences and the committed transaction.
+    """
     body = preferences.ChangePreferences(emergency_deny, opt_out, summary_opt_out)
     if await shared_version(session) < SHARED_VERSION_MIN:
         return await _set_all(session, body)
@@ -42,13 +51,14 @@ async def set_preferences(
 async def _set_all(
     session: Session, body: preferences.ChangePreferences
 ) -> tuple[preferences.Preferences, Committed]:
-    """Before version 4 the ledger takes all of them at once. So what another device said meanwhile would be taken back:
-    where it was, it is said again, as it was said last."""
+    """Set all preferences together, as protocol versions before 4 require, and restore any concurrent change that this
+    overwrote.
+    """
     wanted = {name: value for name, value in msgspec.structs.asdict(body).items() if value is not None}
     raw, height = await session.rpc.state(preferences.PREFERENCES.key(session.identity))
     certified = preferences.DEFAULTS if raw is None else preferences.PREFERENCES.decode(raw)
     restored: dict[str, Any] = {}
-    while True:  # each round but the first was made necessary by another device
+    while True:  # repeats only after a concurrent change by another device
         now = await _said_last(session, height) or certified
         chosen = msgspec.structs.replace(now, **restored, **wanted)
         done = await session.act("preferences.set", chosen, certified=True)

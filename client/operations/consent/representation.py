@@ -1,5 +1,4 @@
-"""Who speaks for a patient: appointing and dismissing, and the take-over, by which an account becomes the patient's
-own."""
+"""Appoint and dismiss a patient's representatives, and let a patient claim a managed account."""
 
 from __future__ import annotations
 
@@ -25,15 +24,15 @@ from consilium.contracts.records import (
 from consilium.ledger.errors import Refused
 
 SHARED_VERSION_MIN: Final = 3
-"""Of the shared rules: since then a manager must be appointed to consent."""
+"""The protocol version from which a managing organisation must be appointed before it can consent."""
 LEASE_LEFT_MS_MIN: Final = 366 * 24 * 60 * 60 * 1000
-"""Of the appointment of who keeps a patient's wallet."""
+"""A managing organisation's appointment is renewed once less than this time remains."""
 _NOBODY: Mapping[bytes, RpcClient] = {}
 
 
 @dataclass(frozen=True, slots=True)
 class TakenOver:
-    """A take-over that was committed: the new wallet with its compartment secrets, and a session of it."""
+    """A completed account claim: the new wallet with its compartment secrets, and a session for it."""
 
     wallet: Wallet
     session: Session
@@ -41,7 +40,10 @@ class TakenOver:
 
 
 async def account_of(session: Session, patient: bytes) -> representation.Account:
-    """Who may speak for a patient beside the patient, as certified state has it. Raises Refused `identity.unknown`."""
+    """Return a patient's managing organisation and representatives from certified state.
+
+    Raises Refused `identity.unknown`.
+    """
     await session.identity_of(patient)
     return await CertifiedState(session.rpc).judge(lambda state: representation.account_of(state, patient))
 
@@ -54,7 +56,7 @@ async def appointment(
     *,
     patient: bytes | None = None,
 ) -> representation.Appoint:
-    """The body of an appointment as of now, without a countersignature. `patient` is whose, where a manager speaks."""
+    """Build an appointment without a countersignature. Pass `patient` if the managing organisation makes it."""
     whose = patient or session.identity
     changes = (await account_of(session, whose)).changes
     return representation.Appoint(whose, who, capacity, not_after_ms, changes, None)
@@ -63,17 +65,21 @@ async def appointment(
 async def appoint(
     session: Session, body: representation.Appoint, countersigner: Wallet | None = None
 ) -> Committed:
-    """Appoint a delegate or guardian; a manager appoints guardians alone, with another's countersignature."""
+    """Appoint a delegate or guardian.
+
+    A managing organisation can appoint only guardians, and needs a `countersigner`.
+    """
     if countersigner is not None:
         body = attested(session, "representation.appoint", body, countersigner)
     return await session.act("representation.appoint", body, certified=True)
 
 
 async def entrust(session: Session, institution: bytes) -> None:
-    """Appoint the institution that enrolled this session's patient, and keeps the wallet, as a delegate: it may consent
-    to care with a key of its own. Renewed once less than LEASE_LEFT_MS_MIN of it is left.
+    """Appoint the institution that manages the patient's wallet as a delegate, so that it can consent to care with its
+    own key.
 
-    Before version 3 of the shared rules the institution may consent without, and nothing is done.
+    An existing appointment is renewed if less than LEASE_LEFT_MS_MIN remains. Before protocol version 3 no
+    appointment is needed, and this does nothing.
     """
     if await shared_version(session) < SHARED_VERSION_MIN:
         return
@@ -92,7 +98,7 @@ async def entrust(session: Session, institution: bytes) -> None:
 
 
 async def dismiss(session: Session, who: bytes, *, patient: bytes | None = None) -> Committed:
-    """Dismiss a representative, as the patient, or give up oneself."""
+    """Dismiss a representative as the patient, or resign as the representative of `patient`."""
     return await session.act(
         "representation.dismiss", representation.Dismiss(patient or session.identity, who), certified=True
     )
@@ -105,12 +111,19 @@ async def take_over(
     *,
     custodians: Mapping[bytes, RpcClient] = _NOBODY,
 ) -> TakenOver:
-    """Make the account the patient's own: a fresh wallet's key in place of all, new epochs, nobody else speaks.
+    """Claim an account for the patient: replace all its keys, start new epochs and remove all representatives.
 
-    `session` is the patient's, with a key that still speaks. `save` makes the fresh wallet durable, with the secrets of
-    the new epochs, before anything is published; which compartment is of which class its words find again, with the
-    chain, where the session's wallet knows it. Each compartment stays with its custodians, in the same threshold;
-    those of `custodians` get their shares at once, the others by `deliver_shares`.
+    Each compartment keeps its custodians and threshold. If the session's wallet knows the compartments' categories,
+    the new wallet's recovery phrase can recover them from the chain.
+
+    Args:
+        session: The patient's session, with a key that is still valid.
+        fresh: The patient's new wallet.
+        save: Stores the new wallet and its epoch secrets durably. It is called before anything is published.
+        custodians: The custodians that receive their shares immediately. Use `deliver_shares` for the others.
+
+    Returns:
+        The new wallet, its session and the committed transaction.
     """
     patient = session.identity
     fresh = fresh.speaking_for(patient)
@@ -132,7 +145,7 @@ async def take_over(
 
 
 async def _hidden_anew(session: Session, fresh: Wallet) -> list[bytes]:
-    """Commitments by the fresh wallet to the classes of the compartments, where the session's wallet knows them."""
+    """Return the new wallet's commitments to the compartments' categories, if the session's wallet knows them."""
     try:
         known = await class_map_from(session, session.wallet.speaking_for(session.identity))
     except Refused as refusal:
@@ -143,7 +156,7 @@ async def _hidden_anew(session: Session, fresh: Wallet) -> list[bytes]:
 
 
 async def new_key_proof(session: Session, patient: bytes, fresh: Wallet) -> bytes:
-    """The fresh key's signature: it wants to be the patient's, in the account's present generation."""
+    """Return the new wallet's signature that it accepts the patient's account in its current generation."""
     return fresh.signing.sign(
         takeover.takeover_digest(
             chain_id=session.chain_id,

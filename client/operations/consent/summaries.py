@@ -1,8 +1,9 @@
-"""Emergency summaries: made and sealed while all is well, opened by two persons while no quorum answers.
+"""Emergency summaries, which are encrypted in advance and which two clinicians can decrypt while the ledger has no
+quorum.
 
-A summary is an envelope whose compartment is an institution's *emergency key*: the same wrap, proofs and anchor as a
-record's, opened by the holders' partials in place of custodians'. A holder's share is a parcel, sealed to the holder's
-own wallet: neither it nor a partial ever leaves the two persons' computer.
+A summary is an envelope encrypted to an institution's *emergency key* instead of a compartment. It has the same
+wrap, proofs and anchor as a record, but key holders supply the partial decryptions. Each holder's share is
+encrypted to their own wallet, and neither shares nor partials leave the two clinicians' computer.
 """
 
 from __future__ import annotations
@@ -35,14 +36,13 @@ _W = TypeVar("_W", bound=codec.Wire)
 PERSONS: Final = 2
 ENTRY_BYTES_MAX: Final = 2_048
 HEADER: Final = HeaderFields("Bundle", "", "application/fhir+json")
-"""What a summary is, by default: FHIR's International Patient Summary is a Bundle."""
+"""The default header of a summary. A FHIR International Patient Summary is a Bundle."""
 
 
 @dataclass(frozen=True, slots=True)
 class Person:
-    """One of the two who open: the wallet whose key the licence is bound to, the licence, the share of the key.
-
-    `identity` is whom the wallet's key speaks for.
+    """One of the two clinicians who open a summary: the wallet bound to the licence, its identity, the licence and the
+    encrypted key share.
     """
 
     wallet: Wallet
@@ -53,7 +53,7 @@ class Person:
 
 @dataclass(frozen=True, slots=True)
 class Given:
-    """What a node hands out for an opening: the envelope, and the entry of its log, signed by the institution."""
+    """A node's response to offline emergency access: the envelope and the log entry that the institution signed."""
 
     envelope: bytes
     entry: summaries.SummaryOpening
@@ -63,7 +63,10 @@ class Given:
 
 @dataclass(frozen=True, slots=True)
 class OpenedSummary:
-    """A summary as its author sealed it, and the entry that was written first: keep it, the chain must hear of it."""
+    """A decrypted emergency summary with the signed log entry.
+
+    Store the entry, because it must be reported to the ledger.
+    """
 
     payload: bytes
     given: Given
@@ -74,10 +77,15 @@ async def make_key(
     holders: Sequence[bytes],
     keep: Callable[[bytes, Mapping[bytes, bytes]], None] = lambda key, parcels: None,
 ) -> tuple[bytes, dict[bytes, bytes], Committed]:
-    """Make this institution's emergency key for employed practitioners, two of whom open.
+    """Create the institution's emergency key, split so that any two holders can decrypt. The secret is then discarded.
 
-    Returns the key's id and each holder's parcel, sealed to the holder's wallet: hand them over; there is no other
-    copy, so `keep` makes them durable before the key is registered. The secret is forgotten when this returns.
+    Args:
+        session: The institution's session.
+        holders: The employed practitioners who each get a share.
+        keep: Stores the encrypted shares durably before the key is registered, because no other copy exists.
+
+    Returns:
+        The key's id, each holder's encrypted share (to give to the holder) and the committed transaction.
     """
     key = new_id()
     secret = make_compartment(PERSONS, len(holders))
@@ -100,10 +108,20 @@ async def place(
     patient: bytes | None = None,
     header: HeaderFields = HEADER,
 ) -> tuple[bytes, Committed]:
-    """Seal a summary for an institution, place it on the chain, and hand it to that institution's node (`vault`).
+    """Encrypt an emergency summary for an institution, anchor it and deposit it on that institution's node.
 
-    `patient` is whose, where a guardian or manager speaks. Returns the summary's id. The author alone opens it again
-    without the two: whoever seals it.
+    Only its author can decrypt it without two key holders.
+
+    Args:
+        payload: The summary's content.
+        vault: The institution's node.
+        patient: The patient, if a guardian or managing organisation places the summary.
+
+    Returns:
+        The summary's id and the committed transaction.
+
+    Raises:
+        Refused: `summary.unknown_key` if the institution has no emergency key.
     """
     current = await session.state(summaries.CURRENT_KEYS, institution)
     key = None if current is None else await session.state(summaries.SUMMARY_KEYS, current.key)
@@ -121,7 +139,7 @@ async def place(
 
 
 async def withdraw(session: Session, patient: bytes, institution: bytes) -> Committed:
-    """End a summary, as who may place one, or as the institution."""
+    """Withdraw an emergency summary, as the institution or as an identity that may place one."""
     return await session.act("summary.withdraw", summaries.WithdrawSummary(patient, institution))
 
 
@@ -134,9 +152,14 @@ async def open_offline(
     persons: tuple[Person, Person],
     now_ms: int,
 ) -> OpenedSummary:
-    """Open a patient's summary with the quorum cut off: the institution's node writes its log, then hands it out.
+    """Decrypt a patient's emergency summary without a quorum. The institution's node logs the access before it
+    responds.
 
-    Raises Refused: the node's `summary.*`; `sealing.*` where a share or the envelope is not what the chain says.
+    Returns:
+        The summary, and the signed log entry for `report`.
+
+    Raises:
+        Refused: the node's `summary.*` errors; `sealing.*` if a key share or the envelope does not match the chain.
     """
     opener, second = persons
     placed = await _entry(node, summaries.SUMMARIES, patient, institution)
@@ -186,17 +209,20 @@ def _open(
 
 
 async def _entry(node: RpcClient, slot: Slot[_W], *parts: bytes) -> _W | None:
-    """An entry of state as the node knows it, cut off or not."""
+    """Return a state entry as the node last knew it, even if the node is partitioned."""
     raw, _ = await node.state(slot.key(*parts))
     return None if raw is None else slot.decode(raw)
 
 
 async def report(session: Session, given: Given, returned_ms: int) -> Committed:
-    """Report an opening to the chain, from the copy that the two were given. The institution's node does it too."""
+    """Report offline emergency access to the ledger from the clinicians' copy of the log entry.
+
+    The node also reports it.
+    """
     body = summaries.ReportOpening(given.entry, given.institution_key, given.signature, returned_ms)
     return await session.act("summary.report", body)
 
 
 def entry_from(raw: bytes) -> summaries.SummaryOpening:
-    """An entry of a log from its bytes. Raises Refused `codec.*`."""
+    """Decode an offline emergency access log entry. Raises Refused `codec.*`."""
     return codec.decode(raw, summaries.SummaryOpening, ENTRY_BYTES_MAX)

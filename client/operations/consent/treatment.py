@@ -1,4 +1,4 @@
-"""Treatment relationships: attested by the institution with a witness from outside, ended by either side."""
+"""Treatment relationships, which an institution attests with an outside witness and either party can end."""
 
 from __future__ import annotations
 
@@ -14,8 +14,11 @@ from consilium.contracts.access import treatment
 def relationship(
     patient: bytes, not_after_ms: int, practitioners: Sequence[bytes] | None = None
 ) -> treatment.AttestTreatment:
-    """The body of an attestation, without its witness. `practitioners` None means all of the institution's staff."""
-    way = "`teams.form` makes a team of any number, and None means all staff"
+    """Build a treatment attestation without its witness.
+
+    If `practitioners` is None, it covers all the institution's staff.
+    """
+    way = "use `teams.form` to create a team of any size, or pass None for all staff"
     require_at_most(practitioners, treatment.PRACTITIONERS_MAX, "practitioners", way)
     named = None if practitioners is None else list(practitioners)
     return treatment.AttestTreatment(new_id(), patient, named, not_after_ms, None)
@@ -30,9 +33,18 @@ async def attest(
     witness: Wallet | None = None,
     witness_as: bytes | None = None,
 ) -> tuple[bytes, Committed]:
-    """Attest that this institution treats a patient until then (at most thirty days). Returns the relationship's id.
+    """Attest that the session's institution is treating a patient.
 
-    `witness` is the patient's wallet, or that of somebody who works for another institution.
+    Args:
+        session: The institution's session.
+        patient: The patient's id.
+        not_after_ms: When the relationship ends, at most thirty days ahead.
+        practitioners: The treating staff. None means all staff.
+        witness: The wallet of the patient or of another institution's employee.
+        witness_as: The identity that `witness` signs for. The default is its own.
+
+    Returns:
+        The relationship's id and the committed transaction.
     """
     body = relationship(patient, not_after_ms, practitioners)
     if witness is not None:
@@ -41,5 +53,5 @@ async def attest(
 
 
 async def end(session: Session, relationship: bytes) -> Committed:
-    """End a relationship, as the institution or the patient."""
+    """End a treatment relationship, as the institution or the patient."""
     return await session.act("treatment.end", treatment.EndTreatment(relationship))

@@ -1,7 +1,7 @@
-"""Acts that take two: what one signs as sender, and another beside it, on one computer or on two.
+"""Operations that need a co-signature, given on the same computer or on another.
 
-A *draft* is such an act before the second signature: a small file that goes to who attests, who sees in words what it
-says, signs, and sends it back. The sender then submits it. It carries no secret.
+A *draft* is such an operation before it is co-signed. It is a small file without secrets. The co-signer reviews its
+description, signs it and returns it, and the sender submits it.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ FIELDS: Final[dict[str, str]] = {
     "representation.appoint": "countersignature",
     "treatment.attest": "witness",
 }
-"""Where each operation that takes two has its second signature."""
+"""The body field that holds the co-signature, for each operation that takes one."""
 
 
 class Signature(msgspec.Struct, frozen=True):
@@ -52,7 +52,7 @@ class Signature(msgspec.Struct, frozen=True):
 
 
 class Draft(msgspec.Struct, frozen=True):
-    """An operation and its body, without the attestation, which is beside it once it was given."""
+    """A partially signed operation: its body without the co-signature, and the co-signature once it is given."""
 
     format: str
     chain_id: Hex32
@@ -63,14 +63,14 @@ class Draft(msgspec.Struct, frozen=True):
 
 
 def bare(operation: str, body: codec.Wire) -> codec.Wire:
-    """The body without its attestation: what is attested."""
+    """Return an operation body without its co-signature, which is the form that is signed."""
     return msgspec.structs.replace(body, **{FIELDS[operation]: None})
 
 
 def attest(
     chain_id: bytes, sender: bytes, operation: str, body: codec.Wire, signer: Wallet, who: bytes | None = None
 ) -> Attestation:
-    """Sign a body as a second person or institution. `who` is whom the wallet's key speaks for (default: its own)."""
+    """Co-sign an operation body. `who` is the identity that the signer's key signs for, by default its own."""
     digest = attestation_digest(
         chain_id=chain_id, sender=sender, operation=operation, body=bare(operation, body)
     )
@@ -80,28 +80,30 @@ def attest(
 def attested(
     session: Session, operation: str, body: codec.Wire, signer: Wallet, who: bytes | None = None
 ) -> Any:
-    """The body of an act of this session, with somebody's second signature in it."""
+    """Return the body of the session's operation with `signer`'s co-signature added."""
     signed = attest(session.chain_id, session.identity, operation, body, signer, who)
     return msgspec.structs.replace(body, **{FIELDS[operation]: signed})
 
 
 def drafted(session: Session, operation: str, body: codec.Wire) -> Draft:
-    """An act of this session that waits for its second signature."""
+    """Create a draft of the session's operation for another party to co-sign."""
     raw = codec.encode(bare(operation, body))
     return Draft(DRAFT_FORMAT, Hex32(session.chain_id), Hex16(session.identity), operation, raw)
 
 
 def sign_draft(draft: Draft, signer: Wallet, who: bytes | None = None) -> Draft:
-    """The draft with the second signature in it."""
+    """Return the draft with `signer`'s co-signature added."""
     signed = attest(bytes(draft.chain_id), bytes(draft.sender), draft.operation, _body(draft), signer, who)
     value = Signature(Hex16(signed.identity), Hex32(signed.key), Hex64(signed.signature))
     return msgspec.structs.replace(draft, attestation=value)
 
 
 async def submit_draft(session: Session, draft: Draft) -> Committed:
-    """Submit an attested draft as its sender. Raises Refused `attestation.missing`, `attestation.wrong_draft`."""
+    """Submit a co-signed draft as its sender. Raises Refused `attestation.missing` or `attestation.wrong_draft`."""
     if (bytes(draft.chain_id), bytes(draft.sender)) != (session.chain_id, session.identity):
-        raise Refused("attestation.wrong_draft", "it was made by another sender, or for another network")
+        raise Refused(
+            "attestation.wrong_draft", "the draft was made by another sender, or for another network"
+        )
     if draft.attestation is None:
         raise Refused("attestation.missing", draft.operation)
     given = draft.attestation
@@ -111,17 +113,17 @@ async def submit_draft(session: Session, draft: Draft) -> Committed:
 
 
 def describe_draft(draft: Draft) -> list[str]:
-    """What a draft would do, in words. Raises Refused `attestation.wrong_draft`, `codec.*`."""
+    """Describe a draft's effect in readable lines. Raises Refused `attestation.wrong_draft` or `codec.*`."""
     return words.describe_operation(registry.operation(draft.operation, _body(draft)))
 
 
 def draft_to_json(draft: Draft) -> bytes:
-    """The file form of a draft."""
+    """Encode a draft as a JSON file."""
     return msgspec.json.format(encode_json(draft), indent=2) + b"\n"
 
 
 def draft_from_json(raw: bytes) -> Draft:
-    """A draft from its file. Raises Refused `attestation.wrong_draft`, `codec.newer_version`."""
+    """Parse a draft from JSON. Raises Refused `attestation.wrong_draft` or `codec.newer_version`."""
     refuse_newer(raw, "the draft", DRAFT_FORMAT)
     try:
         draft = decode_json(raw, Draft)

@@ -1,16 +1,15 @@
-"""Acts of who is not enrolled: signed with a thing's own key, written down, handed in by a member.
+"""Relayed operations (meta-transactions), which a user without an identity signs and a member submits.
 
-Whoever holds the secret of a slip, a visit or a voucher signs for this one thing (`contracts.people.carried`), with no
-node and no identity. What they signed is a small file, short enough for a QR code, and a member hands it in:
+The holder of the one-time key of a slip, visit or voucher signs for that object only (`contracts.people.carried`),
+without a node. The result is a file small enough for a QR code:
 
     act = carried.sign(key, genesis.chain_id, "slips.claim", Claim(slip, carried.UNSIGNED), not_after_ms=end)
-    carried.write(act)                                                  # the holder's phone, or paper
-    act = carried.read(raw, "slips.claim", Claim)                       # the pharmacy
+    carried.write(act)  # on the holder's phone or on paper
+    act = carried.read(raw, "slips.claim", Claim)  # at the pharmacy
     await carried.hand_in(session, act)
 
-Whoever hands it in signs the transaction, and does with it whatever the operation says. So a file is read for one
-operation that the reader names, never for the one that the file names: else a stranger's file could let a hospital vote
-or consent.
+The relayer signs the transaction, so the operation runs with the relayer's authority. `read` therefore accepts only
+the operation that the caller names. Otherwise a stranger's file could make a hospital vote or consent.
 """
 
 from __future__ import annotations
@@ -33,16 +32,16 @@ from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX, OPERATION_NAM
 
 FORMAT: Final = "consilium-carried/1"
 FILE_BYTES_MAX: Final = 24 * 1024
-"""The longest body in base64, and what is around it."""
+"""The file size limit: the largest body in base64, plus the other fields."""
 UNSIGNED: Final = CarriedAct(None, 0, bytes(64))
-"""Stands in a body until somebody has signed."""
+"""The placeholder for a body's `act` field before it is signed."""
 
 _W = TypeVar("_W", bound=codec.Wire)
 
 
 @dataclass(frozen=True, slots=True)
 class Carried(Generic[_W]):
-    """An operation on a network, whose body has the act that `key` signed."""
+    """A relayed operation for one network, whose body includes the signature of the one-time `key`."""
 
     chain_id: bytes
     operation: str
@@ -51,12 +50,12 @@ class Carried(Generic[_W]):
 
     @property
     def act(self) -> CarriedAct:
-        """Who may hand it in, and until when."""
+        """The signed authorisation, which says who may relay the operation and until when."""
         return _act(self.body)
 
 
 class File(msgspec.Struct, frozen=True):
-    """Its written form; `body` is the operation's, with the act in it."""
+    """The JSON form of a relayed operation. `body` is the encoded operation body, including its signature."""
 
     format: str
     chain_id: Hex32
@@ -66,7 +65,7 @@ class File(msgspec.Struct, frozen=True):
 
 
 def new_key() -> SigningKey:
-    """A key for one thing. Its `seed` (32 bytes) is the secret: whoever has it speaks for the thing."""
+    """Generate a one-time key for a state object. Any holder of its 32-byte `seed` can sign for that object."""
     return SigningKey(random(SEED_BYTES))
 
 
@@ -79,8 +78,20 @@ def sign(
     not_after_ms: int,
     carrier: bytes | None = None,
 ) -> Carried[_W]:
-    """Sign a body that has an `act`, for one member or (None) for any. Name the carrier where it gains by the act:
-    others see it on its way."""
+    """Sign an operation with a one-time key, for a member to relay.
+
+    Args:
+        key: The state object's one-time key.
+        chain_id: The network's id.
+        operation: The operation's name.
+        body: The operation's body, which must have an `act` field.
+        not_after_ms: When the signature expires.
+        carrier: The only member that may relay it, or None for any. Name one if the relayer benefits, because
+            others can see the operation in transit.
+
+    Returns:
+        The signed operation.
+    """
     _act(body)
     digest = _digest(chain_id, operation, key.public, carrier, not_after_ms, body)
     act = CarriedAct(carrier, not_after_ms, key.sign(digest))
@@ -88,23 +99,27 @@ def sign(
 
 
 def write(carried: Carried[Any]) -> bytes:
-    """The file: JSON on one line."""
+    """Encode a relayed operation as one line of JSON."""
     raw = codec.encode(carried.body)
     return encode_json(File(FORMAT, Hex32(carried.chain_id), carried.operation, Hex32(carried.key), raw))
 
 
 def read(raw: bytes, operation: str, kind: type[_W]) -> Carried[_W]:
-    """An act for this operation, whose signature is good. That the key is the thing's own the ledger checks.
+    """Parse a relayed operation of the expected name and verify its signature. The ledger checks that the key belongs
+    to the object.
 
-    Raises Refused `carried.wrong_file`, `carried.bad_signature`, `codec.newer_version`, `codec.*` (the body).
+    Raises:
+        Refused: `carried.wrong_file`, `carried.bad_signature`, `codec.newer_version`, or `codec.*` for the body.
     """
     if len(raw) > FILE_BYTES_MAX:
-        raise Refused("carried.wrong_file", f"it has {len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
+        raise Refused("carried.wrong_file", f"the file has {len(raw)} bytes; the limit is {FILE_BYTES_MAX}")
     refuse_newer(raw, "the file", FORMAT)
     try:
         file = decode_json(raw, File)
         if (file.format, file.operation) != (FORMAT, operation):
-            raise Refused("carried.wrong_file", f"it is no {operation} in the format {FORMAT}")
+            raise Refused(
+                "carried.wrong_file", f"the file is not a {operation} operation in the format {FORMAT}"
+            )
         body = codec.decode(file.body, kind, OPERATION_BODY_BYTES_MAX)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise Refused("carried.wrong_file", str(error)) from None
@@ -114,7 +129,7 @@ def read(raw: bytes, operation: str, kind: type[_W]) -> Carried[_W]:
 
 
 def require_signed(carried: Carried[Any]) -> None:
-    """That its key signed this very body. Raises Refused `carried.bad_signature`."""
+    """Verify a relayed operation's signature. Raises Refused `carried.bad_signature`."""
     act = carried.act
     digest = _digest(
         carried.chain_id, carried.operation, carried.key, act.carrier, act.not_after, carried.body
@@ -124,10 +139,15 @@ def require_signed(carried: Carried[Any]) -> None:
 
 
 async def hand_in(session: Session, carried: Carried[Any]) -> Committed:
-    """Submit it as this session's identity, which pays. Raises Refused `genesis.wrong_network`,
-    `carried.other_carrier`, and what the operation refuses."""
+    """Submit a relayed operation as the session's identity, which is charged for it.
+
+    Raises:
+        Refused: `genesis.wrong_network`, `carried.other_carrier`, and the operation's own errors.
+    """
     if carried.chain_id != session.chain_id:
-        raise Refused("genesis.wrong_network", f"it was signed for {carried.chain_id.hex()}")
+        raise Refused(
+            "genesis.wrong_network", f"the operation was signed for network {carried.chain_id.hex()}"
+        )
     if carried.act.carrier not in (None, session.identity):
         raise Refused("carried.other_carrier", session.identity.hex())
     return await session.act(carried.operation, carried.body)

@@ -38,7 +38,7 @@ TIMEOUT_RETRY: Final = Retry(attempts=6)
 
 
 class ActValue(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """An act in JSON; `body` is the operation's, with the act in it, and `key` is what signed it."""
+    """A relayed operation in an RPC request. `body` includes the signature, and `key` is the signing key."""
 
     operation: Annotated[str, msgspec.Meta(min_length=1, max_length=OPERATION_NAME_CHARS_MAX)]
     key: Hex32
@@ -48,20 +48,31 @@ class ActValue(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 async def carry(
     client: RpcClient, acts: Sequence[Carried[Any]], *, institution: bytes | None = None
 ) -> Committed:
-    """Have acts handed in, in this order, all or none; certified on return. `institution` is whose node does it, where
-    the acts name nobody.
+    """Ask an institution's node to submit relayed operations atomically and in order. Retrying is idempotent.
 
-    Raises Refused `carrying.*`, `carried.*`, `genesis.wrong_network`, `identity.unknown`, `institutions.unreached`,
-    `rpc.*`, and as the ledger refuses.
+    Args:
+        client: A client for any node.
+        acts: The signed operations, at most ACTS_MAX.
+        institution: The relaying institution, if the operations name none.
+
+    Returns:
+        The certified transaction.
+
+    Raises:
+        Refused: `carrying.*`, `carried.*`, `genesis.wrong_network`, `identity.unknown`, `institutions.unreached`,
+            `rpc.*`, and the operations' own errors.
     """
     if not 0 < len(acts) <= ACTS_MAX:
-        raise Refused("codec.malformed", f"{len(acts)} acts; expected 1 to {ACTS_MAX} at a time")
+        raise Refused(
+            "codec.malformed", f"{len(acts)} operations were given; expected 1 to {ACTS_MAX} at a time"
+        )
     chains, named = {one.chain_id for one in acts}, {one.act.carrier for one in acts} | {institution}
     if len(chains) > 1:
-        raise Refused("genesis.wrong_network", "the acts were signed for several networks")
+        raise Refused("genesis.wrong_network", "the operations were signed for different networks")
     if len(named - {None}) > 1:
-        raise Refused("carried.other_carrier", "the acts name several institutions")
-    # Of several nodes another would answer for another institution, and the acts would be handed in twice.
+        raise Refused("carried.other_carrier", "the operations name different relaying institutions")
+    # Fix the institution first. After a failover, another institution's node would submit the operations a second
+    # time.
     by = next(filter(None, named), None) or await _own_institution(client)
     key = None if by is None else await _encryption_key(client, by)
     params = {
@@ -82,13 +93,13 @@ async def carry(
 
 
 async def _own_institution(client: RpcClient) -> bytes | None:
-    """Whose node the client talks to; None where it does not say, as an observer."""
+    """Return the institution of the client's node, or None for an observer."""
     found = (await client.status()).get("institution")
     return bytes.fromhex(found) if isinstance(found, str) else None
 
 
 async def _encryption_key(client: RpcClient, institution: bytes) -> bytes:
-    """Raises Refused `identity.unknown`."""
+    """Return an institution's encryption key. Raises Refused `identity.unknown`."""
     raw, _ = await client.state(identity.IDENTITIES.key(institution))
     if raw is None:
         raise Refused("identity.unknown", institution.hex())

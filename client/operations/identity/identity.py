@@ -1,6 +1,6 @@
-"""What somebody does about identities: keys that are added and revoked, staff that is suspended and reinstated.
+"""Add and revoke an identity's keys, and suspend and reinstate staff.
 
-Enrolling is `recording.enrol`. A key that is added speaks beside the first one; the id stays.
+See `records.enrol` for enrolment. Adding a key leaves the identity's id and its other keys unchanged.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from consilium.contracts.people import identity
 
 
 async def add_key(session: Session, newcomer: Wallet) -> Committed:
-    """Let the key of another wallet speak for this session's identity too; that key signs that it wants to."""
+    """Authorise another wallet's key to sign for the session's identity. That wallet signs its acceptance."""
     digest = identity.addition_digest(
         chain_id=session.chain_id, identity=session.identity, key=newcomer.signing.public
     )
@@ -21,15 +21,15 @@ async def add_key(session: Session, newcomer: Wallet) -> Committed:
 
 
 async def revoke_key(session: Session, key: bytes) -> Committed:
-    """End one of this session's own keys, for ever. The last one stays."""
+    """Permanently revoke one of the session's identity's keys. The last key cannot be revoked."""
     return await session.act("identity.revoke_key", identity.RevokeKey(key))
 
 
 async def suspend(session: Session, who: bytes) -> Committed:
-    """Stop a practitioner or application that this institution enrolled."""
+    """Suspend a practitioner or application that the session's institution enrolled."""
     return await session.act("identity.suspend", identity.Suspend(who))
 
 
 async def reinstate(session: Session, who: bytes) -> Committed:
-    """Let a suspended practitioner or application act again."""
+    """Reinstate a suspended practitioner or application."""
     return await session.act("identity.reinstate", identity.Reinstate(who))

@@ -1,11 +1,11 @@
-"""Finding a patient whom an institution has never seen: by what they carry, or by an official number.
+"""Patient discovery: find a patient's id from a card that they present or from a national identifier.
 
     found = await patients.find(session, official_number("gb-nhs", "943 476 5919"), members)
 
-The number never leaves this program. k members of the tag key answer a blinded question with a part each; from these
-follows the number's tag, and from the tag what each institution's directory is asked, which gives an id or nothing
-(docs/adr/0050). An id that is found says that a hospital registered the person under this number, and no more: whoever
-treats somebody compares what they then may read with who is there.
+The identifier never leaves the client. k members evaluate a blinded request, which yields the identifier's tag. The
+tag derives the lookup key for each institution's directory (docs/adr/0050). A match only means that a hospital
+registered a patient under this identifier, so the clinician must still check the records against the person
+present.
 """
 
 from __future__ import annotations
@@ -30,12 +30,12 @@ from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import Refused
 
 FINDING: Final = "patients"
-"""The use of tags that directories know. Another use gives other tags (`tag`)."""
+"""The tag use for patient directories. Other uses yield unrelated tags (see `tag`)."""
 
 SILENCE_S: Final = 2.0
-"""Who has said nothing for so long is not counted on: another is asked as well."""
+"""If a member has not responded within this time, another is asked as well."""
 LATE_S: Final = 5.0
-"""For each further answer, once there are some: these questions are short."""
+"""The timeout for each further response after the first. These requests are quick."""
 
 _LOCATOR: Final = Tag("consilium/patient-locator/1")
 _SEAL: Final = Tag("consilium/patient-seal/1")
@@ -45,16 +45,16 @@ _T = TypeVar("_T")
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """An institution of the network, and its node."""
+    """An institution of the network with a client for its node."""
 
     institution: bytes
     rpc: RpcClient
 
 
 async def member_of(client: RpcClient) -> Member:
-    """The institution whose node this is, by the node's word: its part of a tag shows whether it lies.
+    """Return the institution that a node claims to belong to. A false claim is detected when its tag proof fails.
 
-    Raises Refused `patients.disabled` for the node of nobody.
+    Raises Refused `patients.disabled` if the node belongs to no institution.
     """
     institution = (await client.status())["institution"]
     if not isinstance(institution, str):
@@ -69,7 +69,7 @@ async def all_members(session: Session) -> list[Member]:
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """An institution that did not answer, or answered wrongly, and how."""
+    """An institution that failed to respond or responded incorrectly, with the error."""
 
     institution: bytes
     refusal: Refused
@@ -77,7 +77,7 @@ class Fault:
 
 @dataclass(frozen=True, slots=True)
 class Match:
-    """A patient, and the institutions that registered them under the number."""
+    """A patient, and the institutions that registered them under the national identifier."""
 
     patient: bytes
     institutions: tuple[bytes, ...]
@@ -85,9 +85,10 @@ class Match:
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """Whom a number finds: nobody, or a patient. More than one: accounts of one person, or a number mistaken.
+    """The result of a search by national identifier. Several matches mean duplicate accounts or a mistaken identifier.
 
-    `faults` are institutions whose answer is missing: nobody means nobody only where there are none."""
+    `faults` lists institutions that did not respond. An empty result is conclusive only if there are none.
+    """
 
     matches: tuple[Match, ...]
     faults: tuple[Fault, ...]
@@ -95,7 +96,7 @@ class Found:
 
 @dataclass(frozen=True, slots=True)
 class Shown:
-    """Whom a card names, whether they were shown to be present, and why (not)."""
+    """The patient that a card identifies, whether their presence is verified, and the explanation."""
 
     patient: bytes
     verified: bool
@@ -106,18 +107,24 @@ class Shown:
 
 
 async def tag_key(session: Session) -> TagKey:
-    """The tag key, as the session's own node has it. Raises Refused `patients.no_key`.
+    """Return the public OPRF key for national identifiers from the session's node. Raises Refused `patients.no_key`.
 
-    Only that node is asked: under a key of a liar's making, what directories are asked would betray the number.
+    Only that node is trusted for this, because with a forged key the directory lookups would reveal the identifier.
     """
     return tag_keys.combine(await _deals(session), lambda who, key: True)
 
 
 async def deal(session: Session, members: Sequence[bytes], threshold: int, *, fresh: bool = False) -> Deal:
-    """This institution's part of a tag key for these members, to be handed to all of them.
+    """Create this institution's contribution to the OPRF key, which must be sent to all members.
 
-    Where the session's node has a key, its share is passed on, and all tags stay; `fresh` makes another secret, as does
-    a network without one. Raises Refused `patients.bad_plan`, `patients.not_a_dealer`.
+    Args:
+        session: The institution's session.
+        members: The institutions that will hold shares.
+        threshold: The number of members needed to compute a tag.
+        fresh: Whether to generate a new secret. Otherwise an existing key is reshared and all tags stay valid.
+
+    Raises:
+        Refused: `patients.bad_plan`, `patients.not_a_dealer`.
     """
     deals = () if fresh else tuple(await rpc.tag_key(session.rpc))
     previous = tag_keys.combine(deals, lambda who, key: True) if deals else None
@@ -132,9 +139,9 @@ async def deal(session: Session, members: Sequence[bytes], threshold: int, *, fr
 
 
 async def install(session: Session, deals: Sequence[Deal], *, replace: bool = False) -> TagKey:
-    """Give the session's node, the own institution's, the key that the deals make. Returns it.
+    """Combine the members' contributions, install the key on the institution's own node, and return it.
 
-    `replace`: in place of one with another secret. Whoever is registered then must be registered again.
+    With `replace`, a key with a different secret is overwritten, and all patients must then be registered again.
     """
     key = tag_keys.combine(deals, lambda who, key: True)
     await rpc.install_key(session.rpc, deals, replace=replace)
@@ -147,10 +154,12 @@ async def install(session: Session, deals: Sequence[Deal], *, replace: bool = Fa
 async def tag(
     session: Session, number: OfficialNumber, members: Sequence[Member], use: str
 ) -> tuple[bytes, tuple[Fault, ...]]:
-    """The tag of a number for one use, from as many members as it takes; and who failed.
+    """Compute a national identifier's tag for one use. Return it with the members that failed.
 
-    Members are asked one after the other where others fail or are silent, and no more than needed. Raises Refused
-    `patients.no_key`, `patients.too_few_parts` with the reasons.
+    Only as many members as needed are asked; others are added if one fails or is slow.
+
+    Raises:
+        Refused: `patients.no_key`, or `patients.too_few_parts` with the reasons.
     """
     key = await tag_key(session)
     asked = tagging.blind(number.encoded)
@@ -160,7 +169,7 @@ async def tag(
     counted_on: set[bytes] = set()
     async with Gathering[bytes, Partial]() as asking:
         while len(parts) < key.threshold:
-            for one in list(left):  # an institution may have several nodes, and makes one part
+            for one in list(left):  # an institution may have several nodes but contributes one part
                 if len(parts) + len(counted_on) < key.threshold and one.institution not in {
                     *parts,
                     *counted_on,
@@ -171,7 +180,7 @@ async def tag(
             if not asking.waiting:
                 break
             answer = await asking.next(SILENCE_S if left else None)
-            if answer is None:  # whoever comes late counts too
+            if answer is None:  # late responses still count
                 counted_on.clear()
                 continue
             institution, said = answer
@@ -190,10 +199,19 @@ async def tag(
 async def find(
     session: Session, number: OfficialNumber, members: Sequence[Member], *, partial: bool = False
 ) -> Found:
-    """Whom a number finds at these institutions. Each of them logs the question, and the patient can see it.
+    """Search institutions' directories for a national identifier. Each logs the search, and the patient can see it.
 
-    Raises as `tag`, and with the reason where an institution does not say whom it knows; with `partial`, it is one of
-    the `faults`.
+    Args:
+        session: The searcher's session.
+        number: The national identifier.
+        members: The institutions to search.
+        partial: Whether to list failing institutions in `faults` instead of raising.
+
+    Returns:
+        The matching patients.
+
+    Raises:
+        Refused: as `tag`, or the error of an institution that does not respond.
     """
     known, faults = await tag(session, number, members, FINDING)
     matches: dict[bytes, list[bytes]] = {}
@@ -218,10 +236,14 @@ async def register(
     *,
     agreed: rpc.Agreed = "patient",
 ) -> None:
-    """Let a patient of this institution be found by a number, as they or their representative `agreed`.
+    """Register a patient of this institution for discovery by national identifier.
 
-    The session is the institution's, with its own node and token. Raises as `tag`, and Refused
-    `patients.not_enrolled_here`, `patients.number_taken`, `patients.too_many_numbers`.
+    Args:
+        session: The institution's session, with its own node's token.
+        agreed: Who agreed to the registration: the patient or a representative.
+
+    Raises:
+        Refused: `patients.not_enrolled_here`, `patients.number_taken`, `patients.too_many_numbers`, and as `tag`.
     """
     known, _ = await tag(session, number, members, FINDING)
     institution = session.identity
@@ -231,20 +253,20 @@ async def register(
 
 
 async def forget(session: Session, patient: bytes) -> int:
-    """Let a patient be found at this institution no more. Returns by how many numbers they were."""
+    """Remove a patient from this institution's directory. Return the number of identifiers removed."""
     return await rpc.forget(session.rpc, patient)
 
 
-# --- what a patient does --------------------------------------------------------------------------------------------
+# --- patient operations -----------------------------------------------------------------------------------------------
 
 
 async def seen(session: Session, member: Member) -> rpc.SeenValue:
-    """By how many numbers the session's patient is found at an institution, and who looked for them."""
+    """Return how many identifiers an institution has registered for the session's patient, and who searched for them."""
     return await rpc.seen(member.rpc, _asker(session), member.institution, session.clock_ms)
 
 
 async def withdraw(session: Session, member: Member) -> int:
-    """The session's patient wants to be found at an institution no more. Returns by how many numbers they were."""
+    """Remove the session's patient from an institution's directory. Return the number of identifiers removed."""
     return await rpc.withdraw(member.rpc, _asker(session), member.institution, session.clock_ms)
 
 
@@ -255,47 +277,55 @@ def card(
     reader: bytes | None = None,
     now_ms: int | None = None,
 ) -> str:
-    """What the session's patient shows at a desk; for one institution, or for any. It holds from `now_ms`
-    on, by default the time by the session's clock."""
+    """Create a signed, short-lived card that the session's patient presents at reception.
+
+    `reader` restricts it to one institution. It is valid for `ttl_ms` from `now_ms`, by default the session's
+    clock. Raises Refused `patients.bad_card` if `ttl_ms` is out of range.
+    """
     if not 0 < ttl_ms <= cards.CARD_TTL_MS:
-        raise Refused("patients.bad_card", f"a card holds for at most {cards.CARD_TTL_MS // 60_000} minutes")
+        raise Refused(
+            "patients.bad_card", f"a card can be valid for at most {cards.CARD_TTL_MS // 60_000} minutes"
+        )
     not_after_ms = (session.clock_ms if now_ms is None else now_ms) + ttl_ms
     return cards.make_card(session.wallet, session.identity, session.chain_id, not_after_ms, reader)
 
 
 async def leave_card(session: Session, text: str) -> str:
-    """Leave a card at the session's node. Returns the one-time key that stands for it."""
+    """Deposit a card on the session's node and return the one-time key that retrieves it."""
     key = cards.new_one_time_key()
     await rpc.leave_card(session.rpc, cards.place_of(key), text)
     return key
 
 
-# --- what a desk does -----------------------------------------------------------------------------------------------
+# --- reception operations ---------------------------------------------------------------------------------------------
 
 
 async def read_card(session: Session, text: str) -> Shown:
-    """Who shows this card, and whether that is proved. Raises Refused `patients.bad_card`, `genesis.wrong_network`,
-    `identity.unknown`."""
+    """Read a patient's card and check whether it proves their presence.
+
+    Raises:
+        Refused: `patients.bad_card`, `genesis.wrong_network`, `identity.unknown`.
+    """
     found = cards.read_card(text)
     if found.network != session.chain_id[:4]:
         raise Refused("genesis.wrong_network", "the card is for another network")
     known = await session.identity_of(found.patient)
     if known.kind != identity.PATIENT:
-        raise Refused("patients.bad_card", "it names somebody who is no patient")
+        raise Refused("patients.bad_card", "the identity on the card is not a patient")
     employer = (await session.identity_of(session.identity)).sponsor or session.identity
     readers = (session.identity, employer)
     if not any(found.is_signed_by(key, session.chain_id, one) for key in known.keys for one in readers):
         return Shown(found.patient, False, "no key of this patient signed the card for this institution")
     left_ms = found.not_after_ms - session.clock_ms
     if left_ms <= -cards.CLOCK_MS_MAX:
-        return Shown(found.patient, False, f"the card ended {-left_ms // 60_000} minutes ago")
+        return Shown(found.patient, False, f"the card expired {-left_ms // 60_000} minutes ago")
     if left_ms > cards.CARD_TTL_MS + cards.CLOCK_MS_MAX:
-        return Shown(found.patient, False, "the card holds for longer than any may")
+        return Shown(found.patient, False, "the card's validity period is longer than allowed")
     return Shown(found.patient, True, "the patient's own key signed the card minutes ago")
 
 
 async def take_card(session: Session, one_time_key: str, members: Sequence[Member]) -> Shown:
-    """Who gave this one-time key. Raises Refused `patients.unknown_card`, and as `read_card`."""
+    """Retrieve and read the card behind a one-time key. Raises Refused `patients.unknown_card`, and as `read_card`."""
     place = cards.place_of(one_time_key)
 
     async def take(member: Member) -> str | None:
@@ -309,7 +339,7 @@ async def take_card(session: Session, one_time_key: str, members: Sequence[Membe
     raise Refused("patients.unknown_card", "; ".join(failed))
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 async def _deals(session: Session) -> tuple[Deal, ...]:
@@ -324,7 +354,10 @@ async def _all(
     ask: Callable[[Member], Coroutine[Any, Any, _T]],
     is_enough: Callable[[_T | Refused], bool] = lambda said: False,
 ) -> list[tuple[Member, _T | Refused]]:
-    """Ask all of them at a time, until an answer is enough. A refusal is one, and so is silence behind the others."""
+    """Ask all members concurrently until a response satisfies `is_enough`.
+
+    Errors and timeouts are returned as results.
+    """
     answers: dict[int, _T | Refused] = {}
     async with Gathering[int, _T]() as asking:
         for place, member in enumerate(members):
@@ -336,17 +369,20 @@ async def _all(
             answers[answer[0]] = answer[1]
             if is_enough(answer[1]):
                 break
-    silent = Refused("rpc.timeout", "no answer, when others had given theirs")
+    silent = Refused("rpc.timeout", "this institution did not respond in time, although others did")
     return [(member, answers.get(place, silent)) for place, member in enumerate(members)]
 
 
 def _require_all(answers: Sequence[tuple[Member, bytes | Refused | None]]) -> None:
-    """Raises Refused where no node of an institution answered."""
+    """Raise the error of any institution for which no node responded."""
     heard = {member.institution for member, answer in answers if not isinstance(answer, Refused)}
     for member, answer in answers:
         if isinstance(answer, Refused) and member.institution not in heard:
             reason = answer.words.removesuffix(".")
-            told = f"{member.institution.hex()}: {reason}; `partial=True` gives what the others know"
+            told = (
+                f"{member.institution.hex()}: {reason}; pass `partial=True` to get the other institutions' "
+                "results"
+            )
             raise Refused(answer.code, told, answer.entry)
 
 
@@ -366,7 +402,7 @@ async def _look(session: Session, member: Member, known: bytes) -> bytes | None:
     if sealed is None:
         return None
     nonce, rest = sealed[: boxes.CIPHER_NONCE_BYTES], sealed[boxes.CIPHER_NONCE_BYTES :]
-    # Only who knows the tag could seal this: a directory cannot invent somebody.
+    # Encrypting this requires the tag, so a directory cannot forge a match.
     return boxes.decrypt(_SEAL.digest(institution, known), nonce, rest, institution)
 
 

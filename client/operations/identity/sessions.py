@@ -1,4 +1,4 @@
-"""Session keys: an institution logs a practitioner in, and a fresh wallet speaks for the practitioner until then."""
+"""Session keys: an institution logs a practitioner in by authorising a temporary key to sign for them."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from consilium.contracts.people import sessions
 
 
 async def begin(session: Session, practitioner: bytes, shift: Wallet, not_after_ms: int) -> Committed:
-    """Let the shift's wallet speak for an employee until then (at most twelve hours), as the employer.
+    """Authorise the `shift` wallet to sign for an employee until `not_after_ms`, at most twelve hours ahead.
 
-    The practitioner then acts in `Session(rpc, genesis, shift, sender=practitioner)`.
+    `session` is the employer's. The practitioner then uses `Session(rpc, genesis, shift, sender=practitioner)`.
     """
     digest = sessions.session_digest(
         chain_id=session.chain_id,
@@ -26,12 +26,14 @@ async def begin(session: Session, practitioner: bytes, shift: Wallet, not_after_
 async def admit(
     session: Session, practitioner: bytes, key: bytes, not_after_ms: int, proof: bytes
 ) -> Committed:
-    """The same for a key that is elsewhere, as in the practitioner's browser: `proof` is its signature over
-    `contracts.people.sessions.session_digest`."""
+    """Authorise a session key that is held elsewhere, such as in the practitioner's browser.
+
+    `proof` is that key's signature over `contracts.people.sessions.session_digest`.
+    """
     body = sessions.BeginSession(practitioner, key, not_after_ms, proof)
     return await session.act("session.begin", body, certified=True)
 
 
 async def end(session: Session, practitioner: bytes, key: bytes) -> Committed:
-    """End a session key before its time, as the employer or the practitioner."""
+    """Revoke a session key before it expires, as the employer or the practitioner."""
     return await session.act("session.end", sessions.EndSession(practitioner, key))

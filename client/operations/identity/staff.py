@@ -1,9 +1,9 @@
-"""What people are called on whom the ledger has an id: their institution says it, to the patients whom they concern.
+"""Look up practitioners' display names, which their institutions disclose to the patients concerned.
 
     called = await names_of(session, [line.reader for line in log])
-    called[reader].name                                             # Dr. Ada Miller
+    called[reader].name  # Dr. Ada Miller
 
-It is the institution's word, signed. Nothing fails without it: who is not named stays an id.
+The institution signs its response. A failed lookup raises no error; the practitioner is then shown by id.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
 
 WAIT_S: Final = 4.0
-"""So long an institution has to say who its people are."""
+"""The timeout for an institution's response."""
 
 
 @dataclass(frozen=True, slots=True)
 class Called:
-    """What an institution calls somebody who works for it: its own text, up to 64 characters of any script."""
+    """A practitioner's display name (up to 64 characters of any script) and the institution that supplied it."""
 
     name: str
     institution: bytes
@@ -36,8 +36,10 @@ class Called:
 async def names_of(
     session: Session, people: Iterable[bytes], patients: Sequence[bytes] = ()
 ) -> dict[bytes, Called]:
-    """Those of these people whom their institutions name to the session's identity. `patients` are those for whom it
-    speaks and asks, itself where none is given."""
+    """Return the display names that institutions disclose for these practitioners, omitting the rest.
+
+    `patients` are the patients on whose behalf the session asks, by default its own identity.
+    """
     asked = list(dict.fromkeys(people))
     entries = await in_parts(asked, lambda one: session.state(identity.IDENTITIES, one))
     staff: dict[bytes, list[bytes]] = {}

@@ -1,6 +1,6 @@
-"""Validators that contradicted themselves: what the ledger has as evidence, and what the institutions made of it.
+"""List the ledger's evidence of validator equivocation and the members' response to it.
 
-The node's word is not taken for it: the two signatures of each contradiction are verified again, by whoever asks.
+The client verifies both signatures of each piece of evidence itself and does not trust the node.
 """
 
 from __future__ import annotations
@@ -26,8 +26,11 @@ KINDS: Final = {VoteKind.PREPARE: "prepare", VoteKind.COMMIT: "seal", VoteKind.V
 
 @dataclass(frozen=True, slots=True)
 class Contradiction:
-    """One proved fault: `institution` runs the validator, `removed_height` is from where on it votes no more (None: it
-    votes still), `removal` the newest proposal to remove it that was made since, and how that stands."""
+    """A proven equivocation by a validator of `institution`.
+
+    `removed_height` is the height from which it no longer votes, or None. `removal` is the newest proposal to
+    remove it, and `removal_standing` is that proposal's status.
+    """
 
     fault: ProvedFault
     institution: bytes
@@ -37,19 +40,19 @@ class Contradiction:
 
     @property
     def kind(self) -> str:
-        """What was signed twice: `prepare`, `seal` or `view change`."""
+        """The kind of vote that was signed twice: `prepare`, `seal` (commit) or `view change`."""
         return KINDS[VoteKind(self.fault.evidence.kind)]
 
     @property
     def standing(self) -> str:
-        """What was done about it: `removed`, `removal open` (or `rejected`, `lapsed`, `accepted`), `not acted upon`."""
+        """The response so far: `removed`, `removal open` (or `rejected`, `lapsed`, `accepted`), or `not acted upon`."""
         if self.removed_height is not None:
             return "removed"
         return "not acted upon" if self.removal is None else f"removal {self.removal_standing}"
 
     @property
     def words(self) -> str:
-        """Who contradicted itself, where, and by what, as a sentence."""
+        """A sentence that describes the validator and its conflicting votes."""
         said = self.fault.evidence
         place = f"at height {said.height}, view {said.view}"
         who = f"validator {said.validator.hex()} of institution {self.institution.hex()}"
@@ -58,16 +61,17 @@ class Contradiction:
             case VoteKind.PREPARE:
                 return f"{who} prepared two blocks {place}: {first}… and {second}…"
             case VoteKind.COMMIT:
-                return f"{who} sealed two blocks {place}: {first}… and {second}…"
+                return f"{who} signed commits for two blocks {place}: {first}… and {second}…"
             case VoteKind.VIEW_CHANGE:
-                went = f"when it went to view {said.view} at height {said.height}"
-                return f"{who} claimed two things {went}: {first}… and {second}…"
+                went = f"for view {said.view} at height {said.height}"
+                return f"{who} sent two conflicting view changes {went}: {first}… and {second}…"
 
 
 async def contradictions(rpc: RpcClient, chain_id: bytes, time_ms: int) -> list[Contradiction]:
-    """All that are on the ledger, in the order they were reported. `time_ms` is the block time to judge proposals by.
+    """Return all equivocation evidence on the ledger in reporting order, with proposal status as of block time
+    `time_ms`.
 
-    Raises Refused `evidence.invalid` where the node shows one that proves nothing, `chain.*` where it lacks events.
+    Raises Refused `evidence.invalid` if the node returns invalid evidence, or `chain.*` if it lacks events.
     """
     removals = [one for one in await proposals(rpc) if isinstance(one.value.change, RemoveValidator)]
     found: list[Contradiction] = []
@@ -81,7 +85,7 @@ async def contradictions(rpc: RpcClient, chain_id: bytes, time_ms: int) -> list[
 async def _read(
     rpc: RpcClient, chain_id: bytes, event: Event, removals: list[ProposalLine], time_ms: int
 ) -> Contradiction | None:
-    """One, or None where no header has certified it yet."""
+    """Load and verify the evidence of one event, or return None if it is not yet certified."""
     told = codec.decode(event.data, FaultProved, EVENT_BYTES_MAX)
     place = (told.key, told.height.to_bytes(8, "big"), bytes((told.fault_kind,)))
     raw, _ = await rpc.state(ballot.PROVED_FAULTS.key(*place))
@@ -97,7 +101,7 @@ async def _read(
 
 
 async def _stands(rpc: RpcClient, key: bytes) -> tuple[bytes, int | None]:
-    """The key that a validator has by now, as `ballot.newest_key`, and from where on it votes no more, if so."""
+    """Return a validator's current key (like `ballot.newest_key`) and its removal height, if any."""
     retired, _ = await rpc.state(ballot.RETIRED.key(key))
     if retired is None:
         return key, None

@@ -1,7 +1,7 @@
-"""What an accredited institution does: it issues credentials to others, and takes them back.
+"""Issue, revoke and look up credentials, such as clinical licences.
 
-A licence that is to break a glass is bound to a key that its issuer saw in the person's own hand: that key signs
-for the credential (`prove_holder`) while the person stands there, or has shown otherwise who it is.
+A licence for break-glass access is bound to a key whose holder the issuer has identified, in person or otherwise.
+That key signs for the credential with `prove_holder`.
 """
 
 from __future__ import annotations
@@ -20,8 +20,7 @@ from consilium.ledger.execution import EVENT_BYTES_MAX
 
 
 class Holder(NamedTuple):
-    """The key that a credential is bound to, and its signature: for this credential, of this issuer, of this
-    subject."""
+    """The key to which a credential is bound, with its signature over the credential, issuer and subject."""
 
     key: bytes
     proof: bytes
@@ -30,7 +29,10 @@ class Holder(NamedTuple):
 def prove_holder(
     chain_id: bytes, issuer: bytes, credential: bytes, holder: Wallet, subject: bytes | None = None
 ) -> Holder:
-    """Sign for a credential to come. `subject` is whom the wallet's key speaks for (default: its own identity)."""
+    """Prove possession of a key for a credential about to be issued.
+
+    `subject` defaults to the wallet's own identity.
+    """
     digest = credentials.holder_digest(
         chain_id=chain_id, issuer=issuer, credential=credential, subject=subject or holder.identity
     )
@@ -46,9 +48,18 @@ async def issue(
     holder: Holder | Wallet | None = None,
     identifier: bytes | None = None,
 ) -> tuple[bytes, Committed]:
-    """Issue a credential, as an institution with the role *issuer*. Returns its id (16 bytes).
+    """Issue a credential.
 
-    `holder` is the subject's wallet, where it is at hand, or what it signed for the credential `identifier`.
+    Args:
+        session: The session of an institution with the *issuer* role.
+        subject: The identity that receives the credential.
+        kind: The kind of credential.
+        not_after_ms: The expiry time.
+        holder: The subject's wallet, or its `prove_holder` result for `identifier`.
+        identifier: The credential's id. The default is a random one.
+
+    Returns:
+        The credential's id and the committed transaction.
     """
     credential = identifier or new_id()
     if isinstance(holder, Wallet):
@@ -65,18 +76,20 @@ async def issue(
 
 
 async def revoke(session: Session, credential: bytes) -> Committed:
-    """Take a credential back: from that block on it is worth nothing."""
+    """Revoke a credential. It is invalid from that block on."""
     return await session.act("credential.revoke", credentials.RevokeCredential(credential))
 
 
 async def credential_of(session: Session, credential: bytes) -> credentials.Credential | None:
-    """A credential as certified state has it."""
+    """Return a credential from certified state, or None if it is unknown."""
     return await session.state(credentials.CREDENTIALS, credential)
 
 
 async def licence_of(session: Session, subject: bytes, key: bytes | None = None) -> bytes:
-    """The id of the licence that is bound to a person's key and lasts longest; without `key`, to any key. Raises
-    Refused `credential.unknown`."""
+    """Return the id of the subject's valid licence with the latest expiry that is bound to `key` (or to any key).
+
+    Raises Refused `credential.unknown` if there is none.
+    """
 
     def is_bound(issued: credentials.IssueCredential) -> bool:
         return issued.holder is not None and key in (None, issued.holder)
@@ -84,12 +97,12 @@ async def licence_of(session: Session, subject: bytes, key: bytes | None = None)
     found = await _lasting(session, subject, credentials.LICENCE, is_bound)
     if found is None:
         what = "a key" if key is None else "the key"
-        raise Refused("credential.unknown", f"no licence that stands is bound to {what} of {subject.hex()}")
+        raise Refused("credential.unknown", f"no valid licence is bound to {what} of {subject.hex()}")
     return found
 
 
 async def auditor_of(session: Session, subject: bytes) -> bytes | None:
-    """The id of the credential that lets somebody see whom records were disclosed to, and lasts longest, or None."""
+    """Return the id of the subject's valid auditor credential with the latest expiry, or None."""
     return await _lasting(session, subject, credentials.AUDITOR, lambda issued: True)
 
 

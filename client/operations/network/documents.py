@@ -1,7 +1,7 @@
-"""What institutions publish for everybody: protocols of trials, price lists, forms, recalls.
+"""Publish and fetch public documents, such as trial protocols, price lists, forms and recalls.
 
-Every node of the network has the bytes and serves them to whoever asks, without a token. So never publish anything of a
-patient: a document can be withdrawn, but not taken back from who has it.
+Every node stores the content and serves it without authentication. Never publish patient data: withdrawing a
+document does not recall existing copies.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from consilium.ledger.execution import RESULT_BYTES_MAX
 
 @dataclass(frozen=True, slots=True)
 class Published:
-    """What the ledger says of a document, and its digest (32 bytes), by which everybody names it."""
+    """A published document's ledger metadata and the 32-byte digest that identifies it."""
 
     digest: bytes
     about: Document
@@ -40,15 +40,25 @@ class Published:
 async def publish(
     session: Session, content: bytes, name: str, version: int, media_type: MediaType
 ) -> tuple[bytes, Committed]:
-    """Publish a file as this institution. `version` is higher than that of the newest under this name. Returns the
-    digest (32 bytes).
+    """Publish a document as the session's institution. Repeating the call completes an interrupted upload.
 
-    What broke off is published by the same call again. Raises Refused `documents.*`, `codec.*` (name, version, type).
+    Args:
+        session: The publisher's session.
+        content: The document's bytes.
+        name: The name shared by all its versions.
+        version: A number higher than any version published under this name.
+        media_type: The content's media type.
+
+    Returns:
+        The document's digest and the committed transaction.
+
+    Raises:
+        Refused: `documents.*`, or `codec.*` for an invalid name, version or type.
     """
     if not 0 < len(content) <= DOCUMENT_BYTES_MAX:
         raise Refused("documents.bad_size", f"{len(content)} bytes; the limit is {DOCUMENT_BYTES_MAX}")
     digest = documents.document_digest(session.identity, name, version, media_type, content)
-    # What would be refused at the end is refused before anything is sent: a bad name, an old version.
+    # Reject a bad name or an old version before uploading anything.
     last = registry.operation("documents.publish", Publish(digest, name, version, media_type, len(content)))
     pieces = [
         registry.operation("documents.supply", Supply(digest, number, piece))
@@ -71,8 +81,10 @@ async def withdraw(session: Session, digest: bytes) -> Committed:
 
 
 async def find(source: Source, publisher: bytes | None = None, name: str | None = None) -> list[Published]:
-    """The newest version of each document, withdrawn ones too: of one institution, or of all; under one name, or under
-    any. The version before is `about.replaces`. `source` is an `RpcClient`."""
+    """List the newest version of each document, including withdrawn ones, optionally filtered by publisher and name.
+
+    `source` is an `RpcClient`. `about.replaces` identifies the previous version.
+    """
     state = CertifiedState(source)
     publishers = [publisher] if publisher else await state.judge(documents.publishers)
     listed = await in_parts(publishers, lambda one: state.judge(partial(documents.newest_of, publisher=one)))
@@ -82,9 +94,9 @@ async def find(source: Source, publisher: bytes | None = None, name: str | None 
 
 
 async def fetch(rpc: RpcClient, digest: bytes) -> tuple[Document, bytes]:
-    """A document and its bytes, from any node: they are what the digest stands for, whatever the node says.
+    """Fetch a document's metadata and content from any node, and verify them against the digest.
 
-    Raises Refused `documents.unknown`, `documents.withdrawn`, `documents.other_bytes`.
+    Raises Refused `documents.unknown`, `documents.withdrawn` or `documents.other_bytes`.
     """
     state = CertifiedState(rpc)
     about = await state.judge(partial(documents.served, document=digest))
@@ -102,25 +114,29 @@ async def fetch(rpc: RpcClient, digest: bytes) -> tuple[Document, bytes]:
 
 
 async def adopt(session: Session, name: str, digest: bytes | None) -> Counted:
-    """Say which document this institution wants the network to hold to under a name, or with None that it wants none.
-    It runs a validator. In force is what a quorum of these institutions wants. Returns how many want the same.
+    """Vote for the document that the network should adopt under a name, or for none if `digest` is None.
 
-    Raises Refused `documents.unknown`, `documents.withdrawn`, `documents.too_many`, `governance.no_validator`.
+    The institution must run a validator. A document is in force once a quorum of such institutions votes for it.
+
+    Returns:
+        The count of matching votes.
+
+    Raises:
+        Refused: `documents.unknown`, `documents.withdrawn`, `documents.too_many`, `governance.no_validator`.
     """
     done = await session.act("documents.adopt", Adopt(name, digest), certified=True)
     return codec.decode(done.leaf.results[0], Counted, RESULT_BYTES_MAX)
 
 
 async def adopted(source: Source) -> list[Adopted]:
-    """What is in force, in the order of names."""
+    """Return the documents that the network has adopted, sorted by name."""
     return await CertifiedState(source).judge(adoption.in_force)
 
 
 async def fetch_adopted(rpc: RpcClient, name: str) -> tuple[bytes, Document, bytes]:
-    """The document that is in force under a name: its digest, what the ledger says of it, and its bytes, checked as by
-    `fetch`.
+    """Fetch and verify the document adopted under a name. Return its digest, metadata and content.
 
-    Raises Refused `documents.not_adopted`, and as `fetch`: a publisher may have withdrawn it.
+    Raises Refused `documents.not_adopted`, and as `fetch`, because the publisher may have withdrawn it.
     """
     digest = next((one.document for one in await adopted(rpc) if one.name == name), None)
     if digest is None:

@@ -1,6 +1,7 @@
-"""Deciding who validates: what the institutions that run validators propose and vote on.
+"""Propose and vote on changes to the network's validators, members and settings.
 
-The proposal's id is drawn here; whoever else is to vote gets it from the event `governance.proposed`, or is told.
+The client generates each proposal's id. Other voters get it from the `governance.proposed` event or from the
+proposer.
 """
 
 from __future__ import annotations
@@ -34,25 +35,31 @@ from consilium.ledger.execution import EVENT_BYTES_MAX, RESULT_BYTES_MAX
 from consilium.ledger.transaction import identity_of
 
 _WHOLE: Final = {ballot.ChangeSettings: settings.CHANGED, ballot.ChangeQuotas: quotas.CHANGED}
-"""Changes that state all of something, and what tells that it was changed."""
+"""The changes that replace a whole configuration, each with the event that reports such a change."""
 
 
 @dataclass(frozen=True, slots=True)
 class ProposalLine:
-    """A proposal and its id, as certified state has it."""
+    """A proposal from certified state, with its id."""
 
     proposal: bytes
     value: Proposal
 
     def standing(self, time_ms: int) -> str:
-        """`accepted`, `rejected`, `withdrawn`, `open` or `lapsed` at a block time."""
+        """Return the status at a block time: `accepted`, `rejected`, `withdrawn`, `open` or `lapsed`."""
         lapsed = self.value.outcome == "open" and time_ms >= self.value.expires_ms
         return "lapsed" if lapsed else self.value.outcome
 
 
 async def propose(session: Session, change: Change) -> tuple[bytes, VoteCounted]:
-    """Propose a change, and approve it by that. Returns its id (16 bytes) and where it stands. Raises Refused, as the
-    ledger does, and `governance.already_member`."""
+    """Propose a change, which also counts as the proposer's approval.
+
+    Returns:
+        The proposal's id and its vote count.
+
+    Raises:
+        Refused: `governance.already_member`, and the ledger's errors.
+    """
     if isinstance(change, AdmitInstitution):
         known = await session.state(identity.IDENTITIES, admitted(change))
         if known is not None:
@@ -65,16 +72,22 @@ async def propose(session: Session, change: Change) -> tuple[bytes, VoteCounted]
 async def admit(
     session: Session, name: str, institution: AdmitInstitution, validator: bytes | None = None
 ) -> tuple[bytes, VoteCounted]:
-    """Propose to admit an institution, which the others are shown under this name, and by the same vote its node, by
-    its key. From version 4 of the shared rules on. Returns and raises as `propose`."""
+    """Propose to admit an institution under a display name, and optionally its validator key in the same vote.
+
+    Requires protocol version 4. Returns and raises like `propose`.
+    """
     proposal = new_id()
     done = await session.act("governance.admit", Admit(proposal, AdmitMember(name, institution, validator)))
     return proposal, codec.decode(done.leaf.results[0], VoteCounted, RESULT_BYTES_MAX)
 
 
 async def vote(session: Session, proposal: bytes, *, approve: bool = True) -> VoteCounted:
-    """Approve or reject a proposal. Returns where it stands. Raises Refused, as the ledger does, and
-    `governance.outdated` instead of approving what would take back a change that was made since."""
+    """Approve or reject a proposal, and return its vote count.
+
+    Raises:
+        Refused: `governance.outdated` if approving would undo a change made since the proposal, and the ledger's
+            errors.
+    """
     if approve:
         await _require_current(session, proposal)
     done = await session.submit([operation("governance.vote", Vote(proposal, approve))])
@@ -82,8 +95,11 @@ async def vote(session: Session, proposal: bytes, *, approve: bool = True) -> Vo
 
 
 async def withdraw(session: Session, proposal: bytes) -> None:
-    """Take back what this institution proposed, while it is open. From version 4 of the shared rules on. Raises
-    Refused `governance.not_proposer`, `governance.proposal_closed`, `governance.proposal_unknown`."""
+    """Withdraw the institution's own open proposal. Requires protocol version 4.
+
+    Raises:
+        Refused: `governance.not_proposer`, `governance.proposal_closed`, `governance.proposal_unknown`.
+    """
     await session.act("governance.withdraw", WithdrawProposal(proposal))
 
 
@@ -99,7 +115,7 @@ async def _require_current(session: Session, proposal: bytes) -> None:
 
 
 async def proposals(rpc: RpcClient) -> list[ProposalLine]:
-    """All proposals that were made, oldest first: the node's word, of what a header has certified."""
+    """Return all certified proposals as the node reports them, oldest first."""
     lines: list[ProposalLine] = []
     async for item in events_of(rpc, [ballot.PROPOSED.name], None):
         identifier = codec.decode(item.event.data, VoteCounted, EVENT_BYTES_MAX).proposal
@@ -110,12 +126,12 @@ async def proposals(rpc: RpcClient) -> list[ProposalLine]:
 
 
 def admitted(change: AdmitInstitution) -> bytes:
-    """The identity (16 bytes) that an institution gets by its admission."""
+    """Return the 16-byte id that an institution will have once admitted."""
     return identity_of(change.key)
 
 
 def admission(chain_id: bytes, newcomer: Wallet, roles: Sequence[identity.Role]) -> AdmitInstitution:
-    """The change by which the institution of a wallet is admitted, with its own signature. Roles are sorted."""
+    """Build the governance change that admits the wallet's institution with these roles, signed by that wallet."""
     named: list[identity.Role] = sorted(roles)
     point = newcomer.point
     digest = ballot.admission_digest(

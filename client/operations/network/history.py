@@ -1,6 +1,6 @@
-"""What the chain's events tell of somebody: which records there are, which consents, who asked to read.
+"""Query a subject's records, consents and access log from the chain's events.
 
-Events are found by subject. They are the node's word: what must be proved is proved by a receipt.
+Events come from the node unverified. Use a receipt if proof is needed.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from consilium.ledger.execution import EVENT_BYTES_MAX, Event
 from consilium.ledger.state import StateReader
 
 READS_AT_ONCE: Final = 16
-"""Questions that are asked of a node at the same time."""
+"""The maximum number of concurrent requests to a node."""
 
 _OF_REASONS: Final = (
     writing.RECORDED.name,
@@ -50,10 +50,13 @@ _W = TypeVar("_W", bound=codec.Wire)
 
 @dataclass(frozen=True, slots=True)
 class RecordLine:
-    """A record that was anchored. It is visible once the last of its bundle's `count` records is, and while it is not
-    `erased`: by itself, with a compartment, or with the patient. `kept` is what a hold of its author spared when the
-    patient was erased: it is not destroyed, and nobody reads it. `written` says why its author wrote it; None where the
-    network did not ask yet, or the bundle is not complete. `later` is the record that corrects this one, if any."""
+    """A summary of an anchored record.
+
+    It is `visible` once all `count` records of its bundle are anchored, unless it is `erased` individually, with
+    its compartment or with the patient. `kept` means that the author's legal hold retained it when the patient was
+    erased; it then cannot be read. `written` is the basis for writing it, or None if the network did not yet
+    require one or the bundle is incomplete. `later` is the record that corrects it, if any.
+    """
 
     record: bytes
     compartment: bytes
@@ -72,12 +75,13 @@ class RecordLine:
 
 @dataclass(frozen=True, slots=True)
 class ConsentLine:
-    """A consent that was granted; `revoked_ms` is None while it was not revoked.
+    """A summary of a granted consent, with the fields of its root provision. `revoked_ms` is None unless it was
+    revoked.
 
-    The fields are those of its root provision; `grantee` is its first actor, or None where it names nobody in
-    particular. `provisions` is how many it has, `is_conditional` whether conditions are sealed beside it. `parent` is
-    the consent that it was passed on from: it ends with that. `stands` is False where nobody is behind it any more, by
-    the contract's own rule: a take-over came since, or whoever passed it on is suspended.
+    `grantee` is the first actor, or None for everyone. `provisions` is the number of provisions, and
+    `is_conditional` says whether it has encrypted conditions. `parent` is the consent it was delegated from, with
+    which it ends. `stands` is False if it lapsed because the patient claimed the account or the delegator is
+    suspended.
     """
 
     consent: bytes
@@ -97,7 +101,7 @@ class ConsentLine:
     stands: bool = True
 
     def standing(self, time_ms: int) -> str:
-        """`revoked` (also where it does not stand), `expired`, `pending` or `active` at a block time."""
+        """Return the status at a block time: `revoked` (also if lapsed), `expired`, `pending` or `active`."""
         if self.revoked_ms is not None or not self.stands:
             return "revoked"
         if time_ms >= self.not_after_ms:
@@ -107,8 +111,10 @@ class ConsentLine:
 
 @dataclass(frozen=True, slots=True)
 class ReleasedLine:
-    """What one custodian attests to have released on a verdict so far: how many records, and when the last of them (its
-    own clock). `height` is where the ledger has it."""
+    """A custodian's attestation of how many records it has released under a verdict so far.
+
+    `released_ms` is the last release by the custodian's clock, and `height` is the attestation's block.
+    """
 
     custodian: bytes
     records: int
@@ -120,9 +126,9 @@ class ReleasedLine:
 
 @dataclass(frozen=True, slots=True)
 class AccessLine:
-    """One verdict on one compartment: a line of the access log. `records` None means the whole compartment.
+    """An access log entry: one verdict on one compartment. If `records` is None, it covers the whole compartment.
 
-    `released` has a line for each custodian that attested a release.
+    `released` has an entry for each custodian that attested a release.
     """
 
     time_ms: int
@@ -145,7 +151,7 @@ class AccessLine:
 
 
 async def in_parts(items: Iterable[_T], ask: Callable[[_T], Awaitable[_R]]) -> list[_R]:
-    """The answers for all items, in their order, READS_AT_ONCE asked for at a time."""
+    """Await `ask` for each item, READS_AT_ONCE at a time, and return the results in order."""
     waiting, found = list(items), []
     for start in range(0, len(waiting), READS_AT_ONCE):
         found += await asyncio.gather(*(ask(one) for one in waiting[start : start + READS_AT_ONCE]))
@@ -173,10 +179,10 @@ async def said_last(
     subject: bytes | None = None,
     before: bytes | None = None,
 ) -> _W | None:
-    """What an event that carries a whole entry said last above a height, or last before a transaction; None: nothing.
+    """Return the payload of the last event of a kind above `height` (and before transaction `before`), or None.
 
-    Certified state is a block behind. Who changes one field of an entry as it was there, and puts back the others,
-    takes back what was said in the newest block.
+    Certified state lags by one block. A read-modify-write based only on it would overwrite a change in the newest
+    block.
     """
     said = None
     async for item in events_of(rpc, (told.name,), subject, Cursor(height + 1, -1)):
@@ -187,8 +193,11 @@ async def said_last(
 
 
 async def records_of(rpc: RpcClient, subject: bytes) -> list[RecordLine]:
-    """The records of a patient, or those that an institution authored, oldest first; behind them what is not confirmed,
-    and last what the patient hid."""
+    """Return a patient's records, or those that an institution authored.
+
+    Confirmed records come first, then unconfirmed ones, then those that the patient hid. Each group is oldest
+    first.
+    """
     lines: list[RecordLine] = []
     of_patient: dict[bytes, list[bytes]] = {}
     complete: set[tuple[bytes, bytes]] = set()
@@ -230,7 +239,7 @@ async def records_of(rpc: RpcClient, subject: bytes) -> list[RecordLine]:
         )
 
     async def fates_of(patient: bytes) -> dict[bytes, _Fate]:
-        # An author is told of the erasures that it ordered, and of no other.
+        # An author's events include only the erasures that it requested.
         told = carried_out if patient == subject else await _erasures(rpc, patient)
         return await _fates(rpc, patient, told, of_patient[patient])
 
@@ -252,7 +261,7 @@ async def records_of(rpc: RpcClient, subject: bytes) -> list[RecordLine]:
 
 
 def _note_reason(event: Event, reasons: dict[tuple[bytes, bytes], writing.Written]) -> None:
-    """What an event tells of why a bundle was written, or of what was decided on it."""
+    """Update `reasons` from an event about a bundle's basis for writing, or about its confirmation or hiding."""
     if event.kind in (writing.RECORDED.name, writing.WITHOUT_REASON.name):
         told = codec.decode(event.data, writing.Recorded, EVENT_BYTES_MAX)
         found = writing.Written(told.reason, told.ground, told.practitioner, event.time_ms)
@@ -262,14 +271,14 @@ def _note_reason(event: Event, reasons: dict[tuple[bytes, bytes], writing.Writte
     known = reasons.get((decided.author, decided.bundle))
     if known is not None:
         outcome: writing.Outcome = "hidden" if event.kind == writing.HIDDEN_BY.name else "confirmed"
-        # who is told: the patient, the author, and whoever decided, if that is nobody of these
+        # The subjects are the patient, the author and, if it is a third party, the decider.
         by = event.subjects[2] if len(event.subjects) > 2 else event.subjects[0]
         changed = msgspec.structs.replace(known, outcome=outcome, decided_by=by)
         reasons[decided.author, decided.bundle] = changed
 
 
 async def _erasures(rpc: RpcClient, patient: bytes) -> list[forgetting.Erased]:
-    """What was erased of a patient's, oldest first."""
+    """Return a patient's completed erasures, oldest first."""
     found = events_of(rpc, (forgetting.CARRIED.name,), patient)
     return [codec.decode(item.event.data, forgetting.Erased, EVENT_BYTES_MAX) async for item in found]
 
@@ -282,8 +291,11 @@ class _Fate(NamedTuple):
 async def _fates(
     rpc: RpcClient, patient: bytes, told: Sequence[forgetting.Erased], named: Sequence[bytes]
 ) -> dict[bytes, _Fate]:
-    """What became of a patient's records by these erasures. Events name those that went one by one; what went with a
-    compartment or the patient, and what a hold spared, the ledger's own rules say, of certified state."""
+    """Determine which of a patient's records these erasures removed or a legal hold retained.
+
+    Events list individually erased records. For compartment and patient erasures, the contract is evaluated on
+    certified state.
+    """
     gone = {record for one in told for record in one.records or []}
     if all(one.records is not None for one in told):
         return {record: _Fate(record in gone, False) for record in named}
@@ -305,10 +317,10 @@ def _is_erased(state: StateReader, record: bytes) -> bool:
 
 
 async def consents_of(rpc: RpcClient, subject: bytes) -> list[ConsentLine]:
-    """The consents that a patient granted, or that a grantee was given or passed on, oldest first.
+    """Return the consents that a patient granted, or that a grantee received or delegated, oldest first.
 
-    One that was passed on is revoked when what it comes from is, also where only itself was told to the subject. To a
-    patient, what permits and was granted before a take-over is revoked by that.
+    A delegated consent is shown as revoked if its parent is, even if the subject got no event for that. For a
+    patient, an account claim revokes all earlier permits.
     """
     lines: dict[bytes, ConsentLine] = {}
     kinds = (consent.GRANTED.name, consent.REVOKED.name, delegation.PASSED_ON.name, takeover.COMPLETED.name)
@@ -357,7 +369,7 @@ def _passed_on(event: Event) -> ConsentLine:
     data = codec.decode(event.data, delegation.PassOn, EVENT_BYTES_MAX)
     return ConsentLine(
         consent=data.consent,
-        # who is told: the patient first
+        # The first subject is the patient.
         patient=event.subjects[0],
         grantee=data.actor,
         purposes=tuple(data.purposes or ()),
@@ -373,7 +385,7 @@ def _passed_on(event: Event) -> ConsentLine:
 
 
 def _as_it_stands(state: StateReader, line: ConsentLine) -> ConsentLine:
-    """What events did not tell the subject: that its parent was revoked, or that it stands no more."""
+    """Update a consent summary from state if its parent was revoked or it has lapsed, which events may not show."""
     if line.revoked_ms is not None:
         return line
     parent = None if line.parent is None else consent.CONSENTS.get(state, line.parent)
@@ -387,8 +399,11 @@ def _as_it_stands(state: StateReader, line: ConsentLine) -> ConsentLine:
 
 
 async def accesses_of(rpc: RpcClient, subject: bytes) -> list[AccessLine]:
-    """The access log of a patient, or of a reader or institution: every verdict, allow and deny, oldest first, with
-    what custodians attest to have released on it. One gap-evident for its patient is `disclosures.consult`."""
+    """Return the access log of a patient, reader or institution, oldest first.
+
+    It has every allow and deny verdict, with the custodians' attested releases. `disclosures.consult` returns a
+    patient's log with proof of completeness.
+    """
     lines: dict[tuple[bytes, int, int], AccessLine] = {}
     async for item in events_of(rpc, (accounting.DECIDED.name, accounting.RELEASED.name), subject):
         event, height = item.event, item.cursor.height
@@ -424,7 +439,10 @@ async def accesses_of(rpc: RpcClient, subject: bytes) -> list[AccessLine]:
 def _with_release(
     line: AccessLine, data: accounting.RecordsReleased, event: Event, height: int
 ) -> AccessLine:
-    """A custodian's last word counts: its number only grows."""
+    """Add a custodian's release attestation.
+
+    It replaces that custodian's earlier one, because the count is cumulative.
+    """
     said = ReleasedLine(
         data.custodian, data.records, data.released_ms, event.time_ms, height, event.transaction
     )

@@ -1,6 +1,6 @@
-"""Which rules a network runs, and switching them: applications, and the rules that all networks share.
+"""Query and upgrade the network's protocol version and application contract versions.
 
-What is proposed is certified when the function returns, so that whoever approves next sees it.
+Proposals are certified before these functions return, so the next approver sees them.
 """
 
 from __future__ import annotations
@@ -22,34 +22,34 @@ from consilium.ledger.execution import RESULT_BYTES_MAX
 from consilium.ledger.state import StateReader
 
 NOT_YET: Final = 1
-"""Shared version of networks that must agree on switching before they can switch anything."""
+"""The protocol version of first-release networks, which must vote to enable upgrades first."""
 
 
 @dataclass(frozen=True, slots=True)
 class Overview:
-    """The network's rules at a block time, as certified state has them: the node's word."""
+    """The active, scheduled and lapsed contract versions at a block time, as the node reports them."""
 
     time_ms: int
     in_force: tuple[Rules, ...]
     waiting: list[Switch]
     lapsed: list[Switched]
     vote: Proposal | None
-    """The vote by which a network of the first release agrees that it can switch rules, if there was one."""
+    """The vote with which a first-release network enables upgrades, if there was one."""
 
     @property
     def can_switch(self) -> bool:
-        """Whether the network can switch rules."""
+        """Whether the network has enabled upgrades."""
         return Rules(rules.SHARED, NOT_YET) not in self.in_force
 
 
 async def shared_version(session: Session) -> int:
-    """Which version of the shared rules the network runs."""
+    """Return the protocol version (the version of the shared contracts) that the network runs."""
     time_ms = await session.tip_ms()
     return await CertifiedState(session.rpc).judge(lambda state: rules.shared_version(state, time_ms))
 
 
 async def overview(rpc: RpcClient) -> Overview:
-    """What is in force, what waits for its time, and what lapsed lately."""
+    """Return the active contract versions and the scheduled and recently lapsed upgrades."""
     time_ms = int((await rpc.status())["tip_time_ms"])
 
     def look(state: StateReader) -> Overview:
@@ -66,9 +66,9 @@ async def overview(rpc: RpcClient) -> Overview:
 
 
 async def agree(session: Session) -> VoteCounted:
-    """In a network of the first release: propose that rules can be switched, or approve what others proposed.
+    """Propose to enable upgrades on a first-release network, or approve an open proposal to do so.
 
-    Raises Refused `rules.in_force_already`, `rules.other_settings`, `governance.*`.
+    Raises Refused `rules.in_force_already`, `rules.other_settings` or `governance.*`.
     """
     if (await overview(session.rpc)).can_switch:
         raise Refused("rules.in_force_already", rules.SHARED)
@@ -92,6 +92,9 @@ async def agree(session: Session) -> VoteCounted:
 
 
 async def switch(session: Session, name: str, version: int, from_ms: int) -> SwitchChanged:
-    """Propose other rules from a block time on, or approve them; version 0 switches off. Returns where it stands."""
+    """Propose or approve activating a contract version from block time `from_ms`, and return the proposal's status.
+
+    Version 0 deactivates the application.
+    """
     done = await session.act("rules.switch", SwitchRules(name, version, from_ms), certified=True)
     return codec.decode(done.leaf.results[0], SwitchChanged, RESULT_BYTES_MAX)

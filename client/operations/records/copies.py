@@ -1,11 +1,10 @@
-"""Copies: one document that several hospitals recorded, recognised by whoever reads them.
+"""Detect duplicates of a document that several hospitals recorded, such as a letter sent to two of them.
 
-A letter goes to two hospitals, and both record it. Only who may read both can see that they are the same, and does so
-here, from what was opened. Nothing that follows from the text leaves the reader: a digest on the chain, or at a
-custodian, would let anybody test a guess of it.
+Only a reader of both records can compare them, so this works on decrypted content. No content digest leaves the
+reader, because a digest on the chain or at a custodian would allow guessing attacks.
 
-Two records are copies if they say the same, whatever their system calls them, the patient and the encounter. Of one
-author, two records stay two.
+Two records are duplicates if they match apart from local ids and patient and encounter references. Records by the
+same author are never duplicates.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ _ABOUT: Final = frozenset({"context", "encounter", "patient", "subject"})
 
 
 def said_in(payload: bytes) -> Digest:
-    """What a record says, in short: to compare records that were opened, and for nothing else."""
+    """Return a digest of a record's content without local ids. Use it only to compare decrypted records locally."""
     try:
         resource = json.loads(payload, parse_float=as_written)
     except (ValueError, RecursionError):
@@ -42,18 +41,20 @@ def said_in(payload: bytes) -> Digest:
 
 
 def as_written(number: str) -> dict[str, str]:
-    """A decimal as JSON has it: 1.0 and 1.00 are two measurements."""
+    """Preserve a JSON decimal's exact text, because 1.0 and 1.00 are different measurements."""
     return {"": number}
 
 
 def in_one_form(resource: Mapping[str, Any]) -> str:
-    """JSON whose bytes do not depend on order or blanks."""
+    """Serialise a resource as canonical JSON, with sorted keys and no whitespace."""
     return json.dumps(resource, sort_keys=True, separators=(",", ":"))
 
 
 async def copies(session: Session, said: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
-    """Of records that were read, the ids of those that repeat another author's, each with the one that was recorded
-    first. `said` has `said_in` of each."""
+    """Map each record that duplicates another author's to the one recorded first.
+
+    `said` maps record ids to `said_in` digests.
+    """
     alike: dict[bytes, list[bytes]] = {}
     for record, digest in said.items():
         alike.setdefault(digest, []).append(record)

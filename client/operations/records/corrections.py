@@ -1,7 +1,7 @@
-"""Correcting records: the new version is a record of its own, takes the place of the old one, and its readers are told.
+"""Correct a record by superseding it with a new one, and notify its readers.
 
-The ledger tells the patient, and everybody whom the access log shows to have read what is outdated
-(`contracts.writing.corrections`). What the author's own staff read without the ledger, the author knows.
+The ledger notifies the patient and every reader of the old version in the access log
+(`contracts.writing.corrections`). The author must notify its own staff, whose reads bypass the ledger.
 """
 
 from __future__ import annotations
@@ -23,27 +23,33 @@ from consilium.ledger.state import StateReader
 from consilium.ledger.transaction import Operation
 
 SHARED_VERSION_MIN: Final = 4
-"""Of the shared rules: since then they have corrections."""
+"""The first protocol version that supports corrections."""
 HIDDEN_APART: Final = 3
-"""What a reader does not get stands behind all that they do."""
+"""The sort rank of records that a reader cannot see, which is after all others."""
 
 
 async def can_correct(session: Session) -> bool:
-    """Whether the network's rules have corrections."""
+    """Return whether the network's protocol version supports corrections."""
     return await shared_version(session) >= SHARED_VERSION_MIN
 
 
 async def correct(session: Session, outdated: Mapping[bytes, bytes]) -> dict[bytes, tuple[ReadBy, ...]]:
-    """Have records take the place of others: `outdated` has the old one for each new one, all of one patient, recorded
-    by this session's institution. Returns who read each old one, and is told.
+    """Supersede records with corrected versions. A retry resumes safely, but may notify readers again.
 
-    Called again after it was cut off, it goes on: what is corrected already stays so, and is told once more. Raises
-    Refused `corrections.*`, `rules.missing` where the network's rules have no corrections yet.
+    Args:
+        session: The session of the institution that authored the records.
+        outdated: Maps each new record's id to the id that it replaces, all for one patient.
+
+    Returns:
+        The notified readers of each old record.
+
+    Raises:
+        Refused: `corrections.*`, or `rules.missing` if the protocol version has no corrections.
     """
     if not outdated:
         return {}
     if not await can_correct(session):
-        raise Refused("rules.missing", f"corrections take version {SHARED_VERSION_MIN} of the shared rules")
+        raise Refused("rules.missing", f"corrections require protocol version {SHARED_VERSION_MIN}")
     known: dict[bytes, records.Record] = {}
     for old in outdated.values():
         record = await session.state(records.RECORDS, old)
@@ -60,22 +66,24 @@ async def correct(session: Session, outdated: Mapping[bytes, bytes]) -> dict[byt
 
 
 async def newest(session: Session, named: Sequence[bytes]) -> list[bytes]:
-    """For each of these records the version that counts: itself where nobody corrected it."""
+    """Return the current version of each record, which is the record itself if it was never corrected."""
     state = CertifiedState(session.rpc)
     return await in_parts(named, lambda record: state.judge(partial(_newest, record=record)))
 
 
 def newest_lines(lines: Sequence[RecordLine], shown: Sequence[RecordLine]) -> list[RecordLine]:
-    """Of the lines of a chart that are shown those that no other of them corrects."""
+    """Return the entries of `shown` that no other shown record supersedes."""
     parts = {line.record: writing.apart(line.written) for line in shown}
     standing = newest_of(parts, {line.record: line.later for line in lines})
     return [line for line in shown if line.record in standing]
 
 
 def newest_of(shown: Mapping[bytes, int], later: Mapping[bytes, bytes | None]) -> set[bytes]:
-    """Of these records those that no other of them corrects. `later` has what took a record's place, if anything, and
-    `shown` the part of the chart in which each stands (`writing.apart`): what is not confirmed replaces nothing that
-    is."""
+    """Return the records of `shown` that no other shown record supersedes.
+
+    `later` maps a record to its correction, and `shown` maps it to its confirmation rank (`writing.apart`). An
+    unconfirmed record never supersedes a confirmed one.
+    """
 
     def is_corrected(record: bytes) -> bool:
         after = later.get(record)
@@ -87,7 +95,7 @@ def newest_of(shown: Mapping[bytes, int], later: Mapping[bytes, bytes | None]) -
 
 
 def _newest(state: StateReader, record: bytes) -> bytes:
-    """The newest visible version that stands in the same part of the chart, or in a better one."""
+    """Return a record's newest visible version with the same or a better confirmation rank."""
     versions = corrections.versions_of(state, record)
     if versions[-1] == record:
         return record
@@ -104,7 +112,7 @@ def _apart(state: StateReader, record: bytes) -> int:
 
 
 def _operations(new: bytes, old: bytes, readers: Sequence[ReadBy]) -> list[Operation]:
-    """Each reader is told once; more of them than one operation names take several."""
+    """Build the correction operations that notify each reader once, split if one operation cannot list them all."""
     last = {one.reader: one for one in readers}
     named = [corrections.Reading(one.transaction, one.operation, one.verdict) for one in last.values()]
     most = corrections.READINGS_MAX

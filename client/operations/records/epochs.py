@@ -1,8 +1,6 @@
-"""New epochs: a fresh secret for a compartment, with the same custodians or others. What was sealed before stays as
-it is.
+"""Rotate a compartment's key by starting a new epoch, after a compromise or a change of custodians.
 
-An epoch ends on compromise or change of custodians. Records that were sealed to the old one are opened by its
-custodians.
+Existing records stay encrypted to their epoch's key, and that epoch's custodians continue to release them.
 """
 
 from __future__ import annotations
@@ -30,10 +28,19 @@ async def begin_epoch(
     threshold: int | None = None,
     to: Mapping[bytes, RpcClient] = _NOBODY,
 ) -> tuple[Wallet, Committed]:
-    """Begin a compartment's next epoch, as the patient. `custodians` and `threshold` None leave them as they are.
+    """Start a compartment's next epoch with a new secret, as the patient.
 
-    `save` makes the wallet durable with the new secret before its point is published. Those of `to` get their shares at
-    once, the others by `deliver_shares`. Returns the wallet with the secret.
+    Args:
+        session: The patient's session.
+        patient: The patient's wallet.
+        compartment: The compartment's id.
+        save: Stores the wallet with the new secret durably. It is called before the public key is published.
+        custodians: The new custodians. None keeps the current ones.
+        threshold: The new threshold. None keeps the current one.
+        to: The custodians that receive their shares immediately. Use `deliver_shares` for the others.
+
+    Returns:
+        The wallet with the new secret, and the committed transaction.
     """
     number, epoch = await current_epoch(session, compartment)
     chosen = list(custodians) if custodians is not None else list(epoch.custodians)

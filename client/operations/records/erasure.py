@@ -1,4 +1,4 @@
-"""What a patient, an author or an authority does about forgetting: order it, contest it, hold it, have it certified."""
+"""Request, contest and certify erasures, and place legal holds, as a patient, author or authority."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from consilium.ledger.execution import RESULT_BYTES_MAX
 ERASURE_KINDS: Final = (forgetting.REQUESTED.name, forgetting.CARRIED.name, forgetting.ATTESTED.name)
 
 CERTIFIED_S: Final = 10.0
-"""A header certifies the one before it: so long the next one may take."""
+"""The time to wait for the next block header, which certifies the previous block."""
 
 
 async def request(
@@ -45,11 +45,25 @@ async def request(
     epoch: int | None = None,
     identifier: bytes | None = None,
 ) -> tuple[forgetting.ErasureVerdict, Committed]:
-    """Order the erasure of records, of a compartment through an epoch (None: its current one), or of the whole patient.
+    """Request the erasure of records, of a compartment, or (if neither is given) of the whole patient.
 
-    `patient` is whose, where somebody else orders. What holds keep is in the verdict, with its basis; it is no error.
+    Args:
+        session: The requester's session.
+        basis: The legal basis for the erasure.
+        patient: The patient, if the requester is not the patient.
+        record_ids: The records to erase.
+        compartment: The compartment to erase.
+        epoch: The last epoch of the compartment to erase. The default is the current one.
+        identifier: The erasure's id. The default is a random one.
+
+    Returns:
+        The verdict and the committed transaction. The verdict lists anything that legal holds retain, which is not
+        an error.
+
+    Raises:
+        Refused: `records.unknown_compartment`, and as `Session.submit`.
     """
-    way = "request the erasure of some at a time, or of their compartment"
+    way = "erase them in several requests, or erase their compartment"
     require_at_most(record_ids, forgetting.RECORDS_PER_ERASURE_MAX, "records", way)
     if compartment is not None and epoch is None:
         known = await session.state(records.COMPARTMENTS, compartment)
@@ -68,21 +82,21 @@ async def request(
 
 
 async def contest(session: Session, erasure: bytes) -> Committed:
-    """Contest what an author ordered: nothing is erased."""
+    """Contest an erasure that an author requested, so that nothing is erased."""
     return await session.submit([operation("erasure.contest", forgetting.ContestErasure(erasure))])
 
 
 async def carry_out(session: Session, erasure: bytes) -> tuple[forgetting.ErasureVerdict, Committed]:
-    """Carry out what this session's institution ordered and nobody contested in time."""
+    """Carry out the institution's own erasure request after its contest period has passed uncontested."""
     body = forgetting.CarryOutErasure(erasure)
     return _verdict(await session.submit([operation("erasure.carry_out", body)], certified=True))
 
 
 async def require_unneeded(session: Session, patient: bytes) -> None:
-    """Whether the session's institution may destroy what tells whose a pseudonym is: once the whole patient is erased
-    and this institution keeps nothing of it, or where the ledger never knew the patient.
+    """Check that the session's institution may destroy its mapping from a pseudonym to a patient.
 
-    Who destroys it before could neither find the chart nor speak for the patient again. Raises Refused
+    It may if the ledger does not know the patient, or if the patient is fully erased and this institution retains
+    nothing. Destroying it earlier would lose access to the chart and the account. Raises Refused
     `erasure.mapping_needed`.
     """
     if await session.state(identity.IDENTITIES, patient) is None:
@@ -91,9 +105,9 @@ async def require_unneeded(session: Session, patient: bytes) -> None:
     stones = found.stones if found is not None else []
     if not any(session.identity not in stone.spared for stone in stones):
         why = (
-            "this institution's hold keeps what it authored"
+            "this institution's legal hold retains the records that it wrote"
             if stones
-            else "the patient is not erased as a whole"
+            else "the patient has not been fully erased"
         )
         raise Refused("erasure.mapping_needed", f"{patient.hex()}: {why}")
 
@@ -108,19 +122,22 @@ async def hold(
     everything: bool = False,
     identifier: bytes | None = None,
 ) -> tuple[bytes, Committed]:
-    """Hold what this session's institution authored of a patient's; with `everything`, as an authority, all of it."""
+    """Place a legal hold on the institution's own records of a patient. Return the hold's id and the transaction.
+
+    With `everything`, an authority holds the records of all authors.
+    """
     chosen = identifier or new_id()
     body = retention.PlaceHold(chosen, patient, compartment, everything, basis, not_after_ms)
     return chosen, await session.submit([operation("retention.hold", body)])
 
 
 async def lift(session: Session, held: bytes) -> Committed:
-    """Lift a hold of one's own."""
+    """Lift a legal hold that the session's institution placed."""
     return await session.submit([operation("retention.lift", retention.LiftHold(held))])
 
 
 async def status(session: Session, erasure: bytes) -> forgetting.Erasure:
-    """An erasure as certified state has it. Raises Refused `erasure.unknown`."""
+    """Return an erasure from certified state. Raises Refused `erasure.unknown`."""
     known = await session.state(forgetting.ERASURES, erasure)
     if known is None:
         raise Refused("erasure.unknown", erasure.hex())
@@ -128,7 +145,7 @@ async def status(session: Session, erasure: bytes) -> forgetting.Erasure:
 
 
 async def erasures_of(session: Session, patient: bytes) -> list[tuple[bytes, forgetting.Erasure]]:
-    """The erasures that were ordered about a patient, with their ids, oldest first."""
+    """Return a patient's erasure requests with their ids, oldest first."""
     found = []
     async for item in events_of(session.rpc, (forgetting.REQUESTED.name,), patient):
         told = codec.decode(item.event.data, forgetting.ErasureAsked, RESULT_BYTES_MAX)
@@ -137,7 +154,7 @@ async def erasures_of(session: Session, patient: bytes) -> list[tuple[bytes, for
 
 
 async def _receipt(session: Session, transaction: bytes) -> bytes:
-    """Of what has just happened there is one as soon as the next header certifies it."""
+    """Fetch a transaction's receipt, waiting for the next header if it is not yet certified."""
     try:
         return await session.rpc.verdict_receipt(transaction)
     except Refused as refusal:
@@ -148,9 +165,9 @@ async def _receipt(session: Session, transaction: bytes) -> bytes:
 
 
 async def certificate(session: Session, erasure: bytes) -> bytes:
-    """The certificate of an erasure as of now: who has not attested yet is missing in it; make it anew later.
+    """Build an erasure's certificate with the attestations made so far. Build it again to include later ones.
 
-    Raises Refused `erasure.unknown`, `receipt.not_certified`.
+    Raises Refused `erasure.unknown` or `receipt.not_certified`.
     """
     known = await status(session, erasure)
     order: bytes | None = None
@@ -181,7 +198,9 @@ async def certificate(session: Session, erasure: bytes) -> bytes:
 
 
 async def _places(session: Session, known: forgetting.Erasure) -> dict[bytes, int | None]:
-    """The compartments that an erasure is about, each with the last epoch whose key it destroys (None: no key)."""
+    """Map each compartment that an erasure affects to the last epoch whose key it destroys, or None if it destroys no
+    key.
+    """
     if known.compartment is not None:
         return {known.compartment: known.epoch}
     if known.records is not None:
@@ -196,7 +215,7 @@ async def _places(session: Session, known: forgetting.Erasure) -> dict[bytes, in
 
 
 async def _epochs(session: Session, known: forgetting.Erasure) -> list[bytes]:
-    """State keys of the epochs whose shares are destroyed."""
+    """Return the state keys of the epochs whose key shares the erasure destroys."""
     if known.carried_out_ms is None:
         return []
     return [
@@ -208,7 +227,7 @@ async def _epochs(session: Session, known: forgetting.Erasure) -> list[bytes]:
 
 
 async def _recipients(session: Session, known: forgetting.Erasure) -> list[Recipient]:
-    """Who was allowed to read in the compartments that are meant, before the erasure."""
+    """Return the readers that were allowed access to the affected compartments before the erasure."""
     places = await _places(session, known)
     until_ms = known.carried_out_ms or known.requested_ms
     lines = [

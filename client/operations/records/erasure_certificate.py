@@ -52,7 +52,7 @@ _W = TypeVar("_W", bound=codec.Wire)
 
 
 class Recipient(codec.Wire, frozen=True):
-    """Somebody who was allowed to read what is erased: in `requests` requests, `transaction` the last, at `last_ms`."""
+    """A past reader of erased data, with the number of allowed requests and the time and transaction of the last one."""
 
     reader: codec.Bytes16
     institution: codec.Bytes16 | None
@@ -62,8 +62,11 @@ class Recipient(codec.Wire, frozen=True):
 
 
 class Certificate(codec.Wire, frozen=True):
-    """See the module. `carried_out` is None where nobody could contest. `checksum` is over all bytes before it, against
-    damage."""
+    """The wire format of an erasure certificate.
+
+    `carried_out` is None if the erasure had no contest period. `checksum` covers all preceding bytes to detect
+    corruption.
+    """
 
     version: codec.Uint
     erasure: codec.Bytes16
@@ -77,9 +80,9 @@ class Certificate(codec.Wire, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class KeyShares:
-    """The custodians (n) of one epoch's key, how many open it (k), and which of them attested.
+    """The custodians (n) and threshold (k) of one epoch's key, and which custodians attested destroying their share.
 
-    While fewer than k are left, nobody opens anything sealed to it, whatever copies turn up.
+    Once fewer than k shares remain, no copy of data encrypted to this key can be decrypted.
     """
 
     compartment: bytes
@@ -90,18 +93,21 @@ class KeyShares:
 
     @property
     def suffice(self) -> int:
-        """How many attestations suffice: n - k + 1."""
+        """The number of attestations that make the key unrecoverable: n - k + 1."""
         return len(self.custodians) - self.threshold + 1
 
     @property
     def destroyed(self) -> bool:
-        """Whether so many attested."""
+        """Whether enough custodians have attested that the key is unrecoverable."""
         return len(self.attested) >= self.suffice
 
 
 @dataclass(frozen=True, slots=True)
 class Certified:
-    """What a certificate proves. Times are block time in milliseconds; `attested` is by holder."""
+    """The facts that a verified erasure certificate proves.
+
+    Times are block times in milliseconds; `attested` is keyed by holder.
+    """
 
     erasure: bytes
     patient: bytes
@@ -125,25 +131,30 @@ class Certified:
 
     @property
     def complete(self) -> bool:
-        """Whether it was carried out, and every holder attested."""
+        """Whether the erasure was carried out and every holder has attested."""
         return self.outcome in ("carried-out", "partly") and not self.missing
 
 
 def encode_certificate(certificate: Certificate) -> bytes:
-    """The bytes of a certificate's file, with its checksum put right. Raises Refused `codec.*` beyond its bounds."""
+    """Encode an erasure certificate file and compute its checksum. Raises Refused `codec.*` if it exceeds a limit."""
     raw = _with_checksum(codec.encode(certificate))
     codec.decode(raw, Certificate, CERTIFICATE_BYTES_MAX)
     return MAGIC + raw
 
 
 def decode_certificate(raw: bytes) -> Certificate:
-    """Raises Refused `codec.*` (`codec.newer_version` where a newer program made it), `erasure.bad_certificate`."""
+    """Decode an erasure certificate file.
+
+    Raises Refused `erasure.bad_certificate`, `codec.newer_version` or other `codec.*`.
+    """
     if raw.startswith(MAGIC_WORDS):
         number = raw[len(MAGIC_WORDS) : len(MAGIC_WORDS) + 4].partition(b"\n")[0]
         stated = int(number) if number.isdigit() else None
         codec.require_known("the certificate", stated, CERTIFICATE_VERSION)
     if not raw.startswith(MAGIC):
-        raise Refused("erasure.bad_certificate", "it is no erasure certificate of a version that is known")
+        raise Refused(
+            "erasure.bad_certificate", "the file is not an erasure certificate of a supported version"
+        )
     body = raw[len(MAGIC) :]
     codec.require_known("the certificate", codec.leading_version(body), CERTIFICATE_VERSION)
     certificate = codec.decode(body, Certificate, CERTIFICATE_BYTES_MAX)
@@ -153,27 +164,36 @@ def decode_certificate(raw: bytes) -> Certificate:
 
 
 def verify_certificate(raw: bytes, genesis: Genesis, trusted: bytes | None = None) -> Certified:
-    """Check a certificate with the genesis document alone. `trusted` as `ledger.receipt.verify_receipt` has it.
+    """Verify an erasure certificate offline and return the facts that it proves.
 
-    Raises Refused `erasure.bad_certificate`, and as `verify_receipt`.
+    Args:
+        raw: The certificate file.
+        genesis: The network's genesis document.
+        trusted: As in `ledger.receipt.verify_receipt`.
+
+    Raises:
+        Refused: `erasure.bad_certificate`, and as `verify_receipt`.
     """
     certificate = decode_certificate(raw)
     order = verify_receipt(certificate.order, genesis, trusted)
     body, verdict = _operation(order, "erasure.request", RequestErasure, ErasureVerdict)
     if body.erasure != certificate.erasure or verdict.erasure != certificate.erasure:
-        raise Refused("erasure.bad_certificate", "the order is of another erasure")
+        raise Refused("erasure.bad_certificate", "the request receipt is for another erasure")
     if certificate.carried_out is not None:
         done = verify_receipt(certificate.carried_out, genesis, trusted)
         carried, verdict = _operation(done, "erasure.carry_out", CarryOutErasure, ErasureVerdict)
         if carried.erasure != certificate.erasure:
-            raise Refused("erasure.bad_certificate", "what was carried out is another erasure")
+            raise Refused("erasure.bad_certificate", "the execution receipt is for another erasure")
     attested: dict[bytes, int] = {}
     for receipt in certificate.attestations:
         proved = verify_receipt(receipt, genesis, trusted)
         said, _ = _operation(proved, "erasure.attest", AttestErasure, None)
         holder = _sender(proved)
         if said.erasure != certificate.erasure or holder not in verdict.holders or holder in attested:
-            raise Refused("erasure.bad_certificate", f"an attestation by {holder.hex()} does not belong here")
+            raise Refused(
+                "erasure.bad_certificate",
+                f"the attestation by {holder.hex()} is a duplicate, or is not from a holder of this erasure",
+            )
         attested[holder] = proved.time_ms
     shared = [
         _key_shares(verify_receipt(receipt, genesis, trusted), attested) for receipt in certificate.epochs
@@ -199,28 +219,33 @@ def verify_certificate(raw: bytes, genesis: Genesis, trusted: bytes | None = Non
 def _operation(
     proved: Proved, name: str, body: type[_W], result: type[ErasureVerdict] | None
 ) -> tuple[_W, ErasureVerdict]:
-    """The operation of this name in a transaction that took effect, and its result, where a type of it is asked for."""
+    """Return the body and (if `result` is given) the result of the named operation in a successful transaction."""
     if proved.transaction is None or proved.leaf is None or proved.leaf.code != OK:
-        raise Refused("erasure.bad_certificate", f"no receipt of {name} taking effect")
+        raise Refused("erasure.bad_certificate", f"the receipt does not prove a successful {name}")
     for operation, raw in zip(proved.transaction.operations, proved.leaf.results, strict=True):
         if operation.name == name:
             found = codec.decode(operation.body, body, OPERATION_BODY_BYTES_MAX)
             if result is None:
                 return found, ErasureVerdict(bytes(16), "pending", 0, [], [])
             return found, codec.decode(raw, result, RESULT_BYTES_MAX)
-    raise Refused("erasure.bad_certificate", f"the transaction holds no {name}")
+    raise Refused("erasure.bad_certificate", f"the receipt's transaction contains no {name} operation")
 
 
 def _sender(proved: Proved) -> bytes:
     if proved.transaction is None:
-        raise Refused("erasure.bad_certificate", "a receipt of another kind")
+        raise Refused(
+            "erasure.bad_certificate", "the certificate contains a receipt that is not for a transaction"
+        )
     return proved.transaction.sender
 
 
 def _key_shares(proved: Proved, attested: dict[bytes, int]) -> KeyShares:
     width = len(keys.EPOCH) + ID_BYTES + records.EPOCH_BYTES
     if proved.key is None or proved.value is None or proved.key[:1] != keys.EPOCH or len(proved.key) != width:
-        raise Refused("erasure.bad_certificate", "a receipt is of no compartment's key")
+        raise Refused(
+            "erasure.bad_certificate",
+            "the certificate contains an epoch receipt that is not for a compartment key",
+        )
     epoch = records.EPOCHS.decode(proved.value)
     return KeyShares(
         compartment=proved.key[1 : 1 + ID_BYTES],
@@ -232,7 +257,7 @@ def _key_shares(proved: Proved, attested: dict[bytes, int]) -> KeyShares:
 
 
 def recipients_of(lines: Sequence[Recipient]) -> list[Recipient]:
-    """One line for each reader, from one for each request, oldest first."""
+    """Merge per-request entries into one entry per reader, oldest first."""
     merged: dict[bytes, Recipient] = {}
     for line in lines:
         earlier = merged.get(line.reader)
@@ -242,5 +267,5 @@ def recipients_of(lines: Sequence[Recipient]) -> list[Recipient]:
 
 
 def _with_checksum(raw: bytes) -> bytes:
-    """The checksum is the last field: two bytes of MessagePack, then 32."""
+    """Recompute the trailing checksum field, which is two MessagePack header bytes followed by 32 bytes."""
     return raw[:-DIGEST_BYTES] + _CHECKSUM.digest(raw[: -DIGEST_BYTES - 2])
