@@ -1,15 +1,14 @@
-"""Sealed letters: what an application keeps off the chain, left at nodes for whom a thing in state names.
+"""Private data: encrypted application documents that nodes store off-chain for the readers that a state object names.
 
-Seal the text, put its digest into the thing, and leave it at some nodes once the ledger has decided:
+Encrypt the document, put its digest in the state object, and store it once the transaction has committed:
 
     await session.submit([operation("visits.book", Book(visit, sealed=letter_digest(sealed)))])
     await leave(session, (), contract.LETTER, visit, sealed)
+    sealed = await fetch(session, (), contract.LETTER, visit)  # a reader, at any node
 
-    sealed = await fetch(session, (), contract.LETTER, visit)           # a reader, at any node
-
-Nodes pass letters on to each other. Whoever knows other nodes than the session's own names them in place of `()`: they
-are asked too where that one fails. Which fields name a letter and its readers, the contract says
-(`contracts.kernel.letters`). Nodes drop a letter by themselves once the thing is over.
+Nodes replicate private data to each other. Pass additional clients instead of `()` to use as fallbacks. The
+contract declares which fields hold the digest and the readers (`contracts.kernel.letters`). Nodes delete the data
+automatically once its object has expired.
 """
 
 from __future__ import annotations
@@ -36,9 +35,9 @@ from consilium.runtime.retry import Retry
 __all__ = ["LETTER_BYTES_MAX", "fetch", "leave", "letter_digest"]
 
 HEAD_START_S: Final = 0.5
-"""So long a node is waited for before the next one is asked too."""
+"""How long to wait for a node before also asking the next one."""
 BEHIND_RETRY: Final = Retry(attempts=5, first_s=0.5)
-"""The session's node may be a moment behind the one where the thing was made."""
+"""Retries for a node that has not yet caught up with the block that created the state object."""
 
 
 async def leave(
@@ -49,13 +48,19 @@ async def leave(
     sealed: bytes,
     key: SigningKey | None = None,
 ) -> None:
-    """Leave a letter that the thing at `place` names, as a member, or with the thing's own `key`. Returns once the
-    session's own node has it, and one more where there are more; the others get it too, if they answer.
+    """Store private data whose digest is in the state object at `place`, signing as a member or with the object's
+    `key`.
 
-    Raises Refused `letters.*`, `identity.*`, `vault.*`, `rpc.*`.
+    Returns once the session's node and, if any are given, one other node have it. The rest get it if they respond.
+
+    Raises:
+        Refused: `letters.*`, `identity.*`, `vault.*`, `rpc.*`.
     """
     if not 0 < len(sealed) <= LETTER_BYTES_MAX:
-        raise Refused("letters.bad_size", f"{len(sealed)} bytes; at most {LETTER_BYTES_MAX}")
+        raise Refused(
+            "letters.bad_size",
+            f"the private data has {len(sealed)} bytes; it must have 1 to {LETTER_BYTES_MAX}",
+        )
     who = Correspondent(
         session.chain_id, None if key else session.identity, key if key else session.wallet.signing
     )
@@ -81,12 +86,13 @@ async def fetch(
     digest: bytes | None = None,
     answer: bytes | None = None,
 ) -> bytes:
-    """The letter that the thing at `place` names, from the first node that has it; held against the digest, which is
-    looked up where it is not given.
+    """Fetch the private data of the state object at `place` from the first node that has it, and verify its digest.
 
-    The thing must name the session's identity as a reader, or the public half of `key`, which then signs. A guarded
-    reader gives the letter's `answer`: no node is asked after one that says it is wrong. Raises Refused `letters.*`,
-    `identity.*`, `vault.*`, `custodian.stale`, `rpc.*`.
+    The object must name the session's identity, or the public half of `key`, as a reader. `digest` is read from
+    state if omitted. Passcode-protected data needs its `answer`; after one node rejects that, no other is tried.
+
+    Raises:
+        Refused: `letters.*`, `identity.*`, `vault.*`, `custodian.stale`, `rpc.*`.
     """
     who = Correspondent(
         session.chain_id, None if key else session.identity, key if key else session.wallet.signing
@@ -103,7 +109,7 @@ async def fetch(
 
 
 async def _first(waiting: list[RpcClient], ask: Callable[[RpcClient], Coroutine[Any, Any, bytes]]) -> bytes:
-    """What the first node has that answers. Raises what tells most, where none does."""
+    """Return the first successful response from the nodes, or raise the most informative error."""
     refusals: list[Refused] = []
     async with Gathering[int, bytes]() as asking:
         while waiting or asking.waiting:
@@ -115,14 +121,14 @@ async def _first(waiting: list[RpcClient], ask: Callable[[RpcClient], Coroutine[
             _, found = answer
             if not isinstance(found, Refused):
                 return found
-            if found.code == "letters.wrong_answer":  # each node that is asked counts it
+            if found.code == "letters.wrong_answer":  # every node that is asked counts a failed attempt
                 raise found
             refusals.append(found)
     raise min(refusals, key=lambda one: one.code in {*SILENT, "letters.not_here"})
 
 
 async def _named(session: Session, kind: LetterKind, place: bytes) -> bytes:
-    """The letter's digest. Raises Refused `letters.not_named`."""
+    """Read the private data's digest from state. Raises Refused `letters.not_named`."""
 
     async def read() -> bytes | None:
         time_ms = await session.tip_ms()
@@ -134,5 +140,5 @@ async def _named(session: Session, kind: LetterKind, place: bytes) -> bytes:
 
 
 def _nodes(session: Session, clients: Sequence[RpcClient]) -> list[RpcClient]:
-    """The session's own first."""
+    """Return the session's node followed by the other clients."""
     return [session.rpc, *(one for one in clients if one is not session.rpc)]

@@ -1,8 +1,8 @@
-"""A wallet that talks to the network through a node: reading state, submitting, waiting for what was decided.
+"""The session, through which a wallet reads state, submits transactions and waits for their outcome.
 
-Everything that an application does on the ledger is one or more signed transactions of this session's identity.
-`submit` returns when the ledger has decided; a refusal on the chain comes back as the same `Refused`, with the same
-code, as a refusal at the door.
+Every ledger action of an application is one or more transactions signed for the session's identity. `submit`
+returns once the ledger has decided. A rejection raises `Refused` with the same code whether it occurs at admission
+or on the chain.
 """
 
 from __future__ import annotations
@@ -38,10 +38,10 @@ from consilium.runtime.clock import network_ms
 from consilium.runtime.retry import Retry
 
 VALIDITY_MS: Final = VALIDITY_MAX_MS // 2
-"""Half of what is allowed: leaves room for a clock that is fast, or a chain that was idle."""
+"""The validity period of a transaction. Half the maximum leaves a margin for a fast clock or an idle chain."""
 COMMIT_TIMEOUT_S: Final = 60.0
 UNDECIDED_S: Final = 3.0
-"""What is not decided after so long is handed to other nodes too."""
+"""A transaction still uncommitted after this time is also sent to the other nodes."""
 SUBMIT_DELAY_MAX_S: Final = 60.0
 """The longest delay before a resubmission, whatever the node requests."""
 SUBMIT_RETRIES_MAX: Final = 60
@@ -55,8 +55,10 @@ _W = TypeVar("_W", bound=codec.Wire)
 
 
 class RefusedByLedger(Refused):
-    """The ledger decided, and refused: this transaction will never take effect. Any other error after a transaction has
-    left leaves that open."""
+    """The ledger rejected the transaction, so it will never take effect.
+
+    Other errors after submission leave the outcome unknown.
+    """
 
 
 class NotAdmitted(Refused):
@@ -64,19 +66,25 @@ class NotAdmitted(Refused):
 
 
 def new_id() -> bytes:
-    """A fresh random id (16 bytes) for a record, bundle, compartment or consent."""
+    """Generate a random 16-byte id for a record, bundle, compartment or consent."""
     return random(ID_BYTES)
 
 
 class Session:
-    """See the module. `clock_ms` gives the wall time in milliseconds.
+    """A wallet's connection to the network, for reading state and submitting transactions.
 
-    `sender` is whom the wallet's key speaks for, where that is not the identity that was founded with it: a key that
-    was added later, a clinician's key of a shift, a key that took the place of a patient's old ones.
+    Reads wait a bounded time for the session's last write on any node, and raise Refused `rpc.behind` if no node
+    catches up.
 
-    The session's reads wait a bounded time for its last write, on whichever node answers, and raise Refused
-    `rpc.behind` if no node catches up. With `certified`, `submit` itself waits until a header certifies the write, so
-    that other clients of the same node see it too.
+    Args:
+        rpc: The client for one or more nodes.
+        genesis: The network's genesis document.
+        wallet: The wallet that signs transactions.
+        clock_ms: Returns the wall time in milliseconds.
+        sender: The identity that the wallet signs for, if it is not the wallet's own, as with an added key, a
+            session key or a replacement key.
+        certified: Whether `submit` always waits for certification, so that other clients of the node see the write
+            too.
     """
 
     def __init__(
@@ -100,7 +108,7 @@ class Session:
 
     @property
     def identity(self) -> bytes:
-        """Who this session speaks for (16 bytes)."""
+        """The 16-byte id of the identity that this session signs for."""
         return self._sender
 
     @property
@@ -109,7 +117,13 @@ class Session:
         return self._clock_ms()
 
     async def act(self, name: str, body: codec.Wire, *, certified: bool = False) -> Committed:
-        """Submit one operation by itself, as `submit` does."""
+        """Submit one operation as its own transaction. Returns and raises like `submit`.
+
+        Args:
+            name: The operation's name, such as `consent.revoke`.
+            body: The operation's body.
+            certified: Whether to also wait for certification.
+        """
         return await self.submit([registry.operation(name, body)], certified=certified)
 
     async def tip_ms(self) -> int:
@@ -124,11 +138,21 @@ class Session:
         certified: bool = False,
         keep: Keep | None = None,
     ) -> Committed:
-        """Sign the operations as one atomic transaction, and wait until it is decided.
+        """Sign operations as one atomic transaction, submit it and wait for its outcome.
 
-        With `certified`, wait until the next header certifies the outcome too: then receipts and releases can follow.
-        `keep` is awaited with what was signed before it leaves, so that it can be sent once more after a crash.
-        Raises RefusedByLedger, with the ledger's own code, where it was refused on the chain.
+        Args:
+            operations: The operations, in execution order.
+            certified: Whether to also wait until the next header certifies the outcome, which receipts and releases
+                require.
+            keep: Awaited with the signed transaction before submission, so that it can be saved for `submit_again`.
+
+        Returns:
+            The committed transaction with its results.
+
+        Raises:
+            RefusedByLedger: with the ledger's code, if the transaction failed on the chain.
+            NotAdmitted: if the node did not admit it.
+            Refused: `rpc.*`, in which case the outcome is unknown.
         """
         signed = sign_transaction(
             self.wallet.signing,
@@ -155,7 +179,7 @@ class Session:
             if isinstance(refusal, RefusedByLedger) or refusal.code.startswith("rpc."):
                 raise
             turned_away = refusal
-        # Nodes admit nothing that is over, or whose key was revoked since, and still know what became of it.
+        # A node rejects a transaction that has expired or whose key was revoked, but may still know its outcome.
         try:
             return _accepted(
                 signed, await self.rpc.wait(signed.id, timeout_s=UNDECIDED_S, certified=certified)
@@ -171,10 +195,14 @@ class Session:
         return _accepted(signed, found)
 
     async def send(self, signed: Verified[Transaction], *, certified: bool = False) -> Committed:
-        """Hand in what was signed, and wait until it is decided: what became of it, refused or not.
+        """Submit a signed transaction and wait until it is committed. This is idempotent.
 
-        The same transaction may be sent any number of times: the ledger counts it once. Raises Refused where it is not
-        admitted (`transaction.expired` once it can no longer be included), or not decided in time.
+        Returns:
+            The committed transaction, whether it succeeded or failed.
+
+        Raises:
+            Refused: if it is not admitted (`transaction.expired` once it can no longer be included) or not
+                committed in time.
         """
         await self._admit(signed.raw)
         certified = certified or self._certified
@@ -187,10 +215,10 @@ class Session:
         return decided
 
     async def _looked_up(self, signed: Verified[Transaction]) -> Committed | None:
-        """What a node's chain has of a transaction; None where it may still get a place.
+        """Look up a transaction in a node's chain. Return None if it may still be included.
 
-        A silent node proves nothing. Raises Refused `transaction.expired` only where one node has every block in which
-        it could be, and has it in none; `chain.before_snapshot`, `rpc.behind` where that cannot be said.
+        Raises Refused `transaction.expired` only if one node has every block that could contain it and none does.
+        If that cannot be established, raises `chain.before_snapshot` or `rpc.behind`.
         """
         until = signed.value.valid_until
         asked = await self.rpc.status()
@@ -203,40 +231,56 @@ class Session:
         if int(asked["tip_time_ms"]) < until:
             return None
         if (await self.rpc.status()).get("node_id") != asked.get("node_id"):
-            raise Refused("rpc.behind", "several nodes answered, and one of them may lack the last blocks")
+            raise Refused(
+                "rpc.behind", "different nodes responded, and one of them may lack the latest blocks"
+            )
         if unknown.code == "chain.before_snapshot" and not await self._began_before(until, asked):
             raise unknown
         raise Refused("transaction.expired", signed.id.hex())
 
     async def _began_before(self, until: int, status: dict[str, Any]) -> bool:
-        """Whether a node's chain began with a snapshot from before this time. With it the node got the ids of all
-        transactions that could be repeated then, so it knows those that end later."""
+        """Return whether the node started from a snapshot taken before `until`.
+
+        A snapshot includes the ids of all transactions still valid then, so the node knows every transaction that
+        expires later.
+        """
         base = int((status.get("sync") or {}).get("base_height", 0))
         try:
             return bool(base) and (await self.rpc.block(base + 1)).block.header.time_ms < until
         except Refused as refusal:
-            if refusal.code.startswith("chain."):  # it is not there yet, or not any more
+            if refusal.code.startswith("chain."):  # the block is not there yet, or was pruned
                 return False
             raise
 
     async def _hand_on(self, raw: bytes) -> None:
-        """A node that is cut off from the others admits transactions, and nobody else hears of them."""
+        """Send a slow transaction to all nodes, because a partitioned node admits transactions but cannot spread
+        them."""
         await asyncio.sleep(UNDECIDED_S)
         await self.rpc.submit_to_all(raw)
 
     async def state(self, slot: Slot[_W], *parts: bytes) -> _W | None:
-        """A value of certified state, decoded; None where there is none. Raises Refused `codec.newer_version` where
-        only newer rules of the network know its form."""
+        """Read and decode an entry of certified state.
+
+        Args:
+            slot: The kind of entry.
+            parts: The parts of its key.
+
+        Returns:
+            The entry, or None if it is absent.
+
+        Raises:
+            Refused: `codec.newer_version` if its format needs a newer protocol version.
+        """
         raw, _ = await self.rpc.state(slot.key(*parts))
         return _decoded(slot, raw)
 
     async def states(self, slot: Slot[_W], parts: Sequence[bytes]) -> list[_W | None]:
-        """As `state`, for any number of entries of a slot whose keys have one part, in their order."""
+        """Read many entries of a slot with one-part keys like `state`, and return them in order."""
         found = await self.rpc.states([slot.key(part) for part in parts])
         return [_decoded(slot, raw) for raw in found]
 
     async def identity_of(self, identity: bytes) -> identities.Identity:
-        """An identity's entry. Raises Refused `identity.unknown`."""
+        """Return an identity's state entry. Raises Refused `identity.unknown`."""
         known = await self.state(identities.IDENTITIES, identity)
         if known is None:
             raise Refused("identity.unknown", identity.hex())
@@ -254,7 +298,7 @@ class Session:
             if answer.retry_after_ms is None:
                 raise NotAdmitted(answer.code, answer.detail)
             attempt.delay_s = min(answer.retry_after_ms / 1000, SUBMIT_DELAY_MAX_S)
-        raise NotAdmitted("mempool.full", "the node was still full after many tries")
+        raise NotAdmitted("mempool.full", "the node's mempool was still full after many retries")
 
 
 def _decoded(slot: Slot[_W], raw: bytes | None) -> _W | None:
@@ -265,7 +309,7 @@ def _decoded(slot: Slot[_W], raw: bytes | None) -> _W | None:
 
 
 def _accepted(signed: Verified[Transaction], decided: Committed) -> Committed:
-    """What was decided, where the ledger took it. Raises RefusedByLedger."""
+    """Return a committed transaction if it succeeded. Raises RefusedByLedger otherwise."""
     if decided.leaf.code == OK:
         return decided
     failed = decided.leaf.failed
@@ -275,7 +319,7 @@ def _accepted(signed: Verified[Transaction], decided: Committed) -> Committed:
 
 
 def require_at_most(items: Sequence[object] | None, limit: int, what: str, instead: str) -> None:
-    """Raises Refused `codec.malformed` where an operation names more than it has room for, and says what to call."""
+    """Raise Refused `codec.malformed` if `items` exceeds an operation's `limit`. `instead` suggests an alternative."""
     if items is not None and len(items) > limit:
         raise Refused(
             "codec.malformed", f"{len(items)} {what}; at most {limit} fit into one operation: {instead}"
@@ -283,7 +327,7 @@ def require_at_most(items: Sequence[object] | None, limit: int, what: str, inste
 
 
 def slices(operations: Sequence[Operation]) -> list[list[Operation]]:
-    """Cut a list of operations into transactions that keep the limits, in order."""
+    """Split operations, in order, into transactions that respect the size and count limits."""
     parts: list[list[Operation]] = []
     room = 0
     for operation in operations:

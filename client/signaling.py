@@ -1,12 +1,12 @@
-"""Rooms: where the two sides of a thing, such as a visit, tell each other how they can talk without anybody between.
+"""Signaling channels, through which two participants of a state object, such as a visit, set up a peer-to-peer call.
 
     room = Room(client, chain_id, contract.ROOM.key(visit), slip, other=visit.desk, at=visit.clinic)
     await room.say("an offer")
     for text in await room.hear(): ...
 
-Each side has a signing key, which the thing in state names, and no identity is needed. The institution's node keeps the
-texts for a while, in memory. Each is signed by its author: no node can change one, and one that was heard does not come
-again. A text can be lost: whoever gets no answer says it again.
+The state object names each participant's signing key, so no identity is needed. The institution's node holds
+messages briefly in memory. Messages are signed, so a node cannot alter or replay them. They can be lost, so a
+sender that gets no reply must resend.
 """
 
 from __future__ import annotations
@@ -24,17 +24,20 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s, wall_ms
 
 TEXT_BYTES_MAX: Final = 64 * 1024
-"""Of a text in UTF-8. It travels compressed."""
+"""The size limit of a message in UTF-8, before compression."""
 SAID_MAX: Final = 5
-"""So often a text is said again where another page of the same side was faster."""
+"""The number of send attempts if another tab of the same participant keeps sending newer messages."""
 RAW: Final = -zlib.MAX_WBITS
 
 _T = TypeVar("_T")
 
 
 class Room:
-    """One side's way into a room. `key` speaks for this side, and `other` is the public key of the other one. `at` is
-    the institution whose node has the room; without it, the client's own node is asked, which lets a listener wait."""
+    """One participant's end of a signaling channel. `key` is its signing key, and `other` is the peer's public key.
+
+    `at` is the institution whose node hosts the channel. Without it, the client's own node is used, which allows
+    long polling.
+    """
 
     def __init__(
         self,
@@ -56,7 +59,7 @@ class Room:
         self._again_s = 0.0
 
     async def say(self, text: str) -> None:
-        """Say something to the other side. Raises Refused `rooms.*`, `institutions.unreached`, `rpc.*`."""
+        """Send a message to the peer. Raises Refused `rooms.*`, `institutions.unreached` or `rpc.*`."""
         raw = packed(text)
         for _ in range(SAID_MAX):
             self._said_ms = max(await self._now_ms(), self._said_ms + 1)
@@ -65,10 +68,10 @@ class Room:
             if done.later_ms is None:
                 return
             self._said_ms = done.later_ms
-        raise Refused("rpc.busy", "the same side speaks from other pages all the time")
+        raise Refused("rpc.busy", "the same participant keeps sending messages from another page")
 
     async def hear(self) -> list[str]:
-        """What the other side said since, as soon as there is something; nothing after a while. Raises as `say`."""
+        """Long-poll for the peer's new messages. Returns an empty list on timeout, and raises like `say`."""
         await asyncio.sleep(self._again_s)
         payload = self._heard_ms.to_bytes(TIME_BYTES, "big")
         call = self._speaker.call(rpc.HEAR, await self._now_ms(), payload)
@@ -77,7 +80,7 @@ class Room:
         return [self._opened(one) for one in found.texts]
 
     async def relays(self) -> RelaysValue:
-        """The institution's TURN servers. Raises as `say`."""
+        """Return the institution's TURN servers and credentials. Raises like `say`."""
         call = self._speaker.call(rpc.RELAYS, await self._now_ms())
         return await self._ask(rpc.RELAYS, {"call": call}, RelaysValue)
 
@@ -87,7 +90,9 @@ class Room:
             speaker.chain_id, rpc.SAY, speaker.thing, self._other, said.time_ms, said.text
         )
         if said.time_ms <= self._heard_ms or not verify(self._other, signed, bytes(said.signature)):
-            raise Refused("rooms.bad_signature", "the other side did not say this, or said it before")
+            raise Refused(
+                "rooms.bad_signature", "the signaling message is not signed by the peer, or is a replay"
+            )
         self._heard_ms = said.time_ms
         return unpacked(said.text)
 
@@ -102,7 +107,7 @@ class Room:
         return await ask_institution(self._client, self._at, self._encryption_key, method, params, kind)
 
     async def _now_ms(self) -> int:
-        """The network's time: this computer's may be wrong by more than a node lets pass."""
+        """Return the network's time, because the local clock may be off by more than nodes tolerate."""
         here_ms = int(monotonic_s() * 1000)
         if self._ahead_ms is None:
             status = await self._client.status()
@@ -111,17 +116,17 @@ class Room:
 
 
 def packed(text: str) -> bytes:
-    """A text as it is said: UTF-8, by RFC 1951. Raises Refused `rooms.too_long`."""
+    """Encode a message as UTF-8 and compress it (RFC 1951). Raises Refused `rooms.too_long`."""
     raw = text.encode()
     deflate = zlib.compressobj(wbits=RAW)
     said = deflate.compress(raw) + deflate.flush()
     if len(raw) > TEXT_BYTES_MAX or len(said) > rpc.TEXT_BYTES_MAX:
-        raise Refused("rooms.too_long", f"{len(raw)} bytes, compressed {len(said)}")
+        raise Refused("rooms.too_long", f"the message has {len(raw)} bytes ({len(said)} compressed)")
     return said
 
 
 def unpacked(said: bytes) -> str:
-    """The text. Raises Refused `codec.malformed`, `rooms.too_long`."""
+    """Decompress and decode a message. Raises Refused `codec.malformed` or `rooms.too_long`."""
     inflate = zlib.decompressobj(RAW)
     try:
         raw = inflate.decompress(said, TEXT_BYTES_MAX + 1)
@@ -129,4 +134,6 @@ def unpacked(said: bytes) -> str:
             raise Refused("rooms.too_long", f"more than {TEXT_BYTES_MAX} bytes")
         return raw.decode()
     except (zlib.error, UnicodeDecodeError) as error:
-        raise Refused("codec.malformed", f"no text: {error}") from None
+        raise Refused(
+            "codec.malformed", f"the signaling message is not valid compressed text: {error}"
+        ) from None

@@ -268,7 +268,8 @@ def parse_anchored(envelope: bytes, context: Context, anchor: bytes) -> ParsedEn
 
 
 def key_commitment(key: bytes, context: Context) -> bytes:
-    """Return a tagged hash of key and context, which binds an envelope to one data key or a header to one header key."""
+    """Return a tagged hash of key and context, which binds an envelope to one data key or a header to one header
+    key."""
     return _COMMITMENT.digest(key, context.digest())
 
 

@@ -156,7 +156,8 @@ def _joined(boxes: Sequence[Box]) -> list[Box]:
 
 
 def provisions(boxes: Iterable[Box], every_place: frozenset[bytes], now_ms: int) -> list[list[Provision]]:
-    """Convert denied boxes to provisions that start no earlier than now, grouped into one list per consent and actor."""
+    """Convert denied boxes to provisions that start no earlier than now, grouped into one list per consent and
+    actor."""
     by_actor: dict[bytes, dict[Box, None]] = {}
     for box in boxes:
         if box.end_ms > now_ms:

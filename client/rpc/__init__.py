@@ -1,4 +1,4 @@
-"""Talking to a node: calls that fail over from one to the next, and events that survive reconnects."""
+"""The RPC client: calls with failover between nodes, and event subscriptions that survive reconnects."""
 
 from __future__ import annotations
 

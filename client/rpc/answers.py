@@ -1,4 +1,4 @@
-"""What a node answers, as values: `node.rpc.api` gives them to the RPC, and `rpc.RpcClient` to applications."""
+"""The result types of the RPC, shared by `node.rpc.api` and `rpc.RpcClient`."""
 
 from __future__ import annotations
 
@@ -14,8 +14,10 @@ from consilium.ledger.execution import Event, ReceiptLeaf
 
 @dataclass(frozen=True, slots=True)
 class Submission:
-    """The answer to one submitted transaction: its id (None where the bytes were none, or were not looked at), or why
-    it was refused: `code` is None where it was admitted."""
+    """A node's admission result for one transaction.
+
+    `code` is None if it was admitted. `id` is None if the bytes were not a transaction or were not examined.
+    """
 
     id: bytes | None
     code: str | None
@@ -25,11 +27,10 @@ class Submission:
 
 @dataclass(frozen=True, slots=True)
 class Committed:
-    """Where a transaction is in the chain and what became of it.
+    """A committed transaction's position in the chain and its outcome.
 
-    `certified` says that the next header, which certifies the roots of this height's execution, is committed too.
-    `detail` has what the contract said with a refusal, where the node still knows: for people, and no part of what
-    the chain proves.
+    `certified` means that the next header, which certifies this block's execution, is also committed. `detail` is
+    the contract's error message if the node still has it; the chain does not prove that text.
     """
 
     id: bytes
@@ -43,7 +44,7 @@ class Committed:
 
 @dataclass(frozen=True, slots=True)
 class StoredBlock:
-    """A block with its certificate (None for genesis) and the ids of what it executed, in order."""
+    """A block with its commit certificate (None for genesis) and the ids of its transactions in execution order."""
 
     block: Block
     certificate: CommitCertificate | None
@@ -52,7 +53,7 @@ class StoredBlock:
 
 @dataclass(frozen=True, slots=True)
 class EventAt:
-    """An event and its place in the chain."""
+    """An event and its position in the chain."""
 
     cursor: Cursor
     event: Event
@@ -60,8 +61,10 @@ class EventAt:
 
 @dataclass(frozen=True, slots=True)
 class Withheld:
-    """A record that an allow names and a custodian does not release, or (`record` None) a whole verdict of it, and
-    why. `verdict` is its index in the decision."""
+    """An allowed record (or a whole verdict, if `record` is None) that a custodian did not release, with the error.
+
+    `verdict` is the verdict's index in the decision.
+    """
 
     verdict: int
     record: bytes | None
@@ -71,10 +74,10 @@ class Withheld:
 
 @dataclass(frozen=True, slots=True)
 class Released:
-    """A page of what a custodian hands out on a committed decision: partials sealed to the request's ephemeral key, and
-    the envelopes (ciphertext) that they open, in the decision's order of records; and what it withholds, by name.
+    """One page of a custodian's release: partial decryptions encrypted to the reader, their envelopes, and withheld
+    records.
 
-    `next` is the place to go on from, None where this is the last page.
+    Records are in the decision's order. `next` is the start of the next page, or None on the last.
     """
 
     sealed_partials: bytes
@@ -85,8 +88,10 @@ class Released:
 
 @dataclass(frozen=True, slots=True)
 class AccountingRow:
-    """A line of a patient's accounting: its number, the height that it is of, its digest, and its bytes; `line` is None
-    where only the digest may be seen."""
+    """An entry of a patient's accounting of disclosures.
+
+    `line` holds its bytes, or None if only the digest may be shown.
+    """
 
     number: int
     height: int
@@ -95,18 +100,20 @@ class AccountingRow:
 
 
 def submission_of(answer: values.SubmissionValue) -> Submission:
-    """From its JSON form."""
+    """Convert a submission result from its JSON form."""
     identifier = None if answer.id is None else bytes(answer.id)
     if answer.accepted:
         return Submission(identifier, None, "")
     if answer.error is None:
-        return Submission(identifier, "rpc.remote_error", "refused without a reason")
+        return Submission(
+            identifier, "rpc.remote_error", "the node rejected the transaction without giving a reason"
+        )
     error = answer.error
     return Submission(identifier, error.code, error.detail, error.retry_after_ms)
 
 
 def committed_of(found: values.CommittedValue) -> Committed:
-    """From its JSON form."""
+    """Convert a committed transaction from its JSON form."""
     leaf = ReceiptLeaf(bytes(found.id), found.code, found.failed, list(found.results))
     return Committed(
         bytes(found.id),
@@ -120,7 +127,7 @@ def committed_of(found: values.CommittedValue) -> Committed:
 
 
 def committed_value(found: Committed) -> values.CommittedValue:
-    """Its JSON form."""
+    """Convert a committed transaction to its JSON form."""
     leaf = found.leaf
     return values.CommittedValue(
         values.Hex32(found.id),
@@ -136,7 +143,7 @@ def committed_value(found: Committed) -> values.CommittedValue:
 
 
 def released_of(found: values.ReleaseValue) -> Released:
-    """From its JSON form. A reason that is unknown here becomes `rpc.remote_error`."""
+    """Convert a custodian's release from its JSON form. Unknown error codes become `rpc.remote_error`."""
     withheld = tuple(
         Withheld(
             one.verdict,

@@ -1,15 +1,14 @@
-"""The client of a node's RPC: one async class, over HTTP for calls and over WebSocket for events.
+"""The async client for a node's RPC, using HTTP for calls and WebSocket for events.
 
     async with RpcClient(["http://127.0.0.1:8080", "http://127.0.0.1:8081"]) as rpc:
         (answer,) = await rpc.submit([raw])
         committed = await rpc.wait(answer.id, certified=True)
 
-Several URLs may be given: calls go to the first that answers and stay there. Every call of the RPC can be sent again
-without harm (submitting knows transactions by their id, storing envelopes by their digest), so a lost connection is
-retried within the call's time, and where a node is silent, the next one is asked as well (`failover`). The few that
-use something up wait for whom they asked (ONCE). A client's reads include its own writes, whichever node
-answers (`own_writes`). Privileged calls are different: the token, and what it opens, belong to one institution, so they
-go to the first URL only and the token is sent nowhere else.
+With several URLs, calls go to the first node that responds and stay with it. Almost all calls are idempotent,
+because transactions are identified by id and envelopes by digest. A lost connection is therefore retried within the
+call's timeout, and if a node is slow the next is asked too (`failover`). The methods in ONCE are never sent to two
+nodes concurrently. Reads include the client's own writes on any node (`own_writes`). Privileged calls go only to
+the first URL, because the token belongs to one institution and must not be sent elsewhere.
 """
 
 from __future__ import annotations
@@ -100,25 +99,30 @@ __all__ = [
 
 CALL_TIMEOUT_S: Final = 30.0
 WAIT_SLICE_S: Final = 20.0
-"""A longer wait is asked for in slices: each may be answered by another node."""
+"""Longer waits are split into long polls of this length, so that each can fail over to another node."""
 WAIT_SPARE_S: Final = 5.0
 GIVE_UP_S: Final = 60.0
 NOT_RUN: Final = frozenset({"rpc.busy", "rpc.shutting_down", BEHIND})
-"""The node did not even start: the call may be tried again, or elsewhere."""
+"""The error codes that mean the node did not execute the call, so it can be retried there or elsewhere."""
 ONCE: Final = frozenset({"acts.carry", "patients.leave", "patients.take"})
-"""A one-time key that two nodes have, or that one gives out while another answers, is worth nothing. And two
-institutions would hand in the same acts."""
+"""The methods that must not run on two nodes concurrently.
+
+A one-time key must be stored and redeemed once, and two institutions must not relay the same operations.
+"""
 UPLOAD_BYTES_PER_S: Final = 1_000_000
-"""A node cannot answer before it has the request: over a slower line than this it may be taken for silent."""
+"""The assumed minimum upload rate.
+
+On a slower link, a node may be considered unresponsive while it receives a request.
+"""
 PUT_BYTES_MAX: Final = 8 * 1024 * 1024
-"""Envelopes of one request, before base64; a single larger one goes alone."""
+"""The envelope bytes per request, before base64. A larger envelope is sent alone."""
 PUT_ENVELOPES_MAX: Final = 512
 TRANSACTIONS_PER_CALL: Final = 512
 STATES_PER_MESSAGE: Final = 50
-"""What a node takes in one batch, unless its operator says otherwise."""
+"""A node's default limit on requests per batch."""
 MESSAGES_AT_ONCE: Final = 4
 EVENTS_PER_CALL: Final = 1_000
-"""That a node gives at a time."""
+"""The maximum number of events that a node returns per call."""
 UNUSED_KEY: Final = bytes(1)
 """A state key with no value. Reading it is the cheapest way to learn a node's certified height."""
 
@@ -126,10 +130,11 @@ _T = TypeVar("_T")
 
 
 class RpcClient:
-    """An async context manager. `token` is for the first URL; `tls` checks certificates of https URLs.
+    """A client for one or more nodes, used as an async context manager.
 
-    Every method raises Refused: the node's own codes (RemoteRefusal, with `retry_after_ms`), `rpc.unreachable`,
-    `rpc.timeout`, `rpc.remote_error`. A read raises `rpc.behind` if no node catches up with this client's last write.
+    `token` is sent only to the first URL, and `tls` verifies the certificates of https URLs. Every method raises
+    Refused with the node's own code (RemoteRefusal, with `retry_after_ms`), `rpc.unreachable`, `rpc.timeout` or
+    `rpc.remote_error`. A read raises `rpc.behind` if no node catches up with this client's last write.
     """
 
     def __init__(
@@ -143,7 +148,7 @@ class RpcClient:
         given = [urls] if isinstance(urls, str) else list(urls)
         self.urls: tuple[str, ...] = tuple(rpc_url(url) for url in given)
         if not self.urls:
-            raise Refused("rpc.unreachable", "no address was given")
+            raise Refused("rpc.unreachable", "no node address was given")
         self._token = token
         self._timeout_s = timeout_s
         self._tls = tls
@@ -161,8 +166,7 @@ class RpcClient:
             await session.close()
 
     def share_writes(self, other: RpcClient) -> None:
-        """From now on each of the two finds what the other has done, whichever nodes they ask. What this one did
-        before is not waited for any more."""
+        """Share read-your-writes tracking with another client. This client's earlier writes are no longer tracked."""
         self._own = other._own
 
     def note_write(self, committed: Committed) -> None:
@@ -185,53 +189,52 @@ class RpcClient:
 
     @property
     def has_token(self) -> bool:
-        """Whether it may ask for the privileged methods of the first URL's node."""
+        """Whether the client has a token for the first node's privileged methods."""
         return self._token is not None
 
     @property
     def token(self) -> str | None:
-        """What opens the privileged methods of the first URL's node: for what goes there in pieces, over plain HTTP."""
+        """The token for the first node's privileged methods, for use by streaming HTTP transfers."""
         return self._token
 
     @property
     def tls(self) -> ssl.SSLContext | None:
-        """How certificates are checked, for the same."""
+        """The TLS context, for use by streaming HTTP transfers."""
         return self._tls
 
     async def call(self, method: str, /, **params: Any) -> Any:
-        """Any method by name, with JSON values; bytes must be in their JSON form already. Public methods only."""
+        """Call a public method by name with JSON values. Bytes must already be in their JSON form."""
         return await self._call(method, params, Any)
 
     async def ask(
         self, method: str, params: dict[str, Any], kind: type[_T], *, privileged: bool = False
     ) -> _T:
-        """Any method by name, with its result as a `kind` of `rpc_values`; a privileged one goes to the first URL."""
+        """Call a method by name and decode its result as `kind`. Privileged calls go to the first URL."""
         return await self._call(method, params, kind, privileged=privileged)
 
     async def status(self) -> dict[str, Any]:
-        """What the node is and how far it has come: `NodeApi.status`."""
+        """Return the node's identity and sync status (see `NodeApi.status`)."""
         return await self._call("node.status", {}, dict[str, Any])
 
     async def genesis(self) -> Genesis:
-        """The network's genesis document. Who does not trust the node compares its chain id."""
+        """Return the network's genesis document. If the node is untrusted, compare the chain id with a known one."""
         found = await self._call("node.genesis", {}, values.GenesisValue)
         return codec.decode(found.genesis, Genesis, GENESIS_BYTES_MAX)
 
     async def submit(self, transactions: Sequence[bytes]) -> list[Submission]:
-        """Hand in any number of raw transactions. After a lost answer, what was admitted is `transaction.duplicate`."""
+        """Submit any number of raw transactions. On a retry, those already admitted report `transaction.duplicate`."""
         found: list[Submission] = []
         for start in range(0, max(len(transactions), 1), TRANSACTIONS_PER_CALL):
             part = list(transactions[start : start + TRANSACTIONS_PER_CALL])
             answer = await self._call("transaction.submit", {"transactions": part}, values.SubmitResult)
             if len(answer.results) != len(part):
-                told = f"{len(answer.results)} answers to {len(part)} transactions"
+                told = f"the node returned {len(answer.results)} results for {len(part)} transactions"
                 raise Refused("rpc.remote_error", told)
             found += [submission_of(one) for one in answer.results]
         return found
 
     async def submit_to_all(self, transaction: bytes) -> None:
-        """Hand a raw transaction that one node has admitted to those of the other addresses too, as far as they take
-        it: the ledger counts it once."""
+        """Send an admitted transaction to all configured nodes, ignoring errors. The ledger executes it only once."""
 
         async def submit(url: str) -> None:
             with contextlib.suppress(Refused):
@@ -257,13 +260,13 @@ class RpcClient:
         return committed_of(await Retry(within_s=timeout_s).call(long_poll, "rpc.timeout"))
 
     async def transaction(self, transaction: bytes) -> Committed:
-        """A committed transaction. Raises Refused `transaction.unknown`."""
+        """Return a committed transaction. Raises Refused `transaction.unknown`."""
         return committed_of(
             await self._call("transaction.get", {"id": transaction.hex()}, values.CommittedValue)
         )
 
     async def block(self, height: int) -> StoredBlock:
-        """A block with its certificate, decoded from the canonical bytes."""
+        """Return the block at a height with its commit certificate."""
         found = await self._call("block.get", {"height": height}, values.BlockValue)
         certificate = None
         if found.certificate is not None:
@@ -274,12 +277,12 @@ class RpcClient:
         return StoredBlock(block, certificate, tuple(bytes(one) for one in found.transactions))
 
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
-        """The certified value under a state key (None: nothing), and its height: the node's word, without proof."""
+        """Return a state key's certified value (None if absent) and height, as the node reports them without proof."""
         found = await self._call("state.get", {"key": key.hex()}, values.StateValue)
         return found.value, found.height
 
     async def states(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        """The certified values under any number of keys, in their order: as `state`, many to a message."""
+        """Return the certified values of any number of state keys in order, using batched requests."""
         starts = range(0, len(keys), STATES_PER_MESSAGE)
         room = asyncio.Semaphore(MESSAGES_AT_ONCE)
 
@@ -296,40 +299,45 @@ class RpcClient:
         except Refused as refusal:
             if refusal.code != "rpc.invalid_request" or len(keys) == 1:
                 raise
-            # The node's operator allows shorter batches.
+            # The node is configured with a smaller batch limit.
             half = len(keys) // 2
             return [*await self._states(keys[:half]), *await self._states(keys[half:])]
         return [one.value for one in answers]
 
     async def resolve(self, did: str) -> dict[str, Any]:
-        """A DID resolution result (`client.wallet.did_document`): the node's word, without proof.
+        """Resolve a DID (see `client.wallet.did_document`). The result comes from the node without proof.
 
-        Raises Refused `did.*`, `identity.unknown`.
+        Raises Refused `did.*` or `identity.unknown`.
         """
         return await self._call("identity.resolve", {"did": did}, dict[str, Any])
 
     async def verdict_receipt(self, transaction: bytes, since: int | None = None) -> bytes:
-        """A receipt of what became of a transaction. `since`, here and below: the height of a header that the verifier
-        trusts, on which the receipt then rests in place of genesis."""
+        """Return a receipt that proves a transaction's outcome.
+
+        In all receipt methods, `since` is the height of a header that the verifier trusts instead of genesis.
+        """
         return await self._receipt({"kind": "verdict", "transaction": transaction.hex(), "since": since})
 
     async def transaction_receipt(self, transaction: bytes, since: int | None = None) -> bytes:
-        """A receipt that a transaction is in a block."""
+        """Return a receipt that proves a transaction's inclusion in a block."""
         return await self._receipt({"kind": "transaction", "transaction": transaction.hex(), "since": since})
 
     async def state_receipt(self, key: bytes, height: int | None = None, since: int | None = None) -> bytes:
-        """A receipt that a key held its value, or none, as of `height`."""
+        """Return a receipt that proves a state key's value or absence at `height`."""
         return await self._receipt({"kind": "state", "key": key.hex(), "height": height, "since": since})
 
     async def newest(self, nonce: bytes) -> list[bytes]:
-        """What validators answer to this question (16 random bytes) for their newest block and the time: each a
-        signed `consensus.freshness.Newest`, encoded."""
+        """Ask the validators for their newest block and time. Return their signed, encoded
+        `consensus.freshness.Newest` replies.
+
+        `nonce` is 16 random bytes.
+        """
         return (await self._call("node.newest", {"nonce": nonce.hex()}, values.NewestResult)).answers
 
     async def extend_receipt(
         self, receipt: bytes, to_height: int | None = None, since: int | None = None
     ) -> bytes:
-        """The same fact, hung from the header at `to_height` (default: from the trusted one, else from the tip)."""
+        """Re-anchor a receipt to the header at `to_height`, by default the trusted header or else the tip."""
         params = {"receipt": receipt, "to_height": to_height, "since": since}
         return (await self._call("receipt.extend", params, values.ReceiptValue)).receipt
 
@@ -340,7 +348,7 @@ class RpcClient:
         kinds: Sequence[str] | None = None,
         subject: bytes | None = None,
     ) -> list[EventAt]:
-        """Events of committed blocks after a cursor: all, or the first `limit`. `subscribe` gives them one by one."""
+        """Return the committed events after a cursor, up to `limit`. Use `subscribe` to stream them."""
         params: dict[str, Any] = {"kinds": None if kinds is None else list(kinds)}
         params["subject"] = None if subject is None else subject.hex()
         events: list[EventAt] = []
@@ -362,20 +370,21 @@ class RpcClient:
         *,
         give_up_s: float = GIVE_UP_S,
     ) -> AsyncGenerator[EventAt, None]:
-        """All events after the cursor (None: from the first; NOW: from now on), across lost connections.
+        """Stream each event after a cursor exactly once, across reconnects. None starts at the first event and NOW at
+        the next.
 
-        None is missed and none comes twice. Raises Refused `rpc.unreachable` after `give_up_s` without any node.
+        Raises Refused `rpc.unreachable` if no node is reachable for `give_up_s`.
         """
         if isinstance(after, str) and after != NOW:
             after = Cursor.parse(after)
         return follow(self._open(), self.urls, after, kinds, subject, give_up_s, monotonic_s)
 
     def socket(self) -> RpcSocket:
-        """A WebSocket to the first URL, for many calls at a time: `async with rpc.socket() as socket`."""
+        """Return a WebSocket to the first URL for concurrent calls: `async with rpc.socket() as socket`."""
         return RpcSocket(self._open(), self.urls[0], self._token)
 
     async def put_envelopes(self, envelopes: Sequence[bytes]) -> list[bytes]:
-        """Store envelopes durably at the own institution's node. Returns their digests. Privileged."""
+        """Store envelopes durably on the institution's own node and return their digests. Privileged."""
         digests: list[bytes] = []
         for part in _slices(envelopes):
             answer = await self._call("vault.put", {"envelopes": part}, values.DigestsResult, privileged=True)
@@ -383,12 +392,12 @@ class RpcClient:
         return digests
 
     async def get_envelope(self, digest: bytes) -> bytes:
-        """An envelope by digest. Privileged."""
+        """Return the envelope with this digest from the node's vault. Privileged."""
         found = await self._call("vault.get", {"digest": digest.hex()}, values.EnvelopeValue, privileged=True)
         return found.envelope
 
     async def deposit_share(self, parcel: bytes) -> None:
-        """Hand a sealed share to a custodian's node: the first URL's. It needs no token."""
+        """Deposit an encrypted key share with the custodian at the first URL. This needs no token."""
         await self._call("custodian.deposit", {"parcel": parcel}, dict[str, Any], privileged=True)
 
     async def release(
@@ -399,15 +408,18 @@ class RpcClient:
         start: int = 0,
         envelope_bytes_max: int | None = None,
     ) -> Released:
-        """Ask a custodian to obey a committed *allow*, from a place on; `signature` is the reader's, over the
-        decision. An envelope that is longer than `envelope_bytes_max` is named only, and read with `files.fetch`."""
+        """Fetch one page, from position `start`, of what a custodian releases under a committed access decision.
+
+        `signature` is the reader's signature over the decision. Envelopes above `envelope_bytes_max` are only
+        listed; read them with `files.fetch`.
+        """
         params: dict[str, Any] = {
             "transaction": transaction.hex(),
             "operation": operation,
             "signature": Hex(signature).hex(),
             "start": start,
         }
-        if envelope_bytes_max is not None:  # nodes of earlier releases do not know it
+        if envelope_bytes_max is not None:  # nodes of older releases reject this parameter
             params["envelope_bytes_max"] = envelope_bytes_max
         found = await self._call("custodian.release", params, values.ReleaseValue)
         return released_of(found)
@@ -420,8 +432,10 @@ class RpcClient:
         after: Cursor = BEFORE_ALL,
         limit: int = 1_000,
     ) -> tuple[list[AccountingRow], Cursor, bool]:
-        """Lines of a patient's accounting after a cursor, on a committed consultation; the next cursor, and whether
-        more may follow. `signature` is over the consultation."""
+        """Fetch a page of a patient's accounting of disclosures under a committed `disclosure.consult` request.
+
+        `signature` covers that request. Returns the entries, the next cursor, and whether more may follow.
+        """
         params: dict[str, Any] = {
             "transaction": transaction.hex(),
             "operation": operation,
@@ -459,7 +473,7 @@ class RpcClient:
         return await self._exchange(method, body, read, timeout_s=timeout_s, privileged=privileged)
 
     async def _batch(self, method: str, params: Sequence[dict[str, Any]], kind: type[_T]) -> list[_T]:
-        """Many public calls of one method in one message; the first refusal is that of all."""
+        """Call one public method many times in a batch. The first error fails the whole batch."""
         numbers, bodies = zip(*(request(method, one) for one in params), strict=True)
 
         def read(raw: bytes, url: str) -> list[_T]:

@@ -1,4 +1,4 @@
-"""Emergencies over the RPC: what stands in JSON, and the calls. Alarms are public; opening a summary is privileged."""
+"""RPC types and calls for emergency access. Alarms are public, and opening a summary is privileged."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ from consilium.contracts.access.emergency import Reason
 
 
 class OverdueValue(msgspec.Struct, frozen=True):
-    """A review whose time is over."""
+    """An emergency whose review is overdue."""
 
     glass: Hex16
     due_ms: int
 
 
 class OwedValue(msgspec.Struct, frozen=True):
-    """What an institution owes: see `node.custody.emergency.api.Owed`."""
+    """An institution's outstanding emergency reviews and reports (see `node.custody.emergency.api.Owed`)."""
 
     institution: Hex16
     open: int
@@ -46,12 +46,12 @@ class AlarmsValue(msgspec.Struct, frozen=True):
 
     @property
     def overdue(self) -> int:
-        """How many reviews are overdue in the whole network."""
+        """The number of overdue reviews in the whole network."""
         return sum(len(owed.overdue) for owed in self.institutions)
 
 
 class SignerValue(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """One of the two who open."""
+    """The signature of one of the two clinicians who open an emergency summary."""
 
     identity: Hex16
     credential: Hex16
@@ -60,7 +60,7 @@ class SignerValue(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class OpenedValue(msgspec.Struct, frozen=True):
-    """The result of `summary.open`: the envelope; the entry of the log (canonical bytes), signed by the institution."""
+    """The result of `summary.open`: the envelope and the encoded log entry, signed by the institution."""
 
     envelope: bytes
     entry: Annotated[bytes, msgspec.Meta(max_length=2_048)]
@@ -70,7 +70,7 @@ class OpenedValue(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Signed:
-    """A person's signature of an opening, with the licence that the key is bound to."""
+    """A clinician's signature on offline emergency access, with the licence to which the key is bound."""
 
     identity: bytes
     credential: bytes
@@ -79,12 +79,15 @@ class Signed:
 
 
 async def alarms(rpc: RpcClient) -> AlarmsValue:
-    """Overdue reviews of the network, and unreported openings of the node that is asked."""
+    """Return the network's overdue emergency reviews and this node's unreported offline accesses."""
     return await rpc.ask("emergency.alarms", {}, AlarmsValue)
 
 
 async def deposit_summary(rpc: RpcClient, patient: bytes, envelope: bytes) -> None:
-    """Hand a sealed summary to the institution's node: the first URL's. It needs no token: the chain says it is due."""
+    """Deposit an encrypted emergency summary on the first URL's node.
+
+    Its anchor on the chain authorises this without a token.
+    """
     params = {"patient": patient.hex(), "envelope": envelope}
     await rpc.ask("summary.deposit", params, dict[str, object], privileged=True)
 
@@ -92,7 +95,7 @@ async def deposit_summary(rpc: RpcClient, patient: bytes, envelope: bytes) -> No
 async def open_summary(
     rpc: RpcClient, patient: bytes, reason: Reason, opened_ms: int, persons: Sequence[Signed]
 ) -> OpenedValue:
-    """Have the node write its log and hand out a summary. Privileged."""
+    """Ask the node to log offline emergency access and return the encrypted summary. Privileged."""
     signers = [
         {
             "identity": one.identity.hex(),

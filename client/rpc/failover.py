@@ -1,8 +1,8 @@
-"""Which of several nodes answers a call: the next one is asked where one is gone, busy or silent.
+"""Failover with hedged requests: try the next node if one is down, busy or unresponsive.
 
-A node that accepts a connection and says nothing, or a line that swallows everything, looks like a node that is busy
-for long. So whoever is silent is not given up: the next one is asked as well, and whoever answers first counts. A call
-may thus run at several nodes at a time; `client` says why that does no harm.
+A dead connection looks the same as a slow node, so an unresponsive node is not abandoned. The next one is asked as
+well, and the first response wins. A call may therefore run on several nodes concurrently; `client` explains why
+that is safe.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ ATTEMPTS_MAX: Final = 8
 RETRY_MIN_S: Final = 0.05
 RETRY_MAX_S: Final = 1.0
 SILENCE_S: Final = 2.0
-"""Who has said nothing for so long is not waited for alone."""
+"""If a node sends nothing for this long, the next node is asked too."""
 
 _T = TypeVar("_T")
 
 
 class Unanswered(Exception):
-    """A node did not run the call: another one may. `refusal` is what the caller hears if nobody does."""
+    """Signals that a node did not execute the call, so another may. `refusal` is raised to the caller if all fail."""
 
     def __init__(self, refusal: Refused) -> None:
         self.refusal = refusal
@@ -32,10 +32,10 @@ class Unanswered(Exception):
 
 
 class Failover(Generic[_T]):
-    """One call, to be answered by any of `count` nodes.
+    """One call that any of `count` nodes may answer.
 
-    `ask` asks one of them, by its place, and calls what it is given whenever it hears of it. It raises Unanswered, or
-    Refused where the node has decided.
+    `ask` takes a node's index and a callback to invoke whenever data arrives. It raises Unanswered if the node did
+    not execute the call, or Refused if the node rejected it.
     """
 
     def __init__(
@@ -54,14 +54,15 @@ class Failover(Generic[_T]):
         self._backoff = Retry(first_s=RETRY_MIN_S, max_s=RETRY_MAX_S, jitter=UPPER_HALF)
         self._failed_rounds = 0
         self._due_s = 0.0
-        """When another node may be asked, or a refusal counts though others are still asked."""
-        self._failure = Refused("rpc.unreachable", "nobody was asked")
+        """The time at which to ask another node, or to accept a rejection while other requests are pending."""
+        self._failure = Refused("rpc.unreachable", "no node was contacted")
         self._refusal: Refused | None = None
 
     async def answer(self) -> tuple[int, _T]:
-        """Who answered, and what. Raises Refused: a node's, or `rpc.unreachable` where all attempts are used up.
+        """Return the responding node's index and result. Raises a node's Refused, or `rpc.unreachable` after the last
+        attempt.
 
-        A refusal counts as soon as nobody who was asked before is still expected to know better.
+        A rejection is raised once no earlier request is still expected to succeed.
         """
         try:
             while True:
@@ -81,14 +82,14 @@ class Failover(Generic[_T]):
             await asyncio.gather(*self._running, return_exceptions=True)
 
     def _heard(self) -> None:
-        """Somebody is answering: a long answer is no silence."""
+        """Restart the silence timer, because a node is sending data."""
         self._due_s = asyncio.get_running_loop().time() + self._silence_s
 
     def _left_s(self) -> float:
         return max(0.0, self._due_s - asyncio.get_running_loop().time())
 
     def _may_ask(self) -> bool:
-        """Whether there is anybody else to ask."""
+        """Return whether another node can be tried."""
         return self._refusal is None and self._attempts < ATTEMPTS_MAX and len(self._running) < self._count
 
     def _ask_next(self) -> None:
@@ -103,7 +104,7 @@ class Failover(Generic[_T]):
         self._heard()
 
     async def _hear(self) -> tuple[int, _T] | None:
-        """Wait until somebody answers, or until it is time to ask somebody else."""
+        """Wait for a response, or until it is time to try another node."""
         is_timed = self._may_ask() or self._refusal is not None
         done, _ = await asyncio.wait(
             self._running, timeout=self._left_s() if is_timed else None, return_when=asyncio.FIRST_COMPLETED
@@ -121,7 +122,10 @@ class Failover(Generic[_T]):
         return None
 
     def _wait_a_little(self) -> None:
-        """The first round over all addresses is quick: one dead node costs a caller nothing to speak of."""
+        """Schedule the next attempt.
+
+        Backoff starts only after all addresses failed, so one dead node adds little delay.
+        """
         now_s = asyncio.get_running_loop().time()
         if self._attempts % self._count:
             self._due_s = now_s

@@ -1,4 +1,4 @@
-"""Calls to institutions by way of a node that passes them on, and learns nothing of them (`sealed_calls`)."""
+"""Call another institution's node through a relaying node that cannot read the call (see `sealed_calls`)."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ ASK: Final = "institutions.ask"
 
 
 class PassedValue(msgspec.Struct, frozen=True):
-    """The result of `institutions.ask`: the institution's answer, sealed to who called."""
+    """The result of `institutions.ask`: the institution's response, encrypted to the caller."""
 
     sealed: bytes
 
@@ -37,7 +37,10 @@ async def ask_institution(
     number, body = request(method, params)
     call = seal_call(encryption_key, body)
     if len(call.sealed) > CALL_BYTES_MAX:
-        raise Refused("codec.oversized", f"{method}: {len(call.sealed)} bytes; the limit is {CALL_BYTES_MAX}")
+        raise Refused(
+            "codec.oversized",
+            f"the {method} request has {len(call.sealed)} bytes; the limit is {CALL_BYTES_MAX}",
+        )
     passed = await rpc.ask(ASK, {"institution": institution.hex(), "sealed": call.sealed}, PassedValue)
     said = open_answer(call.reply, encryption_key, passed.sealed)
     where = f"institution {institution.hex()}"

@@ -1,7 +1,7 @@
-"""Sealed letters over the RPC: what stands in JSON, the signature that a request carries, and the calls.
+"""RPC types, request signatures and calls for private data.
 
-Any node is asked, so each request is signed: by whom, for which thing in state, which letter. What is fetched comes
-sealed to a key that the request names, so whoever sends a request again has nothing of the answer.
+Any node may be asked, so each request is signed and names the requester, the state object and the data's digest.
+Responses are encrypted to a key in the request, so replaying a request gains nothing.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ from consilium.ledger.errors import Refused
 
 LETTER_BYTES_MAX: Final = 64 * 1024
 THING_LETTER_BYTES_MAX: Final = 4 * 1024
-"""Of what patients leave, and whoever has a thing's own key."""
+"""The size limit for private data that is stored by a patient or with a state object's own key."""
 CHECK_BYTES: Final = 32
 TRIES_MAX: Final = 5
-"""So many wrong answers a node takes for a letter."""
+"""The number of wrong passcodes that a node accepts for one item of private data."""
 
 Letter = Annotated[bytes, msgspec.Meta(min_length=1, max_length=LETTER_BYTES_MAX)]
 
@@ -32,13 +32,15 @@ _LETTER: Final = Tag("consilium/letter/1")
 _CHECK: Final = Tag("consilium/guest-check/1")
 _REQUEST: Final = Tag("consilium/letter-request/1")
 _KEPT: Final = b"consilium letter 1\n"
-"""Before a letter in a vault: no envelope and no conditions begin like this."""
+"""The prefix of private data in a vault. Envelopes and consent conditions never start with it."""
 
 
 class LetterRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The state key of the thing, the letter's digest, who asks with which key and when by their clock, and their
-    signature over `request_digest`. Without `asker` the key speaks for itself: it is the thing's own. A guarded reader
-    gives the letter's `answer`."""
+    """A signed request to store or fetch private data. `thing` is the state key of the object that references it.
+
+    `signature` covers `request_digest`. Without `asker`, `key` is the object's own key. `answer` is required for
+    passcode-protected data.
+    """
 
     thing: HexKey
     digest: Hex32
@@ -50,8 +52,9 @@ class LetterRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class LetterValue(msgspec.Struct, frozen=True):
-    """The result of `letters.fetch`: the letter, sealed to the key `reply_to` of the request; or how many wrong answers
-    the node still takes, where this was one, or where it takes none."""
+    """The result of `letters.fetch`: the data encrypted to the request's `reply_to` key, or the passcode attempts
+    left.
+    """
 
     sealed: bytes | None
     tries_left: int | None = None
@@ -59,7 +62,7 @@ class LetterValue(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Correspondent:
-    """Who signs requests: `identity` is whom the key speaks for, None where it is a thing's own."""
+    """The signer of private data requests. `identity` is None if `signing` is a state object's own key."""
 
     chain_id: bytes
     identity: bytes | None
@@ -74,7 +77,7 @@ class Correspondent:
         reply_to: bytes = b"",
         answer: bytes | None = None,
     ) -> dict[str, Any]:
-        """A signed request, as JSON."""
+        """Build a signed private data request as JSON."""
         key, payload = self.signing.public, reply_to + (answer or b"")
         signed = request_digest(self.chain_id, method, thing, digest, self.identity, key, time_ms, payload)
         return {
@@ -89,24 +92,26 @@ class Correspondent:
 
 
 def letter_digest(sealed: bytes) -> Digest:
-    """By which a thing in state names a letter: a tagged SHA-256 of all its bytes (32)."""
+    """Return the tagged SHA-256 by which a state object references private data."""
     return _LETTER.digest(sealed)
 
 
 def check_of(answer: bytes) -> Digest:
-    """What a guarded letter begins with (CHECK_BYTES), from the answer that its readers give (32)."""
+    """Return the 32-byte prefix of passcode-protected private data, against which nodes check a reader's `answer`."""
     return _CHECK.digest(answer)
 
 
 def in_vault(sealed: bytes) -> tuple[bytes, bytes]:
-    """As what a vault keeps a letter, and under which digest. Who knows the chain alone does not know that digest, and
-    so can neither anchor nor erase it as a record's."""
+    """Return the vault key and stored form of private data.
+
+    The vault key cannot be derived from the chain, so an attacker cannot anchor or erase it as a record.
+    """
     kept = _KEPT + sealed
     return envelope_digest(kept), kept
 
 
 def from_vault(kept: bytes) -> bytes:
-    """The letter."""
+    """Strip the vault prefix from stored private data."""
     return kept.removeprefix(_KEPT)
 
 
@@ -120,13 +125,16 @@ def request_digest(
     time_ms: int,
     payload: bytes,
 ) -> Digest:
-    """What is signed (32 bytes). `payload` is the key to reply to, and behind it the letter's answer where there is
-    one; empty where nothing is replied."""
+    """Return the digest that a private data request signs.
+
+    `payload` is the reply key followed by the passcode answer, if any. It is empty for requests that return no
+    data.
+    """
     return _REQUEST.digest(codec.encode((chain_id, method, thing, digest, asker, key, time_ms, payload)))
 
 
 async def leave(rpc: RpcClient, who: Correspondent, thing: bytes, sealed: bytes, time_ms: int) -> None:
-    """Have a node keep a letter that the thing under a state key names."""
+    """Store private data on a node for the state object with key `thing`."""
     request = who.request("letters.leave", thing, letter_digest(sealed), time_ms)
     await rpc.ask("letters.leave", {"request": request, "letter": sealed}, dict[str, Any])
 
@@ -139,8 +147,10 @@ async def fetch(
     time_ms: int,
     answer: bytes | None = None,
 ) -> bytes:
-    """The letter, as the node gives it: hold it against the digest. Raises Refused `letters.wrong_answer`,
-    `letters.locked`, and what the node says."""
+    """Fetch private data from a node. The caller must verify it against the digest.
+
+    Raises Refused `letters.wrong_answer`, `letters.locked`, or the node's errors.
+    """
     reply = boxes.new_box_key()
     request = who.request("letters.fetch", thing, digest, time_ms, reply.public, answer)
     found = await rpc.ask("letters.fetch", {"request": request, "reply_to": reply.public.hex()}, LetterValue)
@@ -148,5 +158,5 @@ async def fetch(
         if not found.tries_left:
             raise Refused("letters.locked", digest.hex())
         tries = "one more try" if found.tries_left == 1 else f"{found.tries_left} more tries"
-        raise Refused("letters.wrong_answer", f"the node takes {tries}")
+        raise Refused("letters.wrong_answer", f"the node allows {tries}")
     return boxes.open_sealed(reply, found.sealed)

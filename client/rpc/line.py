@@ -1,7 +1,7 @@
-"""An `RpcClient` of one node whose calls share a WebSocket, for programs that make thousands of them.
+"""An `RpcClient` for one node that sends calls over a shared WebSocket, for programs that make thousands of them.
 
-A call over HTTP costs both sides more than most answers do. A call goes over HTTP if the socket is lost, or if
-it must first wait for the node to catch up with this client's writes.
+HTTP overhead exceeds the cost of most calls. A call falls back to HTTP if the socket is lost, or if it must first
+wait for the node to catch up with this client's writes.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _T = TypeVar("_T")
 
 
 class LineClient(RpcClient):
-    """See the module."""
+    """An `RpcClient` that sends calls over one WebSocket and falls back to HTTP."""
 
     _line: RpcSocket | None = None
 

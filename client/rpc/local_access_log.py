@@ -1,6 +1,6 @@
-"""A line of an institution's log of readings of its own records: what the reader signs, what commits to it.
+"""The entry format of an institution's log of reads of its own records, shared by node and patient.
 
-The commitments are `contracts.access.readings`'; node and patient share this form.
+`contracts.access.readings` holds the on-chain commitments to this log.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from consilium.ledger.merkle import InclusionProof
 
 READING_VERSION: Final = 1
 RECORDS_MAX: Final = 64
-"""That one line names."""
+"""The maximum number of records in one log entry."""
 LINE_BYTES_MAX: Final = 2_048
 COMMITTED_WITHIN_MS: Final = 60 * 60 * 1000
-"""So long the ledger's commitment to a reading may take: then the node warns, and the patient is told."""
+"""The deadline for committing a log entry to the ledger. After it, the node warns and the patient is notified."""
 
 _REQUEST: Final = Tag("consilium/own-reading-request/1")
 _LINE: Final = Tag("consilium/own-reading/1")
@@ -31,7 +31,7 @@ RecordIds = Annotated[list[codec.Bytes16], msgspec.Meta(min_length=1, max_length
 
 @dataclass(frozen=True, slots=True)
 class OwnRequest:
-    """A practitioner asks to read. `signature` is over `digest`, with `reader_key`."""
+    """A practitioner's request to read the institution's own records. `reader_key` signs `digest`."""
 
     patient: bytes
     reader: bytes
@@ -43,16 +43,17 @@ class OwnRequest:
     signature: bytes
 
     def digest(self, chain_id: bytes, institution: bytes) -> Digest:
-        """What the reader signs (32 bytes). The records' keys come back sealed to `ephemeral`."""
+        """Return the digest that the reader signs. The node encrypts the records' keys to `ephemeral`."""
         said = (self.patient, self.reader, self.purpose, list(self.records), self.read_ms, self.ephemeral)
         return _REQUEST.digest(codec.encode((chain_id, institution, *said)))
 
 
 class OwnReading(codec.Wire, frozen=True):
-    """A reader opened records of one patient. `number` counts the lines about this patient, `sequence` all, from 1.
+    """A log entry for a read of one patient's records. `number` counts this patient's entries and `sequence` all, from
+    1.
 
-    `previous` is the hash of the line before. The reader signs `request` with `reader_key`; `salt` is random, so
-    that nobody who does not have the line can guess it from its hash.
+    `previous` is the preceding entry's hash. The reader signs `request` with `reader_key`. The random `salt`
+    prevents guessing the entry from its hash.
     """
 
     version: codec.Uint
@@ -72,7 +73,7 @@ class OwnReading(codec.Wire, frozen=True):
 
     @property
     def request(self) -> OwnRequest:
-        """What the reader asked."""
+        """The reader's signed request."""
         return OwnRequest(
             patient=self.patient,
             reader=self.reader,
@@ -86,12 +87,14 @@ class OwnReading(codec.Wire, frozen=True):
 
     @property
     def hash(self) -> Digest:
-        """What the next line is chained to, what the institution signs, and a leaf of the commitment (32 bytes)."""
+        """The entry's hash, which the institution signs, the next entry links to, and the Merkle commitment uses as a
+        leaf.
+        """
         return _LINE.digest(codec.encode(self))
 
 
 class LoggedReading(codec.Wire, frozen=True):
-    """A line as the log has it. `signature` is over its hash, by the institution's key."""
+    """A log entry with the institution's signature over its hash."""
 
     entry: OwnReading
     institution_key: codec.Bytes32
@@ -99,7 +102,7 @@ class LoggedReading(codec.Wire, frozen=True):
 
 
 class ProvedReading(codec.Wire, frozen=True):
-    """A line for its patient. `batch` is the commitment that has it and `proof` leads there; None until it follows."""
+    """A log entry with its Merkle proof in the on-chain commitment `batch`. Both are None until it is committed."""
 
     logged: LoggedReading
     batch: codec.Uint | None
@@ -107,5 +110,5 @@ class ProvedReading(codec.Wire, frozen=True):
 
 
 def look_digest(*, chain_id: bytes, institution: bytes, patient: bytes, asked_ms: int) -> Digest:
-    """What the patient signs to see the lines about themselves (32 bytes)."""
+    """Return the digest that a patient signs to fetch the log entries about them."""
     return _LOOK.digest(codec.encode((chain_id, institution, patient, asked_ms)))

@@ -1,7 +1,7 @@
-"""Finding patients over the RPC: what stands in JSON, the signature that a question carries, and the calls.
+"""RPC types, request signatures and calls for patient discovery.
 
-Nodes of other institutions are asked without a token, so each question is signed: by whom, to which institution, what.
-The same question may be sent again; it counts once.
+Other institutions' nodes are called without a token, so each request is signed and names the requester and the
+institution. A repeated request counts only once.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, SigningKey, Tag
 
 SEALED_PATIENT_BYTES: Final = 56
-"""A nonce of 24 bytes, an id of 16, and the tag that says it is whole."""
+"""The size of an encrypted patient id: a 24-byte nonce, the 16-byte id and the authentication tag."""
 CARD_CHARS_MAX: Final = 256
 
 Agreed = Literal["patient", "representative"]
-"""Who agreed that the patient is found by a number."""
+"""Who agreed that the patient may be found by national identifier."""
 Sealed = Annotated[bytes, msgspec.Meta(min_length=SEALED_PATIENT_BYTES, max_length=SEALED_PATIENT_BYTES)]
 Deals = Annotated[
     list[Annotated[bytes, msgspec.Meta(max_length=DEAL_BYTES_MAX)]], msgspec.Meta(max_length=CUSTODIANS_MAX)
@@ -36,7 +36,7 @@ _QUESTION: Final = Tag("consilium/patient-question/1")
 
 
 class QuestionValue(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Who asks, when by their clock, and their signature over `question_digest`."""
+    """The authentication of a discovery request: requester, key, timestamp and signature over `question_digest`."""
 
     asker: Hex16
     key: Hex32
@@ -45,13 +45,15 @@ class QuestionValue(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class KeyValue(msgspec.Struct, frozen=True):
-    """The result of `patients.key`: the deals that make the tag key, empty where the node has none."""
+    """The result of `patients.key`: the contributions that form the identifier OPRF key, or none if the node has no
+    key.
+    """
 
     deals: Deals
 
 
 class PartValue(msgspec.Struct, frozen=True):
-    """The result of `patients.part`: a member's part of a tag, as `client.crypto.release.Partial`."""
+    """The result of `patients.part`: a member's partial OPRF evaluation (see `client.crypto.release.Partial`)."""
 
     index: Index
     point: Hex32
@@ -59,13 +61,13 @@ class PartValue(msgspec.Struct, frozen=True):
 
 
 class FoundValue(msgspec.Struct, frozen=True):
-    """The result of `patients.look`: whom a locator finds, sealed for who knows the tag; None for nobody."""
+    """The result of `patients.look`: the matching patient's id, encrypted under the identifier's tag, or None."""
 
     sealed: Sealed | None
 
 
 class LineValue(msgspec.Struct, frozen=True):
-    """That somebody looked for a patient, and found them."""
+    """A log entry for a search that found the patient."""
 
     time_ms: int
     institution: Hex16
@@ -73,34 +75,35 @@ class LineValue(msgspec.Struct, frozen=True):
 
 
 class SeenValue(msgspec.Struct, frozen=True):
-    """The result of `patients.seen`: by how many numbers the patient is found, and who looked, the newest first."""
+    """The result of `patients.seen`: the number of registered identifiers and the searches that matched, newest
+    first."""
 
     numbers: int
     lines: list[LineValue]
 
 
 class CardValue(msgspec.Struct, frozen=True):
-    """The result of `patients.take`: what a one-time key stands for; None where it stands for nothing."""
+    """The result of `patients.take`: the patient card stored under a one-time key, or None."""
 
     card: CardText | None
 
 
 class CountValue(msgspec.Struct, frozen=True):
-    """By how many numbers a patient was found until now."""
+    """The number of national identifiers that were removed for a patient."""
 
     numbers: int
 
 
 @dataclass(frozen=True, slots=True)
 class Asker:
-    """Who signs questions: `identity` is whom the key speaks for."""
+    """The signer of patient discovery requests: an identity and a key that is authorised to sign for it."""
 
     chain_id: bytes
     identity: bytes
     signing: SigningKey
 
     def question(self, institution: bytes, method: str, payload: bytes, time_ms: int) -> dict[str, Any]:
-        """A signed question, as JSON."""
+        """Build the signed authentication of a discovery request as JSON."""
         digest = question_digest(
             self.chain_id, institution, method, self.identity, self.signing.public, time_ms, payload
         )
@@ -115,19 +118,21 @@ class Asker:
 def question_digest(
     chain_id: bytes, institution: bytes, method: str, asker: bytes, key: bytes, time_ms: int, payload: bytes
 ) -> Digest:
-    """What is signed (32 bytes): one question, to the node of one institution."""
+    """Return the digest that authenticates one discovery request to one institution."""
     return _QUESTION.digest(codec.encode((chain_id, institution, method, asker, key, time_ms, payload)))
 
 
 async def tag_key(rpc: RpcClient) -> tuple[Deal, ...]:
-    """The deals that make the tag key, as the node has them: its word."""
+    """Return the contributions that form the identifier OPRF key, as the node reports them."""
     found = await rpc.ask("patients.key", {}, KeyValue)
     return tuple(codec.decode(raw, Deal, DEAL_BYTES_MAX) for raw in found.deals)
 
 
 async def install_key(rpc: RpcClient, deals: Sequence[Deal], *, replace: bool = False) -> None:
-    """Give the own institution's node the tag key, in place of one with another secret where `replace` says so.
-    Privileged."""
+    """Install the identifier OPRF key on the institution's own node.
+
+    `replace` overwrites a different key. Privileged.
+    """
     params = {"deals": [codec.encode(deal) for deal in deals], "replace": replace}
     await rpc.ask("patients.install", params, dict[str, Any], privileged=True)
 
@@ -135,7 +140,7 @@ async def install_key(rpc: RpcClient, deals: Sequence[Deal], *, replace: bool = 
 async def part(
     rpc: RpcClient, asker: Asker, institution: bytes, key: bytes, point: bytes, time_ms: int
 ) -> Partial:
-    """A member's part of a tag. `key` is the digest of the tag key."""
+    """Request a member's partial OPRF evaluation of a blinded point. `key` is the OPRF key's digest."""
     question = asker.question(institution, "patients.part", key + point, time_ms)
     params = {"question": question, "key": key.hex(), "point": point.hex()}
     found = await rpc.ask("patients.part", params, PartValue)
@@ -145,44 +150,47 @@ async def part(
 async def look(
     rpc: RpcClient, asker: Asker, institution: bytes, locator: bytes, time_ms: int
 ) -> bytes | None:
-    """Whom a locator finds, sealed."""
+    """Look up a locator in an institution's directory. Return the encrypted patient id, or None."""
     question = asker.question(institution, "patients.look", locator, time_ms)
     params = {"question": question, "locator": locator.hex()}
     return (await rpc.ask("patients.look", params, FoundValue)).sealed
 
 
 async def register(rpc: RpcClient, patient: bytes, locator: bytes, sealed: bytes, agreed: Agreed) -> None:
-    """Have the own institution's node find a patient by a number. Privileged."""
+    """Add a patient to the directory on the institution's own node. Privileged."""
     params = {"patient": patient.hex(), "locator": locator.hex(), "sealed": sealed, "agreed": agreed}
     await rpc.ask("patients.register", params, dict[str, Any], privileged=True)
 
 
 async def forget(rpc: RpcClient, patient: bytes) -> int:
-    """Have the own institution's node find a patient no more. Privileged."""
+    """Remove a patient from the directory on the institution's own node, and return the identifier count.
+
+    Privileged.
+    """
     found = await rpc.ask("patients.forget", {"patient": patient.hex()}, CountValue, privileged=True)
     return found.numbers
 
 
 async def seen(rpc: RpcClient, asker: Asker, institution: bytes, time_ms: int) -> SeenValue:
-    """Who looked for the asker, and found them at this institution."""
+    """Return the searches that found the requesting patient at this institution."""
     question = asker.question(institution, "patients.seen", b"", time_ms)
     return await rpc.ask("patients.seen", {"question": question}, SeenValue)
 
 
 async def withdraw(rpc: RpcClient, asker: Asker, institution: bytes, time_ms: int) -> int:
-    """The asker wants to be found by a number no more."""
+    """Remove the requesting patient from an institution's directory, and return the identifier count."""
     question = asker.question(institution, "patients.withdraw", b"", time_ms)
     return (await rpc.ask("patients.withdraw", {"question": question}, CountValue)).numbers
 
 
 async def leave_card(rpc: RpcClient, place: bytes, card: str) -> None:
-    """Leave a card at a node, for who brings its one-time key; `place` is the key's hash."""
+    """Store a patient card on a node under `place`, the hash of its one-time key."""
     await rpc.ask("patients.leave", {"place": place.hex(), "card": card}, dict[str, Any])
 
 
 async def take_card(
     rpc: RpcClient, asker: Asker, institution: bytes, place: bytes, time_ms: int
 ) -> str | None:
-    """What a one-time key stands for. It is gone then."""
+    """Retrieve and delete the patient card stored under a one-time key's hash."""
     question = asker.question(institution, "patients.take", place, time_ms)
     return (await rpc.ask("patients.take", {"question": question, "place": place.hex()}, CardValue)).card

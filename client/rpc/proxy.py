@@ -1,4 +1,4 @@
-"""An RPC client for another institution's node that sends every call, sealed, through the caller's own node."""
+"""An RPC client for another institution's node, which relays every call encrypted through the caller's own node."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.retry import Retry
 
 PIECE_BYTES_MAX: Final = 4 * 1024 * 1024
-"""The largest envelope, or piece of one, that fits into a sealed answer."""
+"""The largest envelope, or piece of one, that fits in a relayed response."""
 HEIGHT_POLL: Final = Retry(first_s=0.02, max_s=0.5)
 
 _T = TypeVar("_T")
@@ -42,7 +42,7 @@ class ProxyClient(RpcClient):
     ) -> Committed:
         """Wait until the institution's node has committed, or also certified, a transaction.
 
-        This polls the node's height, because a long poll would occupy one of the few slots for sealed calls.
+        This polls the node's height, because a long poll would occupy one of the few slots for relayed calls.
         """
         field = "certified_height" if certified else "height"
         try:
@@ -61,7 +61,10 @@ class ProxyClient(RpcClient):
         start: int = 0,
         envelope_bytes_max: int | None = None,
     ) -> Released:
-        """As `RpcClient.release`. An envelope above PIECE_BYTES_MAX is only named: read it with `open_record`."""
+        """Fetch a page like `RpcClient.release`.
+
+        Envelopes above PIECE_BYTES_MAX are only listed; read them with `open_record`.
+        """
         limit = PIECE_BYTES_MAX if envelope_bytes_max is None else min(envelope_bytes_max, PIECE_BYTES_MAX)
         return await super().release(transaction, operation, signature, start, limit)
 

@@ -1,4 +1,4 @@
-"""An institution's own records over the RPC: opening them, and who did. Opening is privileged."""
+"""RPC calls for reading an institution's own records (privileged) and for the patient's log of those reads."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ PROVED_BYTES_MAX: Final = 8_192
 
 
 class SealedKeysValue(msgspec.Struct, frozen=True):
-    """The result of `readings.open`: the records' data keys, sealed to the request's key."""
+    """The result of `readings.open`: the records' data keys, encrypted to the request's ephemeral key."""
 
     keys: bytes
 
 
 class LinesValue(msgspec.Struct, frozen=True):
-    """The result of `readings.lines`: lines with their proofs (canonical bytes), in their order."""
+    """The result of `readings.lines`: encoded access log entries with their proofs, in order."""
 
     institution: Hex16
     lines: list[bytes]
 
 
 async def open_readings(rpc: RpcClient, asked: OwnRequest) -> bytes:
-    """Have the node log the reading, then hand out the records' data keys. Privileged."""
+    """Ask the node to log the read and return the records' encrypted data keys. Privileged."""
     params = {
         "patient": asked.patient.hex(),
         "reader": asked.reader.hex(),
@@ -45,7 +45,10 @@ async def open_readings(rpc: RpcClient, asked: OwnRequest) -> bytes:
 async def lines_about(
     rpc: RpcClient, patient: bytes, key: bytes, asked_ms: int, signature: bytes, after: int
 ) -> tuple[bytes, list[ProvedReading]]:
-    """Who read this institution's own records of a patient, for the patient: the institution, and some lines."""
+    """Fetch a page of the institution's log of reads of a patient's records.
+
+    Return the institution's id and the entries.
+    """
     params = {
         "patient": patient.hex(),
         "key": key.hex(),

@@ -1,7 +1,7 @@
-"""Rooms over the RPC: what stands in JSON, and the signature that a call carries.
+"""RPC types and call signatures for WebRTC signaling channels.
 
-A call is signed by the key of a side, with its time, so a node knows who it is, and nobody can send it again later. The
-signature of what is said goes on to the other side with it: no node can change a word or put one in.
+Each call is timestamped and signed by a participant's key, which authenticates it and prevents replay. A message's
+signature is forwarded to the peer, so nodes cannot alter or inject messages.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ SAY: Final = "rooms.say"
 HEAR: Final = "rooms.hear"
 RELAYS: Final = "rooms.relays"
 TEXT_BYTES_MAX: Final = 10 * 1024
-"""A text fits into a sealed call with it."""
+"""The size limit of a compressed message, which must fit in a relayed call."""
 TIME_BYTES: Final = 8
 
 Time = Annotated[int, msgspec.Meta(ge=0, le=codec.UINT_MAX)]
@@ -29,8 +29,9 @@ _CALL: Final = Tag("consilium/room/1")
 
 
 class RoomCall(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The state key of the thing, the key of a side, when it says this by its clock, and its signature over
-    `call_digest`."""
+    """The authentication of a signaling call: the channel's state key, a participant's key, a timestamp and a
+    signature over `call_digest`.
+    """
 
     thing: HexKey
     key: Hex32
@@ -39,14 +40,17 @@ class RoomCall(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class SayValue(msgspec.Struct, frozen=True):
-    """The result of `rooms.say`. Where the same side, perhaps on another page, has said something since, the text is
-    not kept: `later_ms` is when that was, and it must be said again with a later time."""
+    """The result of `rooms.say`.
+
+    If the same participant has sent a newer message, perhaps from another tab, this one is dropped and must be
+    resent with a time after `later_ms`.
+    """
 
     later_ms: Time | None
 
 
 class SaidValue(msgspec.Struct, frozen=True):
-    """What the other side said, when by its own clock, and its signature."""
+    """A signaling message from the peer, with the peer's timestamp and signature."""
 
     time_ms: Time
     text: Text
@@ -54,15 +58,17 @@ class SaidValue(msgspec.Struct, frozen=True):
 
 
 class HeardValue(msgspec.Struct, frozen=True):
-    """The result of `rooms.hear`: texts in the order of their times, and after how long to ask again."""
+    """The result of `rooms.hear`: the peer's messages in time order, and the delay before the next poll."""
 
     texts: list[SaidValue]
     again_ms: int
 
 
 class RelaysValue(msgspec.Struct, frozen=True):
-    """The result of `rooms.relays`: TURN servers with credentials for all of them, which hold until then. `only` says
-    that the two sides are to reach each other by them alone. Without `urls` there are none."""
+    """The result of `rooms.relays`: TURN server URLs (possibly none) with credentials valid until `until_ms`.
+
+    `only` means that the participants must connect through these relays.
+    """
 
     urls: list[str]
     username: str
@@ -73,14 +79,14 @@ class RelaysValue(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Speaker:
-    """A side of a room: the thing's state key, and the key that signs."""
+    """A participant in a signaling channel: the channel's state key and the participant's signing key."""
 
     chain_id: bytes
     thing: bytes
     signing: SigningKey
 
     def call(self, method: str, time_ms: int, payload: bytes = b"") -> dict[str, Any]:
-        """A signed call, as JSON."""
+        """Build the signed authentication of a signaling call as JSON."""
         key = self.signing.public
         signed = call_digest(self.chain_id, method, self.thing, key, time_ms, payload)
         return {
@@ -94,6 +100,8 @@ class Speaker:
 def call_digest(
     chain_id: bytes, method: str, thing: bytes, key: bytes, time_ms: int, payload: bytes
 ) -> Digest:
-    """What is signed (32 bytes). `payload` is the text that is said; or the time after which somebody wants to hear, in
-    TIME_BYTES; or nothing."""
+    """Return the digest that a signaling call signs.
+
+    `payload` is the message, the poll's start time (TIME_BYTES), or empty.
+    """
     return _CALL.digest(codec.encode((chain_id, method, thing, key, time_ms, payload)))

@@ -1,8 +1,8 @@
-"""A call to an institution's node that another node passes on, and learns nothing of.
+"""End-to-end encryption of RPC calls that one node relays to another institution's node.
 
-The call is sealed to the institution's encryption key, which the ledger names, together with a key for the answer that
-is used once. The answer comes in a box from the one to the other: nobody on the way can read, change or make up either.
-Whoever sends the same call again gets the same answer, which they cannot read.
+The request and a one-time reply key are encrypted to the institution's key from the ledger. The response is an
+authenticated box between those two keys, so the relay cannot read, alter or forge either message. Replaying a
+request yields only a response that the attacker cannot decrypt.
 """
 
 from __future__ import annotations
@@ -14,40 +14,40 @@ from consilium.client.crypto.boxes import BoxKey
 from consilium.ledger.errors import Refused
 
 CALL_BYTES_MAX: Final = 16 * 1024
-"""Of a sealed call: a share, a signature and a few names fit."""
+"""The size limit of an encrypted request, which fits a key share, a signature and a few names."""
 ANSWER_BYTES_MAX: Final = 7 * 1024 * 1024
-"""Of a sealed answer: a page of 4 MiB of envelopes in base64, with what surrounds it."""
+"""The size limit of an encrypted response, which fits a 4 MiB page of envelopes in base64."""
 REPLY_KEY_BYTES: Final = 32
 SEAL_BYTES: Final = boxes.CIPHER_NONCE_BYTES + boxes.CIPHER_OVERHEAD_BYTES
-"""By which an answer grows."""
+"""The bytes that encryption adds to a response."""
 
 
 class SealedCall(NamedTuple):
-    """What goes out, and the key that opens the answer."""
+    """An encrypted request and the key that decrypts its response."""
 
     sealed: bytes
     reply: BoxKey
 
 
 def seal_call(institution: bytes, call: bytes) -> SealedCall:
-    """Seal a JSON-RPC request to an institution's encryption key. Raises Refused `sealing.bad_recipient`."""
+    """Encrypt a JSON-RPC request to an institution's encryption key. Raises Refused `sealing.bad_recipient`."""
     reply = boxes.new_box_key()
     return SealedCall(boxes.seal_to(institution, reply.public + call), reply)
 
 
 def open_call(own: BoxKey, sealed: bytes) -> tuple[bytes, bytes]:
-    """The key for the answer, and the request. Raises Refused `sealing.wrong_key`."""
+    """Decrypt a relayed call and return the reply key and the request. Raises Refused `sealing.wrong_key`."""
     opened = boxes.open_sealed(own, sealed)
     if len(opened) < REPLY_KEY_BYTES:
-        raise Refused("sealing.wrong_key", "it names no key for the answer")
+        raise Refused("sealing.wrong_key", "the relayed call contains no reply key")
     return opened[:REPLY_KEY_BYTES], opened[REPLY_KEY_BYTES:]
 
 
 def seal_answer(own: BoxKey, reply: bytes, answer: bytes) -> bytes:
-    """Seal the JSON-RPC response. Raises Refused `sealing.bad_recipient`."""
+    """Encrypt the JSON-RPC response to a relayed call. Raises Refused `sealing.bad_recipient`."""
     return boxes.seal_between(own, reply, answer)
 
 
 def open_answer(reply: BoxKey, institution: bytes, sealed: bytes) -> bytes:
-    """The response, which the institution made. Raises Refused `sealing.wrong_key`."""
+    """Decrypt and authenticate an institution's response. Raises Refused `sealing.wrong_key`."""
     return boxes.open_between(reply, institution, sealed)

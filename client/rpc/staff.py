@@ -1,4 +1,4 @@
-"""What an institution calls its staff, over the RPC: what stands in JSON, and the call."""
+"""RPC types and the call for looking up the display names of an institution's staff."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ NAME_CHARS_MAX: Final = 64
 
 
 class NameValue(msgspec.Struct, frozen=True):
-    """A practitioner, and what the institution calls them."""
+    """A practitioner's id and display name."""
 
     practitioner: Hex16
     name: Annotated[str, msgspec.Meta(max_length=NAME_CHARS_MAX)]
@@ -33,7 +33,7 @@ class NamesValue(msgspec.Struct, frozen=True):
 async def staff_names(
     rpc: RpcClient, institution: bytes, encryption_key: bytes, asked: Question
 ) -> SignedNames:
-    """Ask an institution, wherever its node is. The answer's signature is the caller's to verify."""
+    """Request staff names from an institution through any node. The caller must verify the response's signature."""
     params = {
         "asker": asked.asker.hex(),
         "key": asked.key.hex(),

@@ -1,5 +1,6 @@
-"""What an institution calls those who work for it: the question, which whoever asks signs, and the answer, which the
-institution signs. Node and client share these forms; the chain has no names.
+"""The signed request and response formats for staff display names, shared by node and client.
+
+Names are never on the chain.
 """
 
 from __future__ import annotations
@@ -12,9 +13,9 @@ from consilium.ledger import codec
 from consilium.ledger.crypto import Digest, Tag
 
 PRACTITIONERS_MAX: Final = 64
-"""That one question is about."""
+"""The maximum number of practitioners in one request."""
 PATIENTS_MAX: Final = 8
-"""For whom one question is asked."""
+"""The maximum number of patients on whose behalf one request is made."""
 
 _ASKED: Final = Tag("consilium/staff-names-question/1")
 _SAID: Final = Tag("consilium/staff-names/1")
@@ -22,8 +23,10 @@ _SAID: Final = Tag("consilium/staff-names/1")
 
 @dataclass(frozen=True, slots=True)
 class Question:
-    """Who these practitioners are. `asker` is one of the `patients`, or speaks for them, and signs `digest` with
-    `key`."""
+    """A request for practitioners' names.
+
+    `asker` is or represents one of the `patients`, and signs `digest` with `key`.
+    """
 
     asker: bytes
     key: bytes
@@ -33,13 +36,13 @@ class Question:
     signature: bytes = b""
 
     def digest(self, chain_id: bytes, institution: bytes) -> Digest:
-        """What whoever asks signs (32 bytes)."""
+        """Return the digest that the requester signs."""
         said = (self.asker, list(self.patients), list(self.practitioners), self.asked_ms)
         return _ASKED.digest(codec.encode((chain_id, institution, *said)))
 
 
 class StaffName(NamedTuple):
-    """A practitioner, and what the institution calls them."""
+    """A practitioner's id and display name."""
 
     practitioner: bytes
     name: str
@@ -47,8 +50,10 @@ class StaffName(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class SignedNames:
-    """The institution's answer. Whom it does not name to whoever asks is missing. `signature` is over `names_digest`,
-    with its `key`."""
+    """An institution's response, which omits names it does not disclose to the requester.
+
+    `key` signs `names_digest`.
+    """
 
     institution: bytes
     names: tuple[StaffName, ...]
@@ -57,5 +62,5 @@ class SignedNames:
 
 
 def names_digest(question: Digest, names: Sequence[StaffName]) -> Digest:
-    """What the institution signs (32 bytes): the names, as the answer to this question."""
+    """Return the digest that the institution signs, which binds the names to the request."""
     return _SAID.digest(codec.encode((question, [[one.practitioner, one.name] for one in names])))

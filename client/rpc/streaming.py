@@ -1,4 +1,4 @@
-"""Fetching from a node what is too large for one JSON value, and handing it over: piece by piece, one in memory."""
+"""Stream downloads and uploads that are too large for one JSON value, holding one piece in memory at a time."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ _DOWNLOADING: Final = aiohttp.ClientTimeout(
 
 @contextmanager
 def _lines_told(address: str) -> Iterator[None]:
-    """What a broken or silent line is called. Raises Refused `rpc.timeout`, `rpc.unreachable`."""
+    """Convert connection errors and timeouts to Refused `rpc.unreachable` and `rpc.timeout`."""
     try:
         yield
     except TimeoutError:
@@ -50,7 +50,7 @@ def _lines_told(address: str) -> Iterator[None]:
 
 
 async def _require(response: aiohttp.ClientResponse, status: int, address: str) -> None:
-    """Raises Refused as the node does, or `rpc.remote_error`, unless it answered with this status."""
+    """Check a response's HTTP status. Raises the node's Refused, or `rpc.remote_error`."""
     if response.status == 401:
         raise Refused("rpc.unauthorised", address)
     if response.status != status:
@@ -60,10 +60,11 @@ async def _require(response: aiohttp.ClientResponse, status: int, address: str) 
 async def download(
     url: str, path: str, token: str | None, tls: ssl.SSLContext | None = None
 ) -> AsyncIterator[bytes]:
-    """The pieces of what a node has under `path`; `url` is its RPC's.
+    """Yield the pieces of the resource at `path` on the node whose RPC is at `url`.
 
-    Raises Refused `rpc.unreachable` where the connection breaks (nothing that ends early ends well), `rpc.timeout`,
-    `rpc.unauthorised`, `rpc.remote_error`.
+    Raises:
+        Refused: `rpc.unreachable` if the connection breaks or the download is truncated, `rpc.timeout`,
+            `rpc.unauthorised`, `rpc.remote_error`.
     """
     address = stream_url(url, path)
     async with open_session(tls, streams=True) as session:
@@ -88,9 +89,10 @@ async def upload(
     tls: ssl.SSLContext | None = None,
     headers: Mapping[str, str] = NOTHING,
 ) -> None:
-    """Send pieces to be kept under `path`; returns once the node says that they are durable.
+    """Upload pieces to `path`, and return once the node confirms that they are durable.
 
-    Raises Refused: the node's own codes, `rpc.unreachable`, `rpc.timeout`, `rpc.unauthorised`, `rpc.remote_error`.
+    Raises:
+        Refused: the node's errors, `rpc.unreachable`, `rpc.timeout`, `rpc.unauthorised`, `rpc.remote_error`.
     """
     address = stream_url(url, path)
     loop = asyncio.get_running_loop()
@@ -119,33 +121,33 @@ async def put_envelope(
     pieces: AsyncIterable[bytes],
     tls: ssl.SSLContext | None = None,
 ) -> None:
-    """Keep an envelope of any length in a node's vault. Raises as `upload`."""
+    """Upload an envelope of any size to a node's vault. Raises like `upload`."""
     await upload(url, f"/vault/{digest.hex()}", token, pieces, tls=tls)
 
 
 class Received(msgspec.Struct, frozen=True):
-    """How much of an envelope a vault has, and whether that is all of it."""
+    """The number of bytes of an envelope that a vault has received, and whether it is complete."""
 
     bytes: int
     whole: bool
 
 
 class Room(msgspec.Struct, frozen=True):
-    """How long an envelope may be, and what a vault's disk has room for (bytes)."""
+    """A vault's maximum envelope size and free disk space, in bytes."""
 
     envelope_bytes_max: int
     free: int
 
 
 async def vault_room(url: str, token: str | None, tls: ssl.SSLContext | None = None) -> Room:
-    """What a node's vault takes. Raises as `download`."""
+    """Return the size limit and free space of a node's vault. Raises like `download`."""
     return await _json(url, "/vault", token, Room, tls)
 
 
 async def received_of(
     url: str, digest: bytes, token: str | None, tls: ssl.SSLContext | None = None
 ) -> Received:
-    """What a node's vault has of an envelope. Raises as `download`."""
+    """Return how much of an envelope a node's vault has received. Raises like `download`."""
     return await _json(url, f"/vault/{digest.hex()}/received", token, Received, tls)
 
 
@@ -158,7 +160,7 @@ async def put_rest(
     size: int,
     tls: ssl.SSLContext | None = None,
 ) -> None:
-    """Keep an envelope of `size` bytes of which a node's vault has those below `start`. Raises as `upload`."""
+    """Resume uploading an envelope of `size` bytes from offset `start`. Raises like `upload`."""
     headers = {"Content-Range": f"bytes {start}-{size - 1}/{size}"}
     await upload(url, f"/vault/{digest.hex()}", token, pieces, tls=tls, headers=headers)
 
@@ -173,18 +175,22 @@ async def _json(url: str, path: str, token: str | None, kind: type[_T], tls: ssl
         with codec.reading_types:
             return msgspec.json.decode(raw, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError):
-        raise Refused("rpc.remote_error", f"{stream_url(url, path)}: not what was asked for") from None
+        raise Refused(
+            "rpc.remote_error", f"{stream_url(url, path)}: the response does not have the expected format"
+        ) from None
 
 
 def get_envelope(
     url: str, digest: bytes, token: str | None, tls: ssl.SSLContext | None = None
 ) -> AsyncIterator[bytes]:
-    """An envelope of any length from a node's vault, in pieces. Raises as `download`; `vault.unknown`."""
+    """Stream an envelope of any size from a node's vault. Raises `vault.unknown`, and like `download`."""
     return download(url, f"/vault/{digest.hex()}", token, tls)
 
 
 class ReleasedRecord(NamedTuple):
-    """What a custodian hands out of one record: its sealed partial, the envelope's length, and the pieces."""
+    """A custodian's streamed release of one record: the encrypted partial decryption, the envelope's size and its
+    pieces.
+    """
 
     sealed_partials: bytes
     size: int
@@ -202,9 +208,10 @@ async def released_record(
     end: int | None = None,
     tls: ssl.SSLContext | None = None,
 ) -> AsyncIterator[ReleasedRecord]:
-    """Ask a custodian for a record that a committed *allow* names: its envelope from `start` on, below `end`.
+    """Stream bytes `start` to `end` (exclusive) of a record's envelope from a custodian, under a committed access
+    decision.
 
-    `signature` is that of `RpcClient.release`. Raises as `download`, and Refused as the custodian does.
+    `signature` is as in `RpcClient.release`. Raises the custodian's errors, and like `download`.
     """
     path = f"/release/{transaction.hex()}/{operation}/{record.hex()}"
     address = stream_url(url, path)
@@ -223,12 +230,15 @@ def _released(response: aiohttp.ClientResponse, address: str) -> ReleasedRecord:
         partials = bytes.fromhex(response.headers[PARTIAL_HEADER])
         size = int(response.headers["Content-Range"].rpartition("/")[2])
     except (KeyError, ValueError):
-        raise Refused("rpc.remote_error", f"{address}: no partial, or no length") from None
+        raise Refused(
+            "rpc.remote_error",
+            f"{address}: the response lacks the partial decryption or the envelope's length",
+        ) from None
     return ReleasedRecord(partials, size, _pieces(response))
 
 
 async def _pieces(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
-    """Pieces of LARGE_PIECE_BYTES: each costs a turn of a thread."""
+    """Yield the body in pieces of LARGE_PIECE_BYTES, because each piece costs a thread switch."""
     buffer = bytearray()
     while True:
         async with asyncio.timeout(PIECE_TIMEOUT_S):
@@ -243,7 +253,7 @@ async def _pieces(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
 
 
 def _refusal(raw: bytes, address: str, status: int) -> Refused:
-    """The refusal in an error's body; a code that is unknown here becomes `rpc.remote_error`."""
+    """Parse the error in an HTTP response body. Unknown codes become `rpc.remote_error`."""
     try:
         with codec.reading_types:
             said = msgspec.json.decode(raw, type=_Refusals).error
@@ -264,6 +274,6 @@ class _Refusals(msgspec.Struct, frozen=True):
 
 
 def stream_url(url: str, path: str) -> str:
-    """Another path of the server that an RPC's URL names."""
+    """Return the URL of `path` on the same server as an RPC URL."""
     parts = urlsplit(url)
     return urlunsplit((parts.scheme, parts.netloc, path, "", ""))

@@ -1,11 +1,10 @@
-"""A stream of events that survives its connections: none is missed, none comes twice.
+"""An event subscription that delivers each event exactly once across reconnects.
 
-The node sends each event with its cursor. The stream remembers the last cursor that it gave out, and subscribes after
-it whenever a connection is lost, at whichever node answers; cursors mean the same at all of them. What a node repeats
-nevertheless is dropped by its cursor. A node that lags behind the cursor sends nothing until it has caught up.
+Each event has a cursor that is the same on all nodes. After a lost connection, the stream resubscribes at any node
+from the last delivered cursor, and drops duplicates. A lagging node sends nothing until it catches up.
 
-The application's pace is the stream's: events are read from the socket one by one as they are asked for. An
-application that pauses for long is dropped by the node, and connected again when it goes on.
+Events are read from the socket only on demand, which provides backpressure. A node disconnects a consumer that
+pauses for long, and the stream reconnects when it resumes.
 """
 
 from __future__ import annotations
@@ -45,13 +44,13 @@ from consilium.runtime.retry import UPPER_HALF, Retry
 
 ANSWER_TIMEOUT_S: Final = 20.0
 SILENCE_S: Final = 2.0
-"""Where there are other nodes, how long the first of them may take; each round over all of them is more patient."""
+"""The initial timeout per node if there are several. It grows with each round over all of them."""
 RECONNECT: Final = Retry(first_s=0.05, max_s=2.0, jitter=UPPER_HALF)
 CLOSE_TIMEOUT_S: Final = 0.5
 TRANSIENT: Final = frozenset(
     {"rpc.busy", "rpc.internal", "rpc.shutting_down", "rpc.slow_subscriber", "rpc.timeout"}
 )
-"""Reasons to connect again; any other refusal is the application's to hear."""
+"""The error codes that trigger a reconnect. All others are raised to the application."""
 
 
 async def follow(
@@ -63,7 +62,10 @@ async def follow(
     give_up_s: float,
     monotonic: Callable[[], float],
 ) -> AsyncGenerator[EventAt, None]:
-    """All events after the cursor, for ever. Raises Refused: `rpc.unreachable` after `give_up_s` without any node."""
+    """Yield all events after the cursor indefinitely.
+
+    Raises Refused `rpc.unreachable` after `give_up_s` without a node.
+    """
     stream = _Stream(session, after, kinds, subject)
     heard = monotonic()
     failures = 0
@@ -85,13 +87,15 @@ async def follow(
         if stream.subscribed > subscribed:
             heard, failures = monotonic(), 0
         if monotonic() - heard >= give_up_s:
-            raise Refused("rpc.unreachable", f"for {give_up_s:g} s; at last {reason}")
+            raise Refused(
+                "rpc.unreachable", f"no node was reachable for {give_up_s:g} s; the last error was {reason}"
+            )
         failures += 1
         await asyncio.sleep(RECONNECT.delay_s(failures))
 
 
 class _Stream:
-    """What outlives a connection: the filter, and the last cursor given out."""
+    """The subscription state that survives reconnects: the filter and the last delivered cursor."""
 
     def __init__(
         self,
@@ -105,15 +109,17 @@ class _Stream:
         self._last = after if isinstance(after, Cursor) else Cursor(-1, -1)
         self._params: dict[str, Any] = {}
         self.subscribed = 0
-        """How often a node took the subscription."""
+        """The number of successful subscriptions so far."""
         if kinds is not None:
             self._params["kinds"] = list(kinds)
         if subject is not None:
             self._params["subject"] = subject.hex()
 
     async def at(self, url: str, patience_s: float) -> AsyncGenerator[EventAt, None]:
-        """Events over one connection. Raises ConnectionLost when it ends, or is silent for so long at first, Refused
-        where the node says why."""
+        """Yield events from one connection.
+
+        Raises ConnectionLost if it ends or subscribing times out, or the node's Refused.
+        """
         socket = await open_socket(self._session, url, None, patience_s)
         try:
             name = await self._subscribe(socket, url, patience_s)
@@ -145,25 +151,25 @@ class _Stream:
         answer = await _receive(socket, url, patience_s)
         result = result_of(answer, number, SubscribeResult, url)
         if self._after == NOW:
-            # From here on a reconnect must not skip what was committed meanwhile.
+            # Fix the start position, so that a reconnect does not skip events committed in between.
             self._after = self._last = Cursor.parse(result.after)
         self.subscribed += 1
         return result.subscription
 
 
 async def _receive(socket: Socket, url: str, timeout_s: float | None) -> Answer:
-    """The next message. A silent peer is found out by the socket's heartbeat."""
+    """Receive the next message. The socket's heartbeat detects a dead peer."""
     try:
         message = await socket.receive(timeout_s)
     except TimeoutError:
-        raise ConnectionLost(url, "no answer to the subscription", sent=False) from None
+        raise ConnectionLost(url, "no response to the subscription request", sent=False) from None
     if message.type is aiohttp.WSMsgType.TEXT:
         return decode_answer(message.data, url)
     raise ConnectionLost(url, f"closed with {socket.close_code}", sent=True)
 
 
 async def _close(socket: Socket) -> None:
-    """Close, but do not wait for a peer that does not answer."""
+    """Close the socket without waiting for an unresponsive peer."""
     try:
         async with asyncio.timeout(CLOSE_TIMEOUT_S):
             await socket.close()

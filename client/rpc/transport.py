@@ -1,7 +1,7 @@
-"""JSON-RPC 2.0 as a client speaks it: requests out, answers in, errors turned into `Refused`.
+"""The JSON-RPC 2.0 client transport, which encodes requests, decodes responses and converts errors to `Refused`.
 
-What a node sends is as foreign as any input: answers are bounded before they are read, typed as they are decoded, and
-a message for people is made printable before it can reach a terminal.
+A node's output is untrusted input. Responses are size-limited and type-checked, and messages are stripped of
+control characters before they can reach a terminal.
 
 Source: JSON-RPC 2.0 specification, www.jsonrpc.org/specification.
 """
@@ -32,26 +32,31 @@ from consilium.ledger.errors import Refused
 
 ANSWER_BYTES_MAX: Final = 96 * 1024 * 1024
 INLINE_BYTES_MAX: Final = 512 * 1024
-"""A larger body is written in pieces, so that the event loop turns meanwhile."""
+"""A larger request body is written in pieces, so that it does not block the event loop."""
 CONNECT_TIMEOUT_S: Final = 5.0
 CONNECTIONS_MAX: Final = 64
 KEEPALIVE: Final = {"TCP_KEEPIDLE": 5, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 2}
-"""Seconds, and how often: then a connection is lost where the other end's system says nothing. That of a node that is
-merely slow answers."""
+"""TCP keepalive settings (seconds, probe count) that detect a dead host.
+
+A node that is only slow still answers probes.
+"""
 TAKEN_WITHIN: Final = {"TCP_USER_TIMEOUT": 10_000}
-"""Milliseconds in which the other end's system takes what is sent. A stream may have to wait for a slow disk."""
+"""The time in milliseconds for the peer to acknowledge sent data.
+
+Streams omit it, because they may wait for a slow disk.
+"""
 HEARTBEAT_S: Final = 20.0
 IN_FLIGHT_MAX: Final = 32
 RPC_PATH: Final = "/rpc"
 
 Socket: TypeAlias = "aiohttp.ClientWebSocketResponse[Literal[False]]"
-"""A WebSocket that gives out text as bytes."""
+"""A WebSocket that returns text frames as bytes."""
 
 _T = TypeVar("_T")
 
 
 class RemoteRefusal(Refused):
-    """A node's refusal, with the code of its catalogue; `retry_after_ms` where waiting helps."""
+    """An error returned by a node, with its catalogue code. `retry_after_ms` is set if a later retry may succeed."""
 
     def __init__(self, code: str, detail: str, retry_after_ms: int | None = None) -> None:
         super().__init__(code, detail)
@@ -59,7 +64,10 @@ class RemoteRefusal(Refused):
 
 
 class ConnectionLost(Exception):
-    """No answer: the node could not be reached, or went away. `sent` says that it may have got the request."""
+    """The node was unreachable or disconnected before responding.
+
+    `sent` means that it may have received the request.
+    """
 
     def __init__(self, url: str, reason: str, *, sent: bool) -> None:
         self.url = url
@@ -75,7 +83,7 @@ class _Error(msgspec.Struct, frozen=True):
 
 
 class Answer(msgspec.Struct, frozen=True):
-    """A response, or a notification (`method`); which of both shows by `method`."""
+    """A JSON-RPC response, or a notification if `method` is set."""
 
     jsonrpc: str = ""
     id: str | int | None = None
@@ -91,30 +99,33 @@ _numbers = itertools.count(1)
 
 
 def request(method: str, params: dict[str, Any]) -> tuple[int, bytes]:
-    """A request's id and its bytes."""
+    """Encode a JSON-RPC request and return its id and bytes."""
     number = next(_numbers)
     return number, encode_json({"jsonrpc": "2.0", "id": number, "method": method, "params": params})
 
 
 def decode_answer(raw: bytes, url: str) -> Answer:
-    """Decode what a node sent. Raises Refused `rpc.remote_error`."""
+    """Decode a JSON-RPC message from a node. Raises Refused `rpc.remote_error`."""
     try:
         return decode_json(raw, Answer)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        raise Refused("rpc.remote_error", f"{url}: what it sent is no JSON-RPC") from None
+        raise Refused("rpc.remote_error", f"{url}: the response is not valid JSON-RPC") from None
 
 
 def decode_answers(raw: bytes, url: str) -> list[Answer]:
-    """Decode the answers to a batch; one that was refused as a whole has a single one. Raises as `decode_answer`."""
+    """Decode a batch response, which has a single element if the whole batch was rejected.
+
+    Raises like `decode_answer`.
+    """
     try:
         found = decode_json(raw, _Answers)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        raise Refused("rpc.remote_error", f"{url}: what it sent is no JSON-RPC") from None
+        raise Refused("rpc.remote_error", f"{url}: the response is not valid JSON-RPC") from None
     return found if isinstance(found, list) else [found]
 
 
 def results_of(answers: Sequence[Answer], numbers: Sequence[int], kind: type[_T], url: str) -> list[_T]:
-    """The results of a batch's calls, in the order of their `numbers`. Raises as `result_of`: the first refusal."""
+    """Return a batch's results in the order of the request ids `numbers`. Raises the first error like `result_of`."""
     refused = next((one.error for one in answers if one.error is not None), None)
     if refused is not None:
         raise refusal_of(refused)
@@ -123,11 +134,11 @@ def results_of(answers: Sequence[Answer], numbers: Sequence[int], kind: type[_T]
 
 
 def result_of(answer: Answer, number: int, kind: type[_T], url: str) -> _T:
-    """The result of a call, decoded. Raises Refused: the node's own code, or `rpc.remote_error`."""
+    """Decode a call's result. Raises Refused with the node's code, or `rpc.remote_error`."""
     if answer.error is not None:
         raise refusal_of(answer.error)
     if answer.id != number or not bytes(answer.result):
-        raise Refused("rpc.remote_error", f"{url}: the answer is to no request of ours")
+        raise Refused("rpc.remote_error", f"{url}: the response does not match any request that was sent")
     try:
         return decode_json(answer.result, kind)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
@@ -135,7 +146,7 @@ def result_of(answer: Answer, number: int, kind: type[_T], url: str) -> _T:
 
 
 def refusal_of(error: _Error) -> RemoteRefusal:
-    """The refusal that an error object stands for; a code that is unknown here becomes `rpc.remote_error`."""
+    """Convert a JSON-RPC error object to an exception. Unknown codes become `rpc.remote_error`."""
     data = error.data
     if data is None or data.code not in CATALOGUE:
         code = f"{data.code}: " if data is not None else ""
@@ -144,19 +155,21 @@ def refusal_of(error: _Error) -> RemoteRefusal:
 
 
 def printable(text: str) -> str:
-    """A foreign text without control characters: it may end on a terminal."""
+    """Truncate untrusted text and replace its control characters, so that it is safe to print on a terminal."""
     return "".join(c if c.isprintable() else "\N{REPLACEMENT CHARACTER}" for c in text[:2_000])
 
 
 def rpc_url(address: str) -> str:
-    """`http(s)://host:port/rpc` from that or from less: `host:port`, or a URL without a path. Raises Refused."""
+    """Normalise `host:port` or a URL without a path to `http(s)://host:port/rpc`. Raises Refused `rpc.unreachable`."""
     parts = urlsplit(address if "://" in address else f"http://{address}")
     try:
         valid = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
     except ValueError:
         valid = False
     if not valid or parts.query or parts.fragment or parts.username is not None:
-        raise Refused("rpc.unreachable", f"{printable(address)} is no address of a node, http://host:port")
+        raise Refused(
+            "rpc.unreachable", f"{printable(address)} is not a valid node address; use http://host:port"
+        )
     path = parts.path if parts.path.strip("/") else RPC_PATH
     return urlunsplit((parts.scheme, parts.netloc, path, "", ""))
 
@@ -164,8 +177,10 @@ def rpc_url(address: str) -> str:
 def open_session(
     tls: ssl.SSLContext | None, *, keeps: bool = True, streams: bool = False
 ) -> aiohttp.ClientSession:
-    """An aiohttp session for calls and sockets, or for `streams`: no cookies, no compression, no proxies from the
-    environment. Unless it `keeps` them, a connection is closed after its call."""
+    """Create an aiohttp session without cookies, compression or environment proxies.
+
+    Set `streams` for large transfers. If `keeps` is false, each connection closes after its call.
+    """
     return aiohttp.ClientSession(
         connector=aiohttp.TCPConnector(
             limit=CONNECTIONS_MAX,
@@ -181,18 +196,20 @@ def open_session(
 
 
 def _socket(options: Mapping[str, int], address: AddrInfoType) -> sockets.socket:
-    """A socket that notices when its other end is gone without a word: a host without power, a router that forgot."""
+    """Create a socket with TCP keepalive, which detects a peer that vanished through power loss or a dropped NAT
+    entry.
+    """
     family, kind, protocol, *_ = address
     made = sockets.socket(family, kind, protocol)
     made.setsockopt(sockets.SOL_SOCKET, sockets.SO_KEEPALIVE, 1)
     for name, value in options.items():
-        if hasattr(sockets, name):  # each system has its own
+        if hasattr(sockets, name):  # the available options vary by operating system
             made.setsockopt(sockets.IPPROTO_TCP, getattr(sockets, name), value)
     return made
 
 
 def bearer(token: str | None) -> dict[str, str]:
-    """The header that a token goes in."""
+    """Return the Authorization header for a token, or no headers."""
     return {} if token is None else {"Authorization": f"Bearer {token}"}
 
 
@@ -203,8 +220,10 @@ async def post(
     token: str | None,
     heard: Callable[[], None] = lambda: None,
 ) -> bytes:
-    """One HTTP exchange. `heard` is called as parts of the answer come. Raises ConnectionLost, or Refused where the
-    answer is too large or no answer."""
+    """POST a request and return the response body, calling `heard` whenever data arrives.
+
+    Raises ConnectionLost, or Refused if the response is too large or not JSON.
+    """
     headers = {"Content-Type": "application/json", **bearer(token)}
     data = body if len(body) <= INLINE_BYTES_MAX else io.BytesIO(body)
     try:
@@ -230,7 +249,7 @@ async def _bounded(response: aiohttp.ClientResponse, url: str, heard: Callable[[
         size += len(part)
         if size > ANSWER_BYTES_MAX:
             response.close()
-            raise Refused("rpc.remote_error", f"{url}: an answer of more than {ANSWER_BYTES_MAX} bytes")
+            raise Refused("rpc.remote_error", f"{url}: the response exceeds {ANSWER_BYTES_MAX} bytes")
         parts.append(part)
     return b"".join(parts)
 
@@ -238,7 +257,7 @@ async def _bounded(response: aiohttp.ClientResponse, url: str, heard: Callable[[
 async def open_socket(
     session: aiohttp.ClientSession, url: str, token: str | None, timeout_s: float = 2 * CONNECT_TIMEOUT_S
 ) -> Socket:
-    """A WebSocket to a node. Raises ConnectionLost, or Refused where the node refuses the upgrade."""
+    """Open a WebSocket to a node. Raises ConnectionLost, or Refused if the node rejects the upgrade."""
     try:
         async with asyncio.timeout(timeout_s):
             return await session.ws_connect(
@@ -252,16 +271,18 @@ async def open_socket(
     except aiohttp.WSServerHandshakeError as error:
         if error.status >= 500:
             raise ConnectionLost(url, f"HTTP {error.status}", sent=False) from None
-        raise Refused("rpc.remote_error", f"{url}: HTTP {error.status} to the upgrade") from None
+        raise Refused(
+            "rpc.remote_error", f"{url}: the WebSocket upgrade failed with HTTP {error.status}"
+        ) from None
     except (aiohttp.ClientError, OSError, TimeoutError) as error:
         reason = printable(str(error)) or type(error).__name__
         raise ConnectionLost(url, reason, sent=False) from None
 
 
 class RpcSocket:
-    """Many calls at a time over one WebSocket: an async context manager, for programs that submit in bulk.
+    """Concurrent calls over one WebSocket, for bulk submission. Use it as an async context manager.
 
-    It does not reconnect: a lost connection fails the calls that wait, with ConnectionLost.
+    It does not reconnect: if the connection is lost, pending calls raise ConnectionLost.
     """
 
     def __init__(self, session: aiohttp.ClientSession, url: str, token: str | None) -> None:
@@ -271,7 +292,7 @@ class RpcSocket:
         self._socket: Socket | None = None
         self._reader: asyncio.Task[None] | None = None
         self._waiting: dict[int, asyncio.Future[list[Answer]]] = {}
-        """What each message waits for, by the id of its first request."""
+        """The pending response of each message, keyed by the id of its first request."""
         self._room = asyncio.Semaphore(IN_FLIGHT_MAX)
 
     async def __aenter__(self) -> RpcSocket:
@@ -287,7 +308,7 @@ class RpcSocket:
             await asyncio.gather(self._reader, return_exceptions=True)
 
     async def call(self, method: str, params: dict[str, Any], kind: type[_T], timeout_s: float) -> _T:
-        """One call. Raises Refused, `rpc.timeout` among others, and ConnectionLost."""
+        """Make one call. Raises Refused (including `rpc.timeout`) or ConnectionLost."""
         number, body = request(method, params)
         (answer,) = await self._exchange(method, number, body, timeout_s)
         return result_of(answer, number, kind, self._url)
@@ -295,7 +316,7 @@ class RpcSocket:
     async def batch(
         self, method: str, params: Sequence[dict[str, Any]], kind: type[_T], timeout_s: float
     ) -> list[_T]:
-        """Many calls of one method in one message; the first refusal is that of all. Raises as `call`."""
+        """Call one method many times in a batch. The first error fails the whole batch. Raises like `call`."""
         numbers, bodies = zip(*(request(method, one) for one in params), strict=True)
         answers = await self._exchange(method, numbers[0], b"[" + b",".join(bodies) + b"]", timeout_s)
         return results_of(answers, numbers, kind, self._url)

@@ -1,8 +1,8 @@
-"""The JSON shapes of the RPC, once for both ends: the node encodes these Structs, the client decodes them.
+"""The JSON types of the RPC, which the node encodes and the client decodes.
 
-Bytes have two forms in JSON. Ids, keys, digests and signatures are lower-case hexadecimal, as people compare them;
-blobs (transactions, envelopes, receipts, results) are base64. A `Hex` is bytes whose JSON form is the first; plain
-`bytes` take the second. Results may gain members in later versions: what a client does not know, it ignores.
+Ids, keys, digests and signatures (`Hex`) are lower-case hexadecimal, so that people can compare them. Blobs (plain
+`bytes`), such as transactions, envelopes and receipts, are base64. Later versions may add fields to results, and
+clients ignore unknown fields.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class Hex(bytes):
 
     @classmethod
     def parse(cls, text: object) -> Self:
-        """From the JSON form. Raises ValueError with a sentence for whoever wrote it."""
+        """Parse a hexadecimal string. Raises ValueError with a user-readable message."""
         low, high = cls.SIZES
         size = f"{2 * low}" if low == high else f"{2 * low} to {2 * high}"
         if not isinstance(text, str):
@@ -43,7 +43,7 @@ class Hex(bytes):
 
 
 class Hex16(Hex):
-    """An identity, patient, record: 16 bytes."""
+    """A 16-byte id, such as that of an identity, patient or record."""
 
     __slots__ = ()
     SIZES = (16, 16)
@@ -72,9 +72,9 @@ class HexKey(Hex):
 
 @dataclass(frozen=True, slots=True, order=True)
 class Cursor:
-    """An event's place in the chain; an event is after a cursor when its own is greater. Text form: `height.index`.
+    """An event's position in the chain, ordered by height and index. Its text form is `height.index`.
 
-    `Cursor(height, -1)` is before every event of that height; `Cursor(-1, -1)` before everything.
+    `Cursor(height, -1)` precedes every event of that height, and `Cursor(-1, -1)` precedes all events.
     """
 
     height: int
@@ -85,16 +85,16 @@ class Cursor:
 
     @classmethod
     def parse(cls, text: object) -> Cursor:
-        """From the text form. Raises ValueError."""
+        """Parse a cursor from `height.index`. Raises ValueError."""
         match = _CURSOR.fullmatch(text) if isinstance(text, str) else None
         if match is None:
-            raise ValueError('Expected a cursor, `"height.index"`, as an earlier event carried it')
+            raise ValueError('Expected a cursor, `"height.index"`, as returned with an earlier event')
         return cls(int(match[1]), int(match[2]))
 
 
 BEFORE_ALL: Final = Cursor(-1, -1)
 NOW: Final = "now"
-"""In place of a cursor: only what is committed from now on."""
+"""The cursor value that selects only events committed from now on."""
 
 
 class CursorText(str):
@@ -104,12 +104,12 @@ class CursorText(str):
 
     @classmethod
     def parse(cls, text: object) -> CursorText:
-        """Raises ValueError where the text is neither."""
+        """Validate a cursor's text or `now`. Raises ValueError for anything else."""
         return cls(NOW if text == NOW else str(Cursor.parse(text)))
 
 
 class ErrorData(msgspec.Struct, frozen=True, omit_defaults=True):
-    """An error of the catalogue, as every answer carries it."""
+    """An error from the error catalogue, as included in RPC responses."""
 
     code: str
     cause: str = ""
@@ -119,7 +119,7 @@ class ErrorData(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class SubmissionValue(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What became of one submitted transaction. `id` is null where the bytes were no transaction."""
+    """The admission result of one submitted transaction. `id` is null if the bytes were not a transaction."""
 
     id: Hex32 | None
     accepted: bool
@@ -127,14 +127,16 @@ class SubmissionValue(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class SubmitResult(msgspec.Struct, frozen=True):
-    """The answers, in the order of the transactions."""
+    """The admission results, in the order of the submitted transactions."""
 
     results: list[SubmissionValue]
 
 
 class CommittedValue(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Where a transaction is in the chain, and what became of it: `code` is `ok` or a catalogue code, `detail` what
-    was said with the latter, where the node still knows."""
+    """A committed transaction's position and outcome.
+
+    `code` is `ok` or an error code, and `detail` is the error's message if the node still has it.
+    """
 
     id: Hex32
     height: int
@@ -148,7 +150,7 @@ class CommittedValue(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class SettledValue(msgspec.Struct, frozen=True, omit_defaults=True):
-    """As SubmissionValue; `committed` is absent where it was refused, or is undecided when the time is up."""
+    """A transaction's admission result and outcome. `committed` is absent if it was rejected or the wait timed out."""
 
     id: Hex32 | None
     accepted: bool
@@ -157,13 +159,13 @@ class SettledValue(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class CommitResult(msgspec.Struct, frozen=True):
-    """The answers, in the order of the transactions."""
+    """The outcomes, in the order of the submitted transactions."""
 
     results: list[SettledValue]
 
 
 class HeaderValue(msgspec.Struct, frozen=True):
-    """A header, for people; programs decode the block's own bytes, which are what is certified."""
+    """A block header for display. Programs should decode the block's canonical bytes, which are what is certified."""
 
     version: int
     chain_id: Hex32
@@ -181,7 +183,7 @@ class HeaderValue(msgspec.Struct, frozen=True):
 
 
 class BlockValue(msgspec.Struct, frozen=True):
-    """`block` and `certificate` are the canonical bytes; genesis has no certificate."""
+    """A block. `block` and `certificate` are canonical bytes; the genesis block has no certificate."""
 
     height: int
     hash: Hex32
@@ -192,7 +194,7 @@ class BlockValue(msgspec.Struct, frozen=True):
 
 
 class GenesisValue(msgspec.Struct, frozen=True):
-    """`genesis` has the canonical bytes, whose digest is the chain id."""
+    """The genesis document. `genesis` holds its canonical bytes, whose digest is the chain id."""
 
     network: str
     chain_id: Hex32
@@ -200,7 +202,7 @@ class GenesisValue(msgspec.Struct, frozen=True):
 
 
 class StateValue(msgspec.Struct, frozen=True):
-    """`value` is null where the key holds nothing at `height`."""
+    """A state entry at `height`. `value` is null if the key is absent."""
 
     key: HexKey
     value: bytes | None
@@ -220,7 +222,7 @@ class ReceiptValue(msgspec.Struct, frozen=True):
 
 
 class EventValue(msgspec.Struct, frozen=True):
-    """What applications are told; `subjects` are the ids that it concerns."""
+    """A ledger event. `subjects` are the ids that it concerns."""
 
     kind: str
     subjects: list[Hex16]
@@ -231,14 +233,14 @@ class EventValue(msgspec.Struct, frozen=True):
 
 
 class EventAtValue(msgspec.Struct, frozen=True):
-    """An event and its place in the chain."""
+    """An event and its position in the chain."""
 
     cursor: CursorText
     event: EventValue
 
 
 class EventsResult(msgspec.Struct, frozen=True):
-    """`next` is the cursor to ask on from; `more` says whether there may be more already."""
+    """A page of events. `next` is the cursor for the next page, and `more` says whether one may already exist."""
 
     events: list[EventAtValue]
     next: CursorText
@@ -246,7 +248,7 @@ class EventsResult(msgspec.Struct, frozen=True):
 
 
 class SubscribeResult(msgspec.Struct, frozen=True):
-    """`after` is the cursor that the subscription starts after: what `"now"` meant."""
+    """A new subscription. `after` is the cursor after which it starts, with `"now"` resolved."""
 
     subscription: str
     after: CursorText
@@ -261,7 +263,7 @@ class EventNotice(msgspec.Struct, frozen=True):
 
 
 class DroppedNotice(msgspec.Struct, frozen=True):
-    """Parameters of the notification `events.dropped`: the subscription is over; `cursor` is the last one sent."""
+    """Parameters of the notification `events.dropped`, which ends a subscription. `cursor` is the last one sent."""
 
     subscription: str
     cursor: CursorText
@@ -272,7 +274,7 @@ class DroppedNotice(msgspec.Struct, frozen=True):
 
 
 class DocumentValue(msgspec.Struct, frozen=True):
-    """What the ledger says of a published document. `replaces` is the digest of the version before."""
+    """The ledger's metadata for a published document. `replaces` is the previous version's digest."""
 
     digest: Hex32
     publisher: Hex16
@@ -286,25 +288,25 @@ class DocumentValue(msgspec.Struct, frozen=True):
 
 
 class DocumentsResult(msgspec.Struct, frozen=True):
-    """Published documents, the latest last."""
+    """Published documents, oldest first."""
 
     documents: list[DocumentValue]
 
 
 class DigestsResult(msgspec.Struct, frozen=True):
-    """Digests of stored envelopes, in their order."""
+    """The digests of the stored envelopes, in request order."""
 
     digests: list[Hex32]
 
 
 class EnvelopeValue(msgspec.Struct, frozen=True):
-    """One envelope: ciphertext."""
+    """One envelope (an encrypted record)."""
 
     envelope: bytes
 
 
 class WithheldValue(msgspec.Struct, frozen=True):
-    """A record (None: the whole verdict) that an allow names and a custodian does not release, and why."""
+    """An allowed record (or a whole verdict, if `record` is null) that a custodian did not release, with the error."""
 
     verdict: int
     record: Hex16 | None
@@ -313,7 +315,7 @@ class WithheldValue(msgspec.Struct, frozen=True):
 
 
 class ReleaseValue(msgspec.Struct, frozen=True):
-    """A page of what a custodian hands out on a committed *allow*; `next` is the `start` of the next page."""
+    """One page of a custodian's release under an access decision. `next` is the `start` of the next page."""
 
     sealed_partials: bytes
     envelopes: list[bytes]
@@ -322,7 +324,7 @@ class ReleaseValue(msgspec.Struct, frozen=True):
 
 
 class PieceValue(msgspec.Struct, frozen=True):
-    """Some bytes of one record's envelope, which has `size`, and the partial that opens it."""
+    """A byte range of a record's envelope, with the envelope's total `size` and the encrypted partial decryption."""
 
     sealed_partials: bytes
     size: int
@@ -330,8 +332,10 @@ class PieceValue(msgspec.Struct, frozen=True):
 
 
 class AccountingRowValue(msgspec.Struct, frozen=True):
-    """A line of a patient's accounting (`contracts.access.accounting.Line`); `line` is None where only its digest is
-    shown."""
+    """An entry of a patient's accounting (`contracts.access.accounting.Line`).
+
+    `line` is null if only its digest is shown.
+    """
 
     number: int
     height: int
@@ -340,7 +344,7 @@ class AccountingRowValue(msgspec.Struct, frozen=True):
 
 
 class AccountingResult(msgspec.Struct, frozen=True):
-    """Some lines, and the cursor to go on from; `more` may be true where none follow."""
+    """A page of accounting entries and the next cursor. `more` can be true even if no entries follow."""
 
     rows: list[AccountingRowValue]
     next: CursorText
@@ -348,7 +352,7 @@ class AccountingResult(msgspec.Struct, frozen=True):
 
 
 def event_value(event: Event) -> EventValue:
-    """The JSON shape of a committed event."""
+    """Convert a committed event to its JSON type."""
     return EventValue(
         event.kind,
         [Hex16(subject) for subject in event.subjects],
@@ -360,7 +364,7 @@ def event_value(event: Event) -> EventValue:
 
 
 def event_of(value: EventValue) -> Event:
-    """The event that a JSON shape stands for."""
+    """Convert an event from its JSON type."""
     return Event(
         value.kind,
         [bytes(subject) for subject in value.subjects],
@@ -397,7 +401,7 @@ def _schema_hook(kind: type[Any]) -> dict[str, Any]:
 
 
 def encode_json(value: Any) -> bytes:
-    """JSON of a Struct of this module, or of plain values that hold some."""
+    """Encode a value as JSON, with support for this module's hexadecimal and cursor types."""
     return msgspec.json.encode(value, enc_hook=_encode_hook)
 
 
@@ -408,11 +412,11 @@ def decode_json(raw: bytes | msgspec.Raw, kind: type[_T]) -> _T:
 
 
 def from_json_value(value: object, kind: type[_T]) -> _T:
-    """Convert decoded JSON to a Struct. Raises msgspec.ValidationError, which says where and what was expected."""
+    """Convert decoded JSON to a Struct. Raises msgspec.ValidationError with the location and the expected type."""
     with codec.reading_types:
         return msgspec.convert(value, kind, dec_hook=_decode_hook)
 
 
 def json_schema(kind: type[Any]) -> dict[str, Any]:
-    """The JSON schema (2020-12) of a Struct."""
+    """Return the JSON Schema (2020-12) of a Struct."""
     return msgspec.json.schema(kind, schema_hook=_schema_hook)

@@ -1,4 +1,4 @@
-"""Acts of several kinds as one transaction: all take effect, or none does.
+"""Combine several SDK calls into one atomic transaction.
 
     filled, sold = await as_one(
         session,
@@ -6,11 +6,10 @@
         lambda part: supply.sell(part, goods),
     )
 
-Each act is a function that is written for a session of its own, and knows nothing of the others. What it submits waits
-until the others have something to submit too, or are done without; then all of it goes as one transaction, in the order
-of the acts: what one relies on stands before it, such as the money for a payment. Where one says no before that,
-nothing is sent; where the ledger refuses one, it refuses all, and each is told so. What an act submits after its first
-transaction goes by itself.
+Each function gets its own session and is unaware of the others. Its first submission waits until all others have
+submitted or finished. The operations then go in one transaction in argument order, so list prerequisites first,
+such as the funding of a payment. If a function fails before that, nothing is sent. If the ledger rejects one
+operation, every function gets the error. Later submissions are separate transactions.
 """
 
 from __future__ import annotations
@@ -28,7 +27,10 @@ Act = Callable[[Session], Awaitable[Any]]
 
 
 async def as_one(session: Session, *acts: Act) -> tuple[Any, ...]:
-    """What each act returned, in their order. Raises what the first one raised that failed, once all have ended."""
+    """Run functions with their first submissions combined in one transaction, and return their results in order.
+
+    If any fails, the first error is raised after all have finished.
+    """
     joint = _Joint(session, len(acts))
     tasks = [asyncio.create_task(joint.perform(place, act)) for place, act in enumerate(acts)]
     try:
@@ -44,7 +46,7 @@ async def as_one(session: Session, *acts: Act) -> tuple[Any, ...]:
 
 
 class _Joint:
-    """What the acts have in common. `missing` is how many have neither submitted anything nor ended."""
+    """The shared state of an atomic group. `missing` counts the functions that have neither submitted nor finished."""
 
     def __init__(self, session: Session, missing: int) -> None:
         self.session = session
@@ -54,7 +56,7 @@ class _Joint:
         self._parts: dict[int, Part] = {}
 
     async def perform(self, place: int, act: Act) -> Any:
-        """Do it with a session of its own. `place` is which of the acts it is."""
+        """Run the function at index `place` with its own session."""
         own = _OfOne(self, place)
         try:
             result = await act(own)
@@ -66,7 +68,7 @@ class _Joint:
         return result
 
     async def submit(self, place: int, part: Part) -> Committed:
-        """Wait for the others, and for what becomes of all."""
+        """Add a function's operations to the joint transaction and wait for its outcome."""
         if self.failure is not None:
             raise self.failure
         self._parts[place] = part
@@ -76,13 +78,13 @@ class _Joint:
     async def submit_alone(
         self, operations: Sequence[Operation], certified: bool, keep: Keep | None
     ) -> Committed:
-        """What follows. Where all was refused, nothing does."""
+        """Submit a function's later operations separately, unless the joint transaction failed."""
         if self.failure is not None and not self._is_taken:
             raise self.failure
         return await self.session.submit(operations, certified=certified, keep=keep)
 
     def close(self) -> None:
-        """Nobody waits any more, unless all have ended."""
+        """Cancel any submissions that are still waiting."""
         for part in self._parts.values():
             part.answer.cancel()
 
@@ -106,14 +108,14 @@ class _Joint:
         try:
             await asyncio.wait([submitting])
         finally:
-            submitting.cancel()  # it is done, unless nobody waits any more
+            submitting.cancel()  # has no effect unless the caller was cancelled
         self.failure = submitting.exception()
         self._is_taken = self.failure is None
         tell(parts, submitting)
 
 
 class _OfOne(Session):
-    """The session of one act."""
+    """The session given to one function of an atomic group."""
 
     def __init__(self, joint: _Joint, place: int) -> None:
         of_all = joint.session
@@ -131,7 +133,7 @@ class _OfOne(Session):
     async def submit(
         self, operations: Sequence[Operation], *, certified: bool = False, keep: Keep | None = None
     ) -> Committed:
-        """As of a Session. `keep` is given the transaction of all."""
+        """Submit like `Session.submit`. For the first submission, `keep` receives the joint transaction."""
         if self.has_submitted:
             return await self._joint.submit_alone(operations, certified, keep)
         self.has_submitted = True
@@ -139,5 +141,5 @@ class _OfOne(Session):
         return await self._joint.submit(self._place, Part(operations, certified, keep, answer))
 
     async def send(self, signed: Verified[Transaction], *, certified: bool = False) -> Committed:
-        """As of a Session."""
+        """Send an already signed transaction through the underlying session."""
         return await self._joint.session.send(signed, certified=certified)

@@ -1,9 +1,8 @@
-"""A session for an institution where much happens at once: what is handed in within moments goes as one transaction.
+"""A session for busy institutions that coalesces concurrent submissions into one transaction.
 
-A pharmacy with a hundred counters, or a clinic that writes its prescriptions at noon, has one signature, one place in a
-block and one answer for many acts. Where the ledger refuses one of them it refuses all: then each goes by itself. Who
-reads the chain sees that they were done at the same time, by the same institution; where that says too much, take a
-`Session`.
+Many operations then share one signature, one block entry and one response. If the ledger rejects the batch, each
+submission is retried separately. Batching reveals on the chain that the same institution performed the operations
+together; use a plain `Session` if that is sensitive.
 
     pharmacy = Together(rpc, genesis, wallet)
     await asyncio.gather(*(client.fill(pharmacy, slip, given) for slip, given in at_the_counters))
@@ -37,12 +36,12 @@ from consilium.ledger.transaction import (
 )
 
 GATHERED_S: Final = 0.005
-"""So long the first act waits for others."""
+"""How long the first submission waits for others to join its batch."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Part:
-    """What one caller hands in, and where it is told what became of it."""
+    """One caller's operations in a batch, with the future that receives their outcome."""
 
     operations: Sequence[Operation]
     certified: bool
@@ -55,17 +54,17 @@ class Part:
 
 
 class Together(Session):
-    """See the module."""
+    """A `Session` that coalesces concurrent submissions into one transaction."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
-        """As of a Session."""
+        """Accept the same arguments as `Session`."""
         super().__init__(*arguments, **options)
         self._parts: list[Part] = []
         self._handing_in: set[asyncio.Task[None]] = set()
         self._asking: asyncio.Task[int] | None = None
 
     async def tip_ms(self) -> int:
-        """As of a Session; who asks at the same time shares the answer."""
+        """Return the newest block's time. Concurrent callers share one request."""
         if self._asking is None or self._asking.done():
             self._asking = asyncio.create_task(super().tip_ms())
         return await asyncio.shield(self._asking)
@@ -73,8 +72,11 @@ class Together(Session):
     async def submit(
         self, operations: Sequence[Operation], *, certified: bool = False, keep: Keep | None = None
     ) -> Committed:
-        """As of a Session. `keep` may be given a transaction that has the operations of others too, and a second one
-        where that was refused."""
+        """Submit like `Session.submit`, batched with concurrent calls.
+
+        `keep` may receive a transaction that includes other callers' operations, and a second one if that is
+        rejected.
+        """
         part = Part(operations, certified, keep, asyncio.get_running_loop().create_future())
         self._parts.append(part)
         if len(self._parts) == 1:
@@ -104,7 +106,7 @@ class Together(Session):
 
 
 def keeping(parts: Sequence[Part]) -> Keep:
-    """Gives what was signed to each part that keeps it."""
+    """Return a callback that passes the signed transaction to each part's `keep`."""
 
     async def keep(signed: Verified[Transaction]) -> None:
         for part in parts:
@@ -115,11 +117,11 @@ def keeping(parts: Sequence[Part]) -> Keep:
 
 
 def tell(parts: Sequence[Part], submitted: asyncio.Task[Committed]) -> None:
-    """Tell each part what became of its operations in a transaction that has all of them, in order."""
+    """Resolve each part's future with its share of the joint transaction's outcome."""
     error, start = submitted.exception(), 0
     for part in parts:
         end = start + len(part.operations)
-        if part.answer.done():  # nobody waits any more
+        if part.answer.done():  # the caller was cancelled
             pass
         elif error is not None:
             part.answer.set_exception(error)
@@ -129,7 +131,7 @@ def tell(parts: Sequence[Part], submitted: asyncio.Task[Committed]) -> None:
 
 
 def _groups(parts: Sequence[Part]) -> list[list[Part]]:
-    """Parts that fit into one transaction, in order."""
+    """Group parts, in order, so that each group fits in one transaction."""
     groups: list[list[Part]] = []
     count = room = 0
     for part in parts:
@@ -146,6 +148,6 @@ def _groups(parts: Sequence[Part]) -> list[list[Part]]:
 
 
 def _of_part(done: Committed, start: int, end: int) -> Committed:
-    """What became of some operations of a transaction."""
+    """Return the committed transaction with only the results of operations `start` to `end`."""
     leaf = msgspec.structs.replace(done.leaf, results=done.leaf.results[start:end])
     return dataclasses.replace(done, leaf=leaf)

@@ -1,8 +1,8 @@
-"""Trying operations before they are signed, by the contracts' own rules, on what state says now.
+"""Dry-run operations on the client by executing the contracts against current state.
 
-A transaction that is refused stands in the chain for good, with all that it names, and costs its sender. So whoever can
-know beforehand asks here: the answer is the ledger's own code, and nobody else hears of it. The ledger still decides:
-state may change on the way.
+A rejected transaction stays on the chain permanently, with everything it names, and its sender is charged. A dry
+run returns the same error code privately. The ledger still makes the final decision, because state may change in
+between.
 
     rules = Registry((*registry.CONTRACTS, contract.CONTRACT))
     state, time_ms = CertifiedState(session.rpc), await session.tip_ms()
@@ -31,7 +31,7 @@ FAULT_RETRY: Final = Retry(attempts=4)
 async def rehearse(
     session: Session, rules: Registry, operations: Sequence[Operation], state: CertifiedState, time_ms: int
 ) -> list[Change]:
-    """What a transaction of these operations would change in state at that block time, if this session sends it.
+    """Return the state changes that the session's transaction of these operations would make at block time `time_ms`.
 
     Raises RefusedByLedger as the ledger would, and Refused as `CertifiedState.judge`.
     """

@@ -1,8 +1,7 @@
-"""Who says no: the program of whoever acts, before it sends anything; the ledger; or the program of whoever opens what
-the other party sealed.
+"""Classify an error's origin: the client before submitting, the ledger, or the reader of another party's private data.
 
-    with reading():                                    # what is refused within, is refused by the reader
-        require_signed(open_letter(sealed))
+with reading():  # errors raised here are attributed to the reader
+    require_signed(open_letter(sealed))
 """
 
 from __future__ import annotations
@@ -16,12 +15,12 @@ from consilium.ledger.errors import Refused
 
 
 class RefusedByReader(Refused):
-    """Who opened what the other party sealed refuses, and not the ledger."""
+    """An error found by the reader of another party's private data, not by the ledger."""
 
 
 @contextmanager
 def reading() -> Iterator[None]:
-    """What is refused within is refused by the reader."""
+    """Re-raise any `Refused` from the `with` block as `RefusedByReader`."""
     try:
         yield
     except RefusedByReader:
@@ -31,7 +30,7 @@ def reading() -> Iterator[None]:
 
 
 def refused_by(refusal: Refused) -> Literal["client", "ledger", "reader"]:
-    """Who refused: this program before it signed, the ledger, or whoever opened what the other party sealed."""
+    """Return where an error arose: `client` before signing, the `ledger`, or the `reader` of private data."""
     if isinstance(refusal, RefusedByLedger):
         return "ledger"
     return "reader" if isinstance(refusal, RefusedByReader) else "client"

@@ -261,7 +261,8 @@ async def forget(session: Session, patient: bytes) -> int:
 
 
 async def seen(session: Session, member: Member) -> rpc.SeenValue:
-    """Return how many identifiers an institution has registered for the session's patient, and who searched for them."""
+    """Return how many identifiers an institution has registered for the session's patient, and who searched for
+    them."""
     return await rpc.seen(member.rpc, _asker(session), member.institution, session.clock_ms)
 
 

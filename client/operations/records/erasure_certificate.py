@@ -52,7 +52,8 @@ _W = TypeVar("_W", bound=codec.Wire)
 
 
 class Recipient(codec.Wire, frozen=True):
-    """A past reader of erased data, with the number of allowed requests and the time and transaction of the last one."""
+    """A past reader of erased data, with the number of allowed requests and the time and transaction of the last
+    one."""
 
     reader: codec.Bytes16
     institution: codec.Bytes16 | None

@@ -1,4 +1,4 @@
-"""Who was allowed to read a record, as the ledger's log tells: for those who must be told that it changed."""
+"""Find a record's past readers in the ledger's access log, so that they can be notified of a change."""
 
 from __future__ import annotations
 
@@ -14,9 +14,11 @@ from consilium.contracts.writing import corrections
 
 @dataclass(frozen=True, slots=True)
 class ReadBy:
-    """Somebody who was allowed to read a record, for which purpose and on which basis; `institution` employs the
-    reader. `released` says whether a custodian attested to have handed out anything on that decision, which is that on
-    `operation` of `transaction`, at the place `verdict`."""
+    """One decision that allowed a reader to access a record. `institution` is the reader's employer.
+
+    `released` says whether any custodian attested a release under it. `transaction`, `operation` and `verdict`
+    locate the verdict.
+    """
 
     reader: bytes
     institution: bytes | None
@@ -32,9 +34,9 @@ class ReadBy:
 async def readers_of(
     session: Session, patient: bytes, wanted: Mapping[bytes, records.Record]
 ) -> dict[bytes, tuple[ReadBy, ...]]:
-    """Who was allowed to read each of these records of a patient since it was recorded, oldest first.
+    """Return, for each of a patient's records, the decisions that allowed reading it, oldest first.
 
-    Its author reads what it recorded without the ledger, and is not in the list for that.
+    The author's reads of its own records bypass the ledger and are not listed.
     """
     places = {known.compartment for known in wanted.values()}
     lines = [

@@ -1,8 +1,8 @@
-"""What an institution does: enrol a patient, open the compartments, seal records, anchor them.
+"""Enrol patients, create their compartments, and encrypt, store and anchor records.
 
-The order is what makes it safe. Share and envelopes are durable at the custodian before anything on the chain names
-them, so an anchor never points to nothing; a bundle's records become visible with its last anchor, so a crash in the
-middle leaves envelopes that nothing names, and nothing half-recorded.
+The order of steps makes this crash-safe. Key shares and envelopes are stored durably before an anchor references
+them, so no anchor dangles. A bundle's records become visible only with its last anchor, so a crash leaves
+unreferenced envelopes and never a partial bundle.
 """
 
 from __future__ import annotations
@@ -49,19 +49,19 @@ from consilium.runtime.prefetch import in_threads
 ENVELOPES_PER_CALL_MAX: Final = 64
 ENVELOPE_CALL_BYTES: Final = 4 * 1024 * 1024
 ANCHORING_MAX: Final = 4
-"""So many transactions of an import wait for their blocks at a time."""
+"""The maximum number of an import's transactions in flight."""
 SIGNED: Final = ("key", "encryption_key", "proof")
-"""What somebody hands over who wants to be enrolled."""
+"""The fields of an enrolment request that was signed elsewhere."""
 UNSORTED_PER_TRANSACTION: Final = 100
-"""Records of all sensitive classes, which weigh more than others."""
+"""The number of unsorted records per transaction. They list all sensitive compartments, so they weigh more."""
 _NOBODY: Final[Mapping[bytes, RpcClient]] = {}
 
 
 @dataclass(frozen=True, slots=True)
 class Payload:
-    """One record to import: its original bytes, what its author says about it, and its classes (codes, ascending).
+    """One record to import: its original bytes, its header and its sensitivity category codes in ascending order.
 
-    `record` is the new record's id (16 bytes), by which an act that was cut off finds it again; None draws one.
+    `record` is the new record's 16-byte id, which lets an interrupted operation find it again. None generates one.
     """
 
     raw: bytes
@@ -71,14 +71,15 @@ class Payload:
 
 
 class Author(NamedTuple):
-    """The institution that answers for a record, and the keys that it is sealed with."""
+    """The institution responsible for a record, and the keys used to sign and encrypt it."""
 
     institution: bytes
     keys: AuthorKeys
 
 
 class Place(NamedTuple):
-    """To what a record is sealed: a compartment, those of its further classes, epoch, point, the custodians' keys."""
+    """The encryption target of a record: compartment, additional compartments, epoch, public point and custodian
+    keys."""
 
     compartment: bytes
     also: tuple[bytes, ...]
@@ -89,8 +90,10 @@ class Place(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Imported:
-    """What an import did. `records` are the new ids in the order of the payloads, `compartments` what each is sealed
-    to; `compartment` is the patient's general one."""
+    """The result of an import.
+
+    `records` and `compartments` follow the payload order; `compartment` is the general one.
+    """
 
     patient: bytes
     compartment: bytes
@@ -102,7 +105,7 @@ class Imported:
 
 
 def enrolment(session: Session, kind: identities.EnrolledKind, newcomer: Wallet) -> Operation:
-    """The operation with which this session's institution enrols the owner of a wallet."""
+    """Build the operation with which the session's institution enrols a wallet's owner."""
     proof = newcomer.signing.sign(
         identities.enrolment_digest(
             chain_id=session.chain_id,
@@ -117,22 +120,39 @@ def enrolment(session: Session, kind: identities.EnrolledKind, newcomer: Wallet)
 
 
 async def enrol(session: Session, kind: identities.EnrolledKind, newcomer: Wallet) -> bytes:
-    """Enrol the owner of a wallet; enrolling again what this institution enrolled is no error. Returns the id."""
+    """Enrol a wallet's owner. This is idempotent for an identity that the same institution enrolled.
+
+    Args:
+        session: The sponsoring institution's session.
+        kind: The kind of identity, such as `patient`.
+        newcomer: The wallet to enrol.
+
+    Returns:
+        The new identity's id.
+
+    Raises:
+        Refused: `identity.key_taken` if the identity exists with another kind or sponsor.
+    """
     return await _enrol(session, kind, newcomer.identity, enrolment(session, kind, newcomer))
 
 
 async def enrol_signed(
     session: Session, signed: Mapping[str, str], kind: identities.EnrolledKind = identities.PATIENT
 ) -> bytes:
-    """As `enrol`, for a wallet that is elsewhere, such as in a browser. `signed` is what it made for this institution:
-    the `key`, the `encryption_key`, and the `proof` that both are its own, in hexadecimal.
+    """Enrol a wallet that is held elsewhere, such as in a browser, and return its id.
 
-    Raises Refused `codec.malformed`, `identity.bad_proof`.
+    `signed` has the wallet's `key`, `encryption_key` and `proof` of possession for this institution, in
+    hexadecimal.
+
+    Raises:
+        Refused: `codec.malformed`, `identity.bad_proof`.
     """
     try:
         key, encryption_key, proof = (bytes.fromhex(signed[name]) for name in SIGNED)
     except (KeyError, TypeError, ValueError):
-        raise Refused("codec.malformed", f"an enrolment has {', '.join(SIGNED)}, in hexadecimal") from None
+        raise Refused(
+            "codec.malformed", f"an enrolment must have {', '.join(SIGNED)}, in hexadecimal"
+        ) from None
     new = operation("identity.enrol", identities.Enrol(kind, key, encryption_key, proof))
     return await _enrol(session, kind, identity_of(key), new)
 
@@ -156,14 +176,21 @@ async def open_compartments(
     *,
     others: Mapping[bytes, RpcClient] = _NOBODY,
 ) -> Wallet:
-    """Open every class of compartment for a patient, with secrets that the patient's wallet makes and keeps.
+    """Create a patient's compartments for all sensitivity categories. Calling it again resumes after a crash.
 
-    The general one is kept by `custodian` alone, at whose node `session` (the patient's) is. The sensitive ones are
-    kept by it and by further custodians, one more than the network demands, so that one may be missing: those of
-    `others`, who are reached by these clients, or else the next of genesis, who get their shares later
-    (`deliver_shares`). `save` makes the wallet durable before anything is published: a secret that was lost after its
-    point is on the chain could never be made again. Running it again after a crash goes on where it stopped. Returns
-    the wallet with its secrets.
+    `custodian` alone holds the general compartment. Sensitive compartments get one more custodian than the
+    network's threshold, so that one may be unavailable.
+
+    Args:
+        session: The patient's session on the custodian's node.
+        patient: The patient's wallet, which stores the new secrets.
+        custodian: The primary custodian.
+        save: Stores the wallet durably. It is called before publication, because a lost secret cannot be recreated.
+        others: Additional custodians with their clients. If too few are given, the next genesis custodians are used
+            and get their shares later (`deliver_shares`).
+
+    Returns:
+        The wallet with its compartment secrets.
     """
     opened = await session.state(records.PATIENTS, patient.identity)
     begun = None
@@ -197,11 +224,17 @@ async def open_compartments(
 async def deliver_shares(
     session: Session, patient: Wallet, to: Mapping[bytes, RpcClient], *, after: bytes | None = None
 ) -> tuple[bytes, ...]:
-    """Hand the patient's custodians the shares of the current epochs, those of `to`: by the clients of their nodes.
+    """Send the key shares of a patient's current epochs to the custodians in `to`. This is idempotent.
 
-    A share that a custodian has already is taken again without harm. `after` is the transaction that began the epochs,
-    where that was just now. Returns who did not answer: the others are enough to open records, and those get theirs
-    another time. Raises Refused where they are not, and as the custodians do.
+    Args:
+        to: The custodians' clients, by institution.
+        after: The transaction that started the epochs, if custodians may not have certified it yet.
+
+    Returns:
+        The custodians that did not respond and need their shares later.
+
+    Raises:
+        Refused: if too few custodians responded to decrypt records, or a custodian's error.
     """
     parcels: dict[bytes, list[bytes]] = {}
     epochs: list[records.Epoch] = []
@@ -233,16 +266,16 @@ async def deliver_shares(
 async def deliver_begun(
     session: Session, patient: Wallet, begun: Committed, to: Mapping[bytes, RpcClient]
 ) -> None:
-    """As `deliver_shares`, of epochs that `begun` has just begun: a custodian takes shares of what its own node knows
-    as certified."""
+    """Deliver the key shares of epochs that `begun` has just started, once each custodian has certified it."""
     await deliver_shares(session, patient, to, after=begun.id)
 
 
 def _sensitive_custodians(
     session: Session, custodian: bytes, others: Sequence[bytes], wanted: int
 ) -> list[bytes]:
-    """Who keeps sensitive compartments: the custodian, the others, then the next founders that are custodians, up to
-    as many as are wanted, or all of the others."""
+    """Choose the custodians of sensitive compartments: `custodian`, all `others`, then genesis custodians up to
+    `wanted`.
+    """
     founders = []
     for founding in session.genesis.operations:
         if founding.name == "identity.found":
@@ -266,15 +299,27 @@ async def import_records(
     keep_last: Callable[[Verified[Transaction]], Awaitable[None]] | None = None,
     unsorted: bool = False,
 ) -> Imported:
-    """Seal payloads to the compartments of their classes, store the envelopes, anchor them as one bundle.
+    """Encrypt payloads to their compartments, store the envelopes, and anchor them as one bundle.
 
-    A practitioner records for the employer. `class_map` is the patient's; without one, payloads of the general class
-    alone can be sealed, and with `unsorted` the others too, as `deliver` says. The envelopes go to the session's node;
-    those that others keep too, or alone, to `vaults`, their nodes. Without these the nodes fetch from the author's what
-    is theirs. `bundle` is the new bundle's id, by which it can be asked for on the chain where the answer was lost;
-    None makes one. `keep_last` is awaited with the transaction that makes the bundle whole before that leaves: until
-    then nothing can. Raises Refused where the patient has no compartment, a map is missing or wrong, or the ledger
-    refuses. `progress(done, total)` counts payloads twice: once sealed and stored, once anchored."""
+    Args:
+        session: The author's session. A practitioner writes on behalf of their employer.
+        patient: The patient's id.
+        payloads: The records to import.
+        progress: Called with (done, total). Each payload counts twice: when stored and when anchored.
+        class_map: The patient's category map. Sensitive payloads need it unless `unsorted` is set.
+        vaults: Other custodians' nodes that get their envelopes directly. Otherwise they fetch them from the
+            author's node.
+        bundle: The bundle's id, for looking it up after a lost response. None generates one.
+        keep_last: Awaited with the signed transaction that completes the bundle, before it is submitted.
+        unsorted: Whether to file sensitive payloads under all sensitive categories, as in `deliver`.
+
+    Returns:
+        The ids of the new records, bundle and transactions.
+
+    Raises:
+        Refused: `records.bundle_too_large`, `records.unknown_compartment`, `records.class_map_missing`,
+            `records.class_map_wrong`, and the ledger's errors.
+    """
     if not 1 <= len(payloads) <= records.BUNDLE_RECORDS_MAX:
         raise Refused(
             "records.bundle_too_large",
@@ -320,18 +365,20 @@ async def import_records(
 async def deliver(
     session: Session, patient: bytes, payloads: Sequence[Payload], *, vaults: Sequence[RpcClient] = ()
 ) -> Imported:
-    """Record for a patient of whom nothing is known but the id, as a laboratory does.
+    """Write records for a patient known only by id, as a laboratory does. Returns and raises like `import_records`.
 
-    What is general is sealed to the general class, and whoever treats the patient can read it. What is sensitive is
-    sealed under all sensitive classes at once, since the author cannot know which compartment has which: the patient
-    reads it, and others with a permit for each, until `moving.move` gives it its own classes. Raises Refused as
-    `import_records`.
+    The author cannot tell the sensitive compartments apart, so a sensitive record is filed under all of them. Only
+    the patient and readers permitted for every category can read it, until `moving.move` assigns its proper
+    categories. General records go to the general compartment as usual.
     """
     return await import_records(session, patient, payloads, vaults=vaults, unsorted=True)
 
 
 async def author_of(session: Session) -> Author:
-    """For whom this session records, and with which keys: a practitioner for the employer, with the own key."""
+    """Return the institution and keys with which the session writes records.
+
+    A practitioner signs on behalf of their employer.
+    """
     known = await session.identity_of(session.identity)
     if known.kind != identities.PRACTITIONER or known.sponsor is None:
         return Author(session.identity, session.wallet.author_keys)
@@ -342,12 +389,12 @@ async def author_of(session: Session) -> Author:
 
 
 async def class_map_from(session: Session, patient: Wallet) -> ClassMap:
-    """The class map of a patient whose wallet is at hand. Raises Refused `records.unknown_compartment`."""
+    """Recover a patient's category map from their wallet. Raises Refused `records.unknown_compartment`."""
     return class_map_of(session.chain_id, patient, await _compartments(session, patient.identity))
 
 
 async def general_compartment(session: Session, patient: bytes) -> tuple[bytes, int, records.Epoch]:
-    """The patient's compartment of the general class: its id, current epoch number and epoch."""
+    """Return the id, current epoch number and epoch of a patient's general compartment."""
     for identifier, compartment in (await _compartments(session, patient)).items():
         if compartment.general:
             return identifier, *(await current_epoch(session, identifier))
@@ -355,7 +402,7 @@ async def general_compartment(session: Session, patient: bytes) -> tuple[bytes, 
 
 
 async def current_epoch(session: Session, compartment: bytes) -> tuple[int, records.Epoch]:
-    """The epoch of a compartment that records are sealed to now, and its number."""
+    """Return the number and state entry of a compartment's current epoch."""
     known = await session.state(records.COMPARTMENTS, compartment)
     number = known.epoch if known is not None else 0
     epoch = await session.state(records.EPOCHS, compartment, records.epoch_bytes(number))
@@ -383,8 +430,10 @@ async def place_for(
     classes: tuple[int, ...] = (GENERAL,),
     class_map: ClassMap | None = None,
 ) -> Place:
-    """Where a record of these classes is sealed to. Without the patient's class map what is sensitive is sealed under
-    all sensitive classes, as `deliver` says. Raises Refused `records.*`."""
+    """Return the encryption target for a record of these sensitivity categories. Raises Refused `records.*`.
+
+    Without the patient's category map, a sensitive record is filed under all sensitive categories, as in `deliver`.
+    """
     payload = Payload(b"", HeaderFields("Binary", "", "application/octet-stream"), classes)
     places = await _places(session, patient, [payload], class_map, unsorted=class_map is None)
     return places[classes]
@@ -398,7 +447,7 @@ async def _places(
     *,
     unsorted: bool = False,
 ) -> dict[tuple[int, ...], Place]:
-    """Where the payloads of each combination of classes are sealed to."""
+    """Return the encryption target for each combination of sensitivity categories among the payloads."""
     compartments = await _compartments(session, patient)
     if class_map is not None:
         if class_map.patient != patient:
@@ -416,7 +465,7 @@ async def _places(
         elif class_map is None:
             raise Refused("records.class_map_missing", patient.hex())
         else:
-            # what is sensitive is never general as well
+            # A sensitive record is never also general.
             codes = sorted({code for code in classes if code != GENERAL})
             identifier, *rest = [class_map.compartment(code) for code in codes]
             number, epoch = await current_epoch(session, identifier)
@@ -445,10 +494,10 @@ async def _stored(
     others: Vaults,
     progress: Callable[[int], None],
 ) -> list[tuple[bytes, SealedRecord]]:
-    """Seal and store: each record's id, with what is left to say of it, which is short whatever the bundle's size.
+    """Encrypt and store the payloads. Return each record's id and digests, without the envelope, to bound memory.
 
-    While a group is stored, the next ones are sealed. What `others` keep too is a few records of each group, and every
-    call is a synced write at each of them: so it is gathered until it fills a call.
+    Later groups are encrypted while one is stored. Envelopes for `others` are batched across groups, because each
+    call costs every vault an fsync.
     """
     own = session.wallet.encryption_public
     author = await author_of(session)
@@ -482,7 +531,7 @@ def _transactions(operations: list[Operation], *, heavy: bool) -> list[list[Oper
 async def _anchored(
     session: Session, transactions: Sequence[list[Operation]], progress: Callable[[int], None]
 ) -> list[Committed]:
-    """Submit transactions whose order does not matter, some at a time. All are decided when this returns or raises."""
+    """Submit independent transactions with bounded concurrency. All have finished when this returns or raises."""
     free = asyncio.Semaphore(ANCHORING_MAX)
     done = 0
 

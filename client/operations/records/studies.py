@@ -1,8 +1,8 @@
-"""Payloads too large for memory, such as imaging studies: recorded and read by their author in pieces.
+"""Let an author write and read back payloads too large for memory, such as imaging studies.
 
-An envelope's digest is known only when all of it is sealed, and vaults ask for it first: so a study is sealed to a
-scratch file (ciphertext), sent from there, and anchored once the vault has it durably. What is read back is provisional
-until all of it has been checked; `read_study` therefore gives a file its name only then.
+Vaults need an envelope's digest before its content, so a study is first encrypted to a scratch file, then uploaded,
+and anchored once the vault has it durably. `read_study` gives the output file its final name only after verifying
+all of it.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ PART_SUFFIX: Final = ".part"
 
 
 class RecordedStudy(NamedTuple):
-    """What recording a study did."""
+    """The record, digests and transaction of an anchored study."""
 
     record: bytes
     seals: Seals
@@ -43,10 +43,16 @@ class RecordedStudy(NamedTuple):
 async def record_study(
     session: Session, token: str | None, patient: bytes, source: Path, header: HeaderFields, scratch: Path
 ) -> RecordedStudy:
-    """Seal a file to the patient's general compartment, store it in the institution's vault, anchor it.
+    """Encrypt a file to the patient's general compartment, store it in the institution's vault and anchor it.
 
-    `token` is the node's; `scratch` a folder with room for the file once more. Raises Refused as `import_records` does,
-    `vault.*`, `rpc.*`; OSError for the files.
+    Args:
+        token: The node's token.
+        source: The file to record.
+        scratch: A folder with space for an encrypted copy.
+
+    Raises:
+        Refused: `vault.*`, `rpc.*`, and as `import_records`.
+        OSError: if a file cannot be read or written.
     """
     compartment, number, epoch = await general_compartment(session, patient)
     custodians = [(await session.identity_of(one)).encryption_key for one in epoch.custodians]
@@ -75,9 +81,11 @@ async def record_study(
 
 
 async def read_study(session: Session, token: str | None, record: bytes, target: Path) -> SignedHeader:
-    """Read a study that this session's institution recorded into a new file, which gets its name once all is checked.
+    """Download and decrypt a study that the session's institution wrote into `target`, and return its header.
 
-    Raises Refused `vault.unknown`, `sealing.*`, `vault.*`, `rpc.*`; OSError for the files.
+    Raises:
+        Refused: `vault.unknown`, `sealing.*`, `vault.*`, `rpc.*`.
+        OSError: if a file cannot be written.
     """
     known = await session.state(records.RECORDS, record)
     if known is None:

@@ -1,7 +1,6 @@
-"""The right to write: who may record into a chart, and what becomes of entries that came without a reason.
+"""Write authorisation: who may add records to a chart, and how patients handle records written without a basis.
 
-What somebody wrote without a reason is confirmed or hidden by its bundle, as it was written: whoever names one of its
-records decides on all of them.
+Such records are confirmed or hidden per bundle, so naming one record decides for its whole bundle.
 """
 
 from __future__ import annotations
@@ -20,13 +19,13 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 
 SHARED_VERSION_MIN: Final = 3
-"""Of the shared rules: since then networks ask for reasons."""
+"""The protocol version from which writing to a chart needs a basis."""
 INVITED_MS: Final = DAY_MS
-"""How long an invitation stands: long enough for a large import."""
+"""How long a patient's invitation to write lasts, which suffices for a large import."""
 
 
 class UnfoundedLine(NamedTuple):
-    """What an institution recorded without a reason in the present period, and until when it is stopped (0: never)."""
+    """An institution's counts of writes without a basis in the current period, and when its ban ends (0 if none)."""
 
     institution: bytes
     written: int
@@ -39,21 +38,26 @@ class UnfoundedLine(NamedTuple):
 async def order(
     session: Session, patient: bytes, author: bytes, not_after_ms: int
 ) -> tuple[bytes, Committed]:
-    """Name who may record into a patient's chart until then: a laboratory, or whom the patient is referred to. By the
-    patient, or by somebody whose institution has a reason to write itself. Returns the order's id."""
+    """Authorise `author`, such as a laboratory or referral target, to write to a patient's chart until `not_after_ms`.
+
+    The caller is the patient, or works for an institution that has its own basis to write. Returns the order's id
+    and the committed transaction.
+    """
     body = writing.PlaceOrder(new_id(), patient, author, not_after_ms)
     return body.order, await session.act("writing.order", body)
 
 
 async def invite(patient: Session, author: bytes) -> None:
-    """Let an institution record now, as the patient who is there and opens the wallet for it. Nothing is said on the
-    ledger where the institution has a reason already, or the network asks for none."""
+    """Authorise an institution to write now, as the patient who is present.
+
+    Nothing is submitted if the institution already has a basis or the network requires none.
+    """
     if await lacks_reason(patient, author, patient.identity):
         await order(patient, patient.identity, author, await patient.tip_ms() + INVITED_MS)
 
 
 async def lacks_reason(session: Session, author: bytes, patient: bytes) -> bool:
-    """Whether what an institution recorded for a patient at this moment would not be confirmed."""
+    """Return whether records that `author` wrote for the patient now would be unconfirmed for lack of a basis."""
     time_ms = await session.tip_ms()
 
     def judge(state: StateReader) -> bool:
@@ -65,24 +69,24 @@ async def lacks_reason(session: Session, author: bytes, patient: bytes) -> bool:
 
 
 async def confirm(session: Session, record: bytes) -> Committed:
-    """Confirm what came without a reason, as the patient or who speaks for the patient: the record's whole bundle."""
+    """Confirm the bundle of a record that was written without a basis, as the patient or a representative."""
     known = await _known(session, record)
     return await session.act("writing.confirm", writing.Confirm(known.author, known.bundle))
 
 
 async def hide(session: Session, record: bytes) -> Committed:
-    """Hide what came without a reason, as `confirm`. Nothing is destroyed, and `confirm` brings it back."""
+    """Hide the bundle of a record that was written without a basis. Nothing is deleted, and `confirm` restores it."""
     known = await _known(session, record)
     return await session.act("writing.hide", writing.Hide(known.author, known.bundle))
 
 
 async def stop(session: Session, author: bytes) -> Committed:
-    """Say, as an institution that runs a validator, that another is to record nothing without a reason for a time."""
+    """Vote, as an institution that runs a validator, to temporarily ban `author` from writing without a basis."""
     return await session.act("writing.stop", writing.Stop(author))
 
 
 async def unfounded(rpc: RpcClient) -> list[UnfoundedLine]:
-    """The institutions that recorded without a reason in the present period or are stopped, most entries first."""
+    """List the institutions that wrote without a basis in the current period or are banned, most writes first."""
     time_ms = int((await rpc.status())["tip_time_ms"])
     kinds = (writing.WITHOUT_REASON.name, writing.STOPPED.name)
     named = {
