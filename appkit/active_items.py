@@ -1,8 +1,6 @@
-"""What stands for somebody: the things whose ids an application keeps in a short list (`contracts.kernel.expiring`).
+"""Read the active state objects that an application indexes in an expiring list (`contracts.kernel.expiring`).
 
-    held = await standing(session, contract.HELD, contract.SLIPS)
-
-The list says which they are, so nobody searches. It costs one question for the list and one for each thing.
+The list holds their ids, so no search is needed. A read costs one request for the list and one for each object.
 """
 
 from __future__ import annotations
@@ -22,7 +20,7 @@ _W = TypeVar("_W", bound=codec.Wire)
 
 @dataclass(frozen=True, slots=True)
 class Standing(Generic[_W]):
-    """A thing, its id, and until when it is listed (block time, exclusive)."""
+    """An active state object with its id and the block time (exclusive) at which it leaves the list."""
 
     id: bytes
     until_ms: int
@@ -32,8 +30,14 @@ class Standing(Generic[_W]):
 async def standing(
     session: Session, listed: ExpiringList, things: Slot[_W], *key: bytes
 ) -> list[Standing[_W]]:
-    """The things that stand now under this key of the list, oldest first; without a key, those of the session's
-    identity. What is gone from state by now is left out."""
+    """Return the objects that are currently in an expiring list, oldest first, omitting those deleted from state.
+
+    Args:
+        session: The session to read with.
+        listed: The expiring list of ids.
+        things: The state slot that holds the objects.
+        *key: The list's key. Defaults to the session's identity.
+    """
     time_ms = await session.tip_ms()
     owner = key or (session.identity,)
 

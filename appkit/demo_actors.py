@@ -20,12 +20,12 @@ _Store = TypeVar("_Store")
 
 
 def acting_as(institution: Session, wallet: Wallet) -> Session:
-    """A session that signs with this wallet, and uses the institution's node and clock."""
+    """Return a session that signs with this wallet and uses the institution's node and clock."""
     return Session(institution.rpc, institution.genesis, wallet, clock_ms=lambda: institution.clock_ms)
 
 
 def visitor(institution: Session) -> Session:
-    """The session of a person who has no account, and reaches the institution's node from home."""
+    """Return a session for a person without an account who connects to the institution's node."""
     return acting_as(institution, Wallet.create("visitor"))
 
 

@@ -1,8 +1,7 @@
-"""How a demonstration is told: short lines under headings, in a terminal or a file.
+"""Narration for demos: short paragraphs under numbered headings, in a terminal or a file.
 
-An application shows itself by `applications/<name>/demo.py`: `INSTITUTIONS`, the names of those that take part, and
-`async def tell(stage: Stage) -> None`, which prints every sentence after its act. `demo_actors` provides the
-people who take part.
+An application's demo module defines `INSTITUTIONS`, the names of the participating institutions, and `async def
+tell(stage: Stage) -> None`, which describes each step after performing it. `demo_actors` provides the people.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ INDENT: Final = "   "
 
 
 class Teller:
-    """Writes for people. Text is plain: nothing in it is read as markup."""
+    """Prints a demo's narration. Text is never interpreted as markup."""
 
     def __init__(self, console: Console) -> None:
         self._console = console
@@ -32,29 +31,29 @@ class Teller:
         self._number = 0
 
     def say(self, text: str) -> None:
-        """A paragraph at the margin."""
+        """Print an unindented paragraph."""
         self._lines(text, "")
 
     def heading(self, text: str) -> None:
-        """The next part."""
+        """Start the next numbered section."""
         self._number += 1
         self._console.print(f"\n[bold]{self._number}. {escape(text)}[/]")
 
     def tell(self, text: str) -> None:
-        """A paragraph of this part."""
+        """Print an indented paragraph in the current section."""
         self._lines(text, INDENT)
 
     def answer(self, text: str, allowed: bool) -> None:
-        """What the ledger decided."""
+        """Print a ledger decision: green if allowed, red if denied."""
         colour = "green" if allowed else "red"
         self._console.print(f"{2 * INDENT}[bold {colour}]{escape(text)}[/]")
 
     def row(self, text: str) -> None:
-        """A line that is kept as it is."""
+        """Print a line without wrapping it."""
         self._console.print(2 * INDENT + escape(text))
 
     def command(self, text: str, what: str = "") -> None:
-        """Something to type, and what for. Every line of it can be copied as it stands."""
+        """Print a command that the user can copy, after an optional description."""
         if what:
             self._console.print(f"\n{INDENT}{escape(what)}")
         for line in text.splitlines():
@@ -74,9 +73,11 @@ class Teller:
 
 @dataclass(frozen=True, slots=True)
 class Stage:
-    """Where an application shows itself: a fresh network on this computer, and who listens. `sessions` are the
-    institutions', in the order of their names, each with its own node. The last two issue credentials. What one
-    has done the next one finds, as in a story, though its node may be a block behind."""
+    """The environment of an application's demo: a new local network and a narrator.
+
+    `sessions` holds one session per institution, in the order of `INSTITUTIONS`, each on its own node. The last two
+    can issue credentials. Every session sees the writes of the others, even if its node is a block behind.
+    """
 
     sessions: Sequence[Session]
     teller: Teller
@@ -86,7 +87,7 @@ class Stage:
             one.rpc.share_writes(self.sessions[0].rpc)
 
     async def refused(self, action: Awaitable[object], *groups: str) -> None:
-        """Await an action that must be refused, as `refusal` describes."""
+        """Await an action that is expected to be rejected. See `refusal`."""
         with self.refusal(*groups):
             await action
 
@@ -106,4 +107,4 @@ class Stage:
                 raise
             self.teller.answer(f"No. {error.detail}." if show_detail else f"No. {error.entry.cause}", False)
         else:
-            raise Refused("demo.failed", "it was not refused")
+            raise Refused("demo.failed", "the operation succeeded, but a rejection was expected")

@@ -7,27 +7,28 @@ from consilium.ledger.catalogue import CatalogueEntry, declare_areas
 AREAS: Final = {
     "Commands and configuration": {
         "cli.ambiguous": CatalogueEntry(
-            "A name or the first digits of an id fit more than one of those that are known here.",
-            "Give more digits of the id that you mean, or all of them. `consilium names list` says who is called what.",
+            "A name or id prefix matches more than one known entry.",
+            "Enter more digits of the id, or the full id. `consilium names list` shows the known names.",
         ),
         "cli.done_before": CatalogueEntry(
-            "The same command was typed before, and nobody was told what became of it. It took effect then, and now "
-            "nothing was done.",
-            "To do it once more, type it again.",
+            "An earlier run of the same command took effect, but its result was never shown. This run did "
+            "nothing.",
+            "To perform the operation a second time, run the command again.",
         ),
         "cli.no_passphrase": CatalogueEntry(
-            "A wallet must be opened, no passphrase was given, and there is no terminal to ask at.",
-            "Give `--passphrase-file FILE` (mode 0600), or set CONSILIUM_PASSPHRASE. A passphrase is never an "
-            "argument, because other users of the machine could see it.",
+            "The wallet needs a passphrase, but none was given and there is no terminal to prompt on.",
+            "Use `--passphrase-file FILE` (mode 0600), or set CONSILIUM_PASSPHRASE. A passphrase is never "
+            "an argument, because other users of the machine could see it.",
         ),
         "cli.no_words": CatalogueEntry(
-            "The recovery words were not given, and there is no terminal to ask at.",
-            "Put them into a file of mode 0600, and give it with `--words-file`.",
+            "The recovery words were not given, and there is no terminal to prompt on.",
+            "Put them in a file with mode 0600, and pass it with `--words-file`.",
         ),
         "cli.unconfirmed": CatalogueEntry(
-            "Something was to be signed for somebody who was named, and there is no terminal to ask whether the right "
-            "one is meant. A name is what its bearer says.",
-            "Compare the id in the message. Then give the id in place of the name, or `--yes` if the command has it.",
+            "The command identifies a person or institution by name, and there is no terminal on which to "
+            "confirm the match. Names are self-declared and may not be unique.",
+            "Check the id in the message. Then use the id instead of the name, or add `--yes` if the "
+            "command supports it.",
         ),
     },
     "Founding a network": {
@@ -36,12 +37,12 @@ AREAS: Final = {
             "Reinstall or uninstall the package that the message names, or remove its leftover folder.",
         ),
         "application.not_offered": CatalogueEntry(
-            "No application here can do this together with another one's act.",
-            "Do both one after the other, or install a program that has the application.",
+            "No installed application provides the hook that this combined operation needs.",
+            "Perform the two operations separately, or install an application that provides the hook.",
         ),
         "demo.failed": CatalogueEntry(
-            "Something that the demonstration shows did not hold.",
-            "Report the message, with the command that you gave.",
+            "A step of the demo did not produce the expected result.",
+            "Report this message together with the command that you ran.",
         ),
     },
 }

@@ -1,7 +1,7 @@
-"""What applications do beside each other's acts, in one transaction, without knowing each other.
+"""Hooks through which applications combine their operations in one transaction without importing each other.
 
-An application implements a hook as a function with the hook's name, in the module that its manifest names as `hooks`.
-A caller finds it with `plugins.offered`, and combines both operations with `client.transactions.atomic`.
+An application implements a hook as a function with the hook's name, in the module that its manifest names as
+`hooks`. A caller finds it with `plugins.offered`, and combines both operations with `client.transactions.atomic`.
 """
 
 from __future__ import annotations
@@ -17,87 +17,98 @@ from consilium.ledger.crypto import SigningKey
 
 
 class Sale(Protocol):
-    """Packs that are handed to somebody together with what another application does."""
+    """Medicine packs that are dispensed together with another application's operation."""
 
     @property
     def notes(self) -> Sequence[object]:
-        """Texts that whoever gets them keeps, one for each pack."""
+        """One receipt text for each pack, for the recipient to keep."""
 
     async def sell(self, session: Session) -> None:
-        """Hand them out. Raises Refused where one of them must not be."""
+        """Record the packs as dispensed. Raises `Refused` if one of them must not be dispensed."""
 
 
 class Packs(Protocol):
-    """`packs`: an institution's packs, by what a scanner reads off them."""
+    """Hook `packs`: look up an institution's medicine packs by their scanned barcodes."""
 
     def __call__(
         self, session: Session, chosen: Node, codes: Sequence[str]
     ) -> AbstractAsyncContextManager[Sale]:
-        """Those that are about to be handed out."""
+        """Prepare the sale of the packs with these codes."""
 
 
 class Currency(NamedTuple):
-    """A currency on the ledger: its id (16 bytes), and how many digits its minor unit has."""
+    """A currency on the ledger: its id (16 bytes) and the number of decimal digits of its minor unit."""
 
     id: bytes
     digits: int
 
 
 class FindCurrency(Protocol):
-    """`currency`: the one of a code in which an institution can pay another."""
+    """Hook `currency`: find the currency with a given code in which one institution can pay another."""
 
     async def __call__(self, session: Session, code: str | None, partner: bytes) -> Currency:
-        """In which the session's institution has money, or for which it stands. Raises Refused where there is none,
-        or several."""
+        """Return the currency that the session's institution holds or issues.
+
+        Raises `Refused` unless exactly one matches.
+        """
 
 
 class FindPrice(Protocol):
-    """`currency_of_price`: the one of a code in which an institution names its prices."""
+    """Hook `currency_of_price`: find the currency with a given code in which an institution sets its prices."""
 
     async def __call__(self, session: Session, code: str | None) -> Currency:
-        """In which it has money already, or else the only one that there is. Raises Refused where it cannot be told."""
+        """Return the currency that the institution already holds, or else the only match.
+
+        Raises `Refused` if that is ambiguous.
+        """
 
 
 class Issue(Protocol):
-    """`issue`: an institution with the role issuer opens a currency."""
+    """Hook `issue`: create a currency as an institution with the issuer role."""
 
     async def __call__(self, session: Session, code: str, limit: int) -> Currency:
-        """It stands for so many minor units. Said again, with another limit."""
+        """Create the currency, backed up to `limit` minor units. Call again to change the limit."""
 
 
 class TakeVoucher(Protocol):
-    """`take`: an institution takes a voucher that it is shown, as for what it sells."""
+    """Hook `take`: redeem a voucher that a customer presents to an institution as payment."""
 
     async def __call__(self, session: Session, code: str) -> None:
-        """All that nobody else waits for. Within `client.transactions.atomic.as_one` it submits exactly once."""
+        """Redeem the voucher's unreserved balance.
+
+        Inside `client.transactions.atomic.as_one`, it submits exactly once.
+        """
 
 
 class Priced(NamedTuple):
-    """In which currency a price is: its code, and how many digits its minor unit has."""
+    """The currency of a price: its code and the number of decimal digits of its minor unit."""
 
     code: str
     digits: int
 
 
 class Prices(Protocol):
-    """`prices`: the currencies of the network by their ids, for who names a price or reads one."""
+    """Hook `prices`: return the network's currencies by id, for setting or displaying prices."""
 
     async def __call__(self, session: Session) -> dict[bytes, Priced]: ...
 
 
 class Payments(Protocol):
-    """`payments`: money of an institution goes to others, for the very things that the payments are named by."""
+    """Hook `payments`: pay others from an institution's account, with a reference to what each payment is for."""
 
     async def __call__(
         self, session: Session, currency: bytes, parts: Sequence[tuple[bytes, int, bytes]]
     ) -> None:
-        """Each part is a receiver, minor units, and the payment's name (16 bytes). All go as one operation, or none.
-        It makes the facts that `contracts.kernel.payments` describes. Within `client.transactions.atomic.as_one` it
-        submits exactly once."""
+        """Make all payments in one atomic operation.
+
+        Each part is a recipient, an amount in minor units and a payment reference (16 bytes). The operation creates
+        the facts that `contracts.kernel.payments` describes. Inside `client.transactions.atomic.as_one`, it submits
+        exactly once.
+        """
 
 
 class Funds(NamedTuple):
-    """What somebody can pay with a voucher: so many minor units of a currency, before `until_ms`."""
+    """A voucher's spendable balance: an amount in minor units of a currency, valid before `until_ms`."""
 
     currency: Currency
     code: str
@@ -106,22 +117,26 @@ class Funds(NamedTuple):
 
 
 class GiveMoney(Protocol):
-    """`gift`: an issuer gives somebody a voucher in a currency for which it stands, so that they can pay something."""
+    """Hook `gift`: give a person a voucher in a currency that the session's institution issues."""
 
     async def __call__(self, session: Session, code: str, amount: str, until_ms: int) -> str:
-        """The voucher's code. `amount` is as people write it. The currency is opened where it is not, for as much."""
+        """Create the voucher and return its code.
+
+        `amount` is decimal text. If needed, create the currency with that limit.
+        """
 
 
 class FindFunds(Protocol):
-    """`funds`: what a voucher has that waits for nobody."""
+    """Hook `funds`: look up a voucher's unreserved balance."""
 
     async def __call__(self, session: Session, code: str) -> Funds | None:
-        """None where nothing is left of it. Raises Refused where the code is none."""
+        """Return the balance, or None if nothing is left. Raises `Refused` if the code is not a voucher code."""
 
 
 class Waits(NamedTuple):
-    """Money that waits: so many minor units for an institution, which gets them once it has made a fact of this kind
-    about this subject, until a block time."""
+    """The terms of an escrow: `to` receives `amount` minor units if it creates a `fact` about `subject` before
+    `until_ms`.
+    """
 
     to: bytes
     amount: int
@@ -131,34 +146,44 @@ class Waits(NamedTuple):
 
 
 class Pledge(Protocol):
-    """`pledge`: some of a voucher is set aside for what another application does in the same transaction, which relies
-    on the fact `PLEDGED` of `contracts.kernel.payments`."""
+    """Hook `pledge`: put part of a voucher in escrow for another application's operation in the same transaction.
+
+    That operation relies on the fact `PLEDGED` of `contracts.kernel.payments`.
+    """
 
     def __call__(self, code: str, chain_id: bytes, waits: Waits, not_after_ms: int) -> Carried[Any]:
-        """To be handed in before `not_after_ms`, in front of the other act. Raises Refused where the code is none."""
+        """Return a relayed operation to submit before `not_after_ms`, ahead of the other operation.
+
+        Raises:
+            Refused: If the code is not a voucher code.
+        """
 
 
 class Collect(Protocol):
-    """`collect`: an institution takes what waits for it and a thing."""
+    """Hook `collect`: collect the money that is in escrow for an institution and a subject."""
 
     async def __call__(
         self, session: Session, subject: bytes, *, is_seen: bool = True, programme: bytes | None = None
     ) -> bool:
-        """Whether anything waited. Within `client.transactions.atomic.as_one` it submits once, or not at all.
-        `is_seen` is False where the act before it makes the fact, in the same transaction. `programme` is whose
-        money it becomes, if not the institution's."""
+        """Collect the escrow, and return whether there was one.
+
+        Inside `client.transactions.atomic.as_one`, it submits at most once. Pass `is_seen=False` if the preceding
+        operation in the same transaction creates the fact. If `programme` is given, it receives the money instead
+        of the institution.
+        """
 
 
 class Waive(Protocol):
-    """`waive`: an institution gives up what waits for it and a thing."""
+    """Hook `waive`: give up the money that is in escrow for an institution and a subject."""
 
     async def __call__(self, session: Session, subject: bytes) -> bool:
-        """As `Collect`."""
+        """Waive the escrow, and return whether there was one. It submits at most once."""
 
 
 class Earned(NamedTuple):
-    """A new voucher: its code, which is the money, and as a link; its id on the ledger; its key; and the act that makes
-    it."""
+    """A new reward voucher: its secret bearer code and link, its ledger id, its key, and the operation that creates
+    it.
+    """
 
     code: str
     link: str
@@ -168,7 +193,7 @@ class Earned(NamedTuple):
 
 
 class MakeEarned(Protocol):
-    """`earned`: a voucher for what somebody earned of a programme (`contracts.kernel.earning`)."""
+    """Hook `earned`: create a voucher for a reward that a person earned in a programme (`contracts.kernel.earning`)."""
 
     def __call__(
         self,
@@ -179,12 +204,14 @@ class MakeEarned(Protocol):
         amount: int,
         not_after_ms: int,
     ) -> Earned:
-        """Its act is handed in before `not_after_ms`, behind the one that makes the fact about `earning.grant`. All
-        follows from the secret (16 bytes): who keeps that can make the code again."""
+        """Derive the voucher from `secret` (16 bytes). Anyone who has the secret can derive the code again.
+
+        Submit its operation before `not_after_ms`, after the one that creates the fact about `earning.grant`.
+        """
 
 
 class Budget(NamedTuple):
-    """So many minor units of a programme are left for people to earn; and where, and for how long, they spend them."""
+    """A reward programme's remaining budget in minor units, with where and for how long its vouchers can be spent."""
 
     currency: Currency
     code: str
@@ -194,61 +221,72 @@ class Budget(NamedTuple):
 
 
 class FindBudget(Protocol):
-    """`budget`: of a programme whose money people earn."""
+    """Hook `budget`: look up the remaining budget of a reward programme."""
 
     async def __call__(self, session: Session, programme: bytes, currency: bytes) -> Budget | None:
-        """None where there is no such programme, or no such currency."""
+        """Return the budget, or None if the programme or the currency does not exist."""
 
 
 class Bind(Protocol):
-    """`bind`: an institution begins a programme whose money people earn by facts of a kind, and spend at places."""
+    """Hook `bind`: start a reward programme in which facts of one kind earn vouchers for use at given institutions."""
 
     async def __call__(
         self, session: Session, name: str, until_ms: int, fact: str, places: Sequence[bytes], lifetime_ms: int
     ) -> None:
-        """Said again, with further places or a later end. Within `client.transactions.atomic.as_one` it submits
-        exactly once."""
+        """Start the programme. Call again to add institutions or extend it.
+
+        Inside `client.transactions.atomic.as_one`, it submits exactly once.
+        """
 
 
 class EarnedBy(Protocol):
-    """`earned_by`: which of an application's facts are about a thing's own key, so that a programme can reward them."""
+    """Hook `earned_by`: list the fact kinds that a programme can reward, whose subject is a state object's own key."""
 
     def __call__(self) -> Sequence[str]:
-        """Their names."""
+        """Return the names of the fact kinds."""
 
 
 class EarningKey(Protocol):
-    """`earning_key`: what somebody earns by, such as a visit, by its code or file (`contracts.kernel.earning`). Each
-    application that has such things offers it."""
+    """Hook `earning_key`: get the key of an object that earns rewards, such as a visit (`contracts.kernel.earning`).
+
+    Every application with such objects implements it.
+    """
 
     def __call__(self, text: str) -> SigningKey | None:
-        """The thing's own key; None where the text is something else."""
+        """Return the object's key from its code or file, or None if the text belongs to another application."""
 
 
 class SetAside(Protocol):
-    """`set_aside`: money of an institution waits for what another application does in the same transaction, as with
-    `Pledge`."""
+    """Hook `set_aside`: put an institution's money in escrow for another operation in the same transaction, like
+    `Pledge`.
+    """
 
     async def __call__(self, session: Session, currency: bytes, waits: Waits, maker: bytes) -> None:
-        """`maker` makes the fact, where the receiver is a programme of theirs. Submits once."""
+        """Create the escrow, submitting once.
+
+        If the recipient is a programme, `maker` is its owner and creates the fact.
+        """
 
 
 class Waiting(Protocol):
-    """`waiting`: how much is held for a thing."""
+    """Hook `waiting`: look up the amount in escrow for a subject."""
 
     async def __call__(self, session: Session, subject: bytes) -> int:
-        """In minor units, also of what is over and was not given back yet."""
+        """Return the amount in minor units, including expired escrows that have not been refunded."""
 
 
 class GiveBack(Protocol):
-    """`give_back`: what is held for things goes back to who set it aside."""
+    """Hook `give_back`: refund the escrows of the given subjects to their payers."""
 
     async def __call__(self, session: Session, *subjects: bytes) -> int:
-        """So many minor units, all at once: as the receiver at any time, as anybody once it is over."""
+        """Refund them together and return the total in minor units.
+
+        The recipient may do so at any time, others after expiry.
+        """
 
 
 class MakeVouchers(Protocol):
-    """`vouchers`: money of an institution's programme for people, whom nobody sees."""
+    """Hook `vouchers`: create anonymous vouchers from the funds of an institution's programme."""
 
     async def __call__(
         self,
@@ -259,12 +297,15 @@ class MakeVouchers(Protocol):
         programme: bytes,
         keep: Callable[[Sequence[str]], None],
     ) -> Sequence[str]:
-        """Their codes, in the order of the amounts, which `keep` is given before anything is sent: whoever has a code
-        has the money. Submits once; the money may come in the same transaction."""
+        """Create one voucher per amount, and return the codes in the same order.
+
+        The codes are bearer secrets, so `keep` receives them before anything is sent. Submits once; the funds may
+        arrive in the same transaction.
+        """
 
 
 class StartProgramme(Protocol):
-    """`start_programme`: an institution's programme has accounts of its own (`earning.programme_of`)."""
+    """Hook `start_programme`: create a programme with its own accounts for an institution (`earning.programme_of`)."""
 
     async def __call__(self, session: Session, name: str, until_ms: int) -> None:
-        """Until then. Said again, with another end."""
+        """Create the programme, running until `until_ms`. Call again to change the end."""

@@ -1,11 +1,11 @@
-"""What staff do with an application in the name of their institution, at a page that the application brings.
+"""Actions that staff perform on behalf of their institution from an application's portal pages.
 
-The institution's key never leaves its own machine. So the page asks the FHIR endpoint, which knows who is logged in,
-and has the application act with the institution's session. An application with such acts has a file `staff.py`:
+The institution's key never leaves its server. The page calls the FHIR gateway, which authenticates the user and
+runs the action with the institution's session. The application lists its actions in its `staff_actions` module:
 
     ACTS = {"fill": Act(Filling, fill)}                     # POST /staff/desk/<application>/fill
 
-Each takes what was asked, as JSON of that type, and answers what can be written as JSON.
+Each action receives the JSON request decoded as the given type, and returns a JSON-serialisable value.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from consilium.client.session import Session
 
 @dataclass(frozen=True, slots=True)
 class Desk:
-    """Where somebody acts: `session` is the institution's, `person` who is logged in there. `folder` is the node's."""
+    """The context of a staff action: the institution's session, the logged-in user's id and the node's folder."""
 
     session: Session
     person: bytes
@@ -30,11 +30,11 @@ class Desk:
 
 
 class Act(NamedTuple):
-    """One thing that staff do. It says itself who may."""
+    """A staff action: its request type and its handler. The handler must check authorisation itself."""
 
     asked: type[msgspec.Struct]
     perform: Callable[[Desk, Any], Awaitable[Any]]
 
 
 Desks = Mapping[str, Mapping[str, Act]]
-"""The acts of each application, by their names."""
+"""The staff actions by application name and action name."""

@@ -7,143 +7,152 @@ from consilium.ledger.catalogue import CatalogueEntry, declare_areas
 AREAS: Final = {
     "Commands and configuration": {
         "cli.cut_off": CatalogueEntry(
-            "The file begins like one that this program writes, and is not whole: it was cut off or changed.",
-            "Compare its length with the original's, and copy it again.",
+            "The file starts like a Consilium file, but it is truncated or has been modified.",
+            "Compare its size with the original, and copy it again.",
         ),
         "cli.not_ours": CatalogueEntry(
-            "The file is none that can be shown: another program's, a plain text or key of a node, or encrypted as a "
-            "whole.",
-            "Check that it is the file you mean. `consilium inspect --help` says what can be shown.",
+            "Cannot inspect this file: it is not in a Consilium format, or it is plain text, a node key or "
+            "fully encrypted.",
+            "Check that it is the right file. `consilium inspect --help` lists the supported formats.",
         ),
         "cli.unknown_code": CatalogueEntry(
-            "No error has this code.",
+            "This error code does not exist.",
             "Check the spelling. `consilium error` without a code lists them all.",
         ),
         "config.cut_off": CatalogueEntry(
-            "The node's configuration ends before it names the institution's wallet, which lies beside it. A full disk "
-            "or half a copy leaves such a file.",
-            "Put the file back from its copy. Without one, set again what differed from the defaults, with `consilium "
-            "node set`.",
+            "The node's configuration file appears to be truncated: it does not mention the institution "
+            "wallet in the same folder. A full disk or an incomplete copy can cause this.",
+            "Restore the file from a backup. If there is none, reapply your non-default settings with "
+            "`consilium node set`.",
         ),
     },
     "Founding a network": {
         "demo.busy": CatalogueEntry(
-            "Another demonstration is starting at the same place, or is taken away there.",
-            "Wait until it is done. Ctrl-C ends it where it runs.",
+            "Another `consilium demo` command is creating or removing a network in the same location.",
+            "Wait for it to finish, or stop it with Ctrl-C in its terminal.",
         ),
         "demo.folder_taken": CatalogueEntry(
-            "The folder of the demonstration's network holds something else.",
-            "Name another folder: `consilium demo --folder DIR`. What is no demonstration's is never removed.",
+            "The folder for the demo network already contains other files.",
+            "Choose another folder with `consilium demo --folder DIR`. The demo never deletes a folder that "
+            "it did not create.",
         ),
         "demo.unwritable": CatalogueEntry(
-            "The system does not let the demonstration make its folder there, or remove it.",
-            "Name a place that this user may write to: `consilium demo --folder DIR`. DIR itself need not exist.",
+            "The demo does not have permission to create or remove its folder.",
+            "Choose a writable location with `consilium demo --folder DIR`. DIR itself need not exist.",
         ),
     },
     "What `consilium doctor` finds": {
         "address.closed": CatalogueEntry(
-            "Other nodes look for this one at an address at which it does not listen.",
-            "Let it listen there: `host` in `[p2p]`, with `::` for every address of the machine.",
+            "This node does not listen on the address that its peers use to connect to it.",
+            "Set `host` in `[p2p]` to that address, or to `::` to listen on all interfaces.",
         ),
         "address.private": CatalogueEntry(
-            "Other nodes have a private address of this one, which leads nowhere from another network.",
-            "Have the other institutions put an address or name into their `peers.toml` that is reachable from "
-            "outside.",
+            "Peers have a private IP address for this node, which cannot be reached from other networks.",
+            "Ask the other institutions to put a publicly reachable address or host name in their "
+            "`peers.toml`.",
         ),
         "certificate.ending": CatalogueEntry(
-            "A certificate that the node shows to programs has ended, or ends before long. Programs that check it then "
-            "refuse to call.",
-            "Have it renewed by whoever signed it, and put it in the old one's place: a running node takes it.",
+            "One of the node's TLS certificates has expired or expires soon. Clients will not connect once "
+            "it has expired.",
+            "Ask its issuer to renew it, and replace the file. A running node reloads it automatically.",
         ),
         "certificate.incomplete": CatalogueEntry(
-            "The file has the node's own certificate, and lacks one between that and the authority. Programs that do "
-            "not know that one refuse to call.",
-            "Put the whole chain into the file, the node's own certificate first.",
+            "The certificate file lacks an intermediate certificate. Clients that do not already have it "
+            "will not connect.",
+            "Put the full chain in the file, starting with the node's own certificate.",
         ),
         "certificate.other_name": CatalogueEntry(
-            "Programs call the node by a name that its certificate is not for, and refuse it.",
-            "Have a certificate made for all names in `hosts`, or take out names that nobody uses.",
+            "Clients connect to the node by a host name that its TLS certificate does not cover, so they "
+            "reject it.",
+            "Get a certificate for all names in `hosts`, or remove the unused names.",
         ),
         "clock.wrong": CatalogueEntry(
-            "This machine's clock is more than two seconds from those of most other nodes, which refuse its "
-            "proposals.",
-            "Let the machine take its time from a time server, and see that UDP port 123 is open.",
+            "This machine's clock differs from most other nodes by more than two seconds, so they reject "
+            "its block proposals.",
+            "Synchronise the clock with an NTP server, and check that UDP port 123 is open.",
         ),
         "disk.slow": CatalogueEntry(
-            "The disk takes long to make a vote durable, and no validator speaks before that: the whole network may "
-            "wait for this node.",
-            "Move the node's data to a disk of its own, best an SSD, and name the folder as `[node] data_dir`.",
+            "The disk is slow to sync. A validator must sync each vote before sending it, so this node may "
+            "delay the whole network.",
+            "Move the node's data to a dedicated disk, preferably an SSD, and set `[node] data_dir` to that "
+            "folder.",
         ),
         "ending.candidate": CatalogueEntry(
-            "The institutions accepted a validator of this institution, which has not joined yet. Soon it may not.",
-            "Start its node: it joins by itself once it has caught up. After the time, have it proposed again.",
+            "The members approved a validator of this institution, but it has not joined yet and the "
+            "approval expires soon.",
+            "Start its node, which joins automatically once it has caught up. If the approval has expired, "
+            "propose it again.",
         ),
         "ending.credential": CatalogueEntry(
-            "A credential of the institution or of somebody on its staff ends soon. What rests on it is refused then: "
-            "without a licence, for instance, nobody breaks the glass.",
-            "Ask its issuer for another one in time (`consilium credentials issue`).",
+            "A credential of the institution or a staff member expires soon. Operations that need it will "
+            "then be rejected: for example, break-glass access needs a valid licence.",
+            "Ask its issuer for a new one before it expires (`consilium credentials issue`).",
         ),
         "ending.proposal": CatalogueEntry(
-            "A proposal of this institution lapses soon, and too few others have approved it.",
-            "Remind them: `consilium governance list` shows who has voted.",
+            "A governance proposal of this institution expires soon and does not have enough approvals.",
+            "Remind the other members. `consilium governance list` shows who has voted.",
         ),
         "ending.vote": CatalogueEntry(
-            "A proposal lapses soon on which this institution has not voted.",
-            "Vote, with `--reject` if you are against it.",
+            "A governance proposal expires soon, and this institution has not voted on it.",
+            "Vote with `consilium governance vote`, adding `--reject` if you are against it.",
         ),
         "node.failing": CatalogueEntry(
-            "The node runs, and something about it does not work, or will not soon. The message has its own words.",
-            "Put right what the message names; the node need not be started again for it. Where it does not answer "
-            "for minutes, read the end of its log and restart it.",
+            "The node is running, but one of its components has failed or is about to. The message gives "
+            "the details.",
+            "Fix the problem that the message describes; the node does not need a restart. If it does not "
+            "respond for several minutes, read the end of its log and restart it.",
         ),
         "node.not_admitted": CatalogueEntry(
-            "The institutions have not decided yet whether this node takes part.",
-            "Ask those whose votes are missing: at their nodes `consilium governance list` shows the proposal, and "
-            "`consilium governance vote PROPOSAL` approves it.",
+            "The member institutions have not yet voted to admit this node to the network.",
+            "Ask the members that have not voted. On their nodes, `consilium governance list` shows the "
+            "proposal, and `consilium governance vote PROPOSAL` approves it.",
         ),
         "openssl.no_ed25519": CatalogueEntry(
-            "OpenSSL does not let two nodes meet: most often a policy of the system, such as FIPS 140-2, rules out "
-            "Ed25519 keys.",
-            "Start the node with a policy that allows Ed25519. The variable OPENSSL_CONF names the file that says so.",
+            "OpenSSL cannot complete a TLS handshake between nodes. Usually a system policy, such as FIPS "
+            "140-2, forbids Ed25519 keys.",
+            "Start the node with an OpenSSL policy that allows Ed25519. Set OPENSSL_CONF to that policy's "
+            "configuration file.",
         ),
         "peer.away": CatalogueEntry(
-            "Nobody answers at the address of another node: it does not run, its address has changed, or a firewall "
-            "is in between.",
-            "Ask its institution whether it runs, and at which address. Its port for nodes must be open to this "
-            "machine.",
+            "A peer does not respond: it is not running, its address has changed, or a firewall blocks the "
+            "connection.",
+            "Ask the peer's institution whether the node is running, and at which address. Its p2p port "
+            "must be open to this machine.",
         ),
         "peer.other_network": CatalogueEntry(
-            "Another node belongs to another network than this one.",
-            "Compare the chain ids: `consilium network show genesis.json` on both sides.",
+            "A peer belongs to a different network from this node.",
+            "Compare the chain ids by running `consilium network show genesis.json` on both nodes.",
         ),
         "peer.other_node": CatalogueEntry(
-            "At the address of another node somebody else answers, with another key.",
-            "Ask the institution for its card, and run `consilium node join DIR --genesis FILE CARD`: it replaces the "
-            "address.",
+            "A node with an unexpected key responds at a peer's address.",
+            "Ask the peer's institution for its current `card.json`, and run `consilium node join DIR "
+            "--genesis FILE CARD` to update the address.",
         ),
         "peer.other_program": CatalogueEntry(
-            "Another node's program has other rules than this one's.",
+            "A peer runs software with different protocol or contract versions from this node.",
             "Install the same version on all nodes. Those that differ go on together until rules are switched "
             "(docs/guides/operators/upgrading.md).",
         ),
         "peer.shut_out": CatalogueEntry(
-            "Another node does not know this one's key, and lets nobody in whom it does not know.",
-            "Give its institution this node's `card.json`, for `consilium node join DIR --genesis FILE CARD` there.",
+            "A peer rejects connections from this node because it does not know this node's key.",
+            "Send this node's `card.json` to the peer's institution, which must run `consilium node join "
+            "DIR --genesis FILE CARD`.",
         ),
     },
     "Institutions and validators": {
         "rules.not_running": CatalogueEntry(
-            "The network does not run such rules, so there is nothing to switch off.",
-            "Compare the name with `consilium governance rules`.",
+            "No contract with this name is active on the network, so it cannot be deactivated.",
+            "Check the name with `consilium governance rules`.",
         ),
         "rules.unknown": CatalogueEntry(
-            "This program does not have such rules.",
-            "Check the name, or install the version of Consilium that brings them.",
+            "This installation does not include the named contract or protocol version.",
+            "Check the name, or install the Consilium release or application that provides it.",
         ),
     },
     "Following a hospital's FHIR server": {
         "following.stopped": CatalogueEntry(
-            "The hospital's FHIR server is to be followed, and is not: what is corrected there stays wrong here.",
+            "A hospital FHIR server is configured, but its connector is not running, so changes made there "
+            "do not reach the network.",
             "Start `consilium gateway follow`, best as a service (docs/guides/integrators/fhir-connector.md), or "
             "read why it waits: `consilium "
             "gateway follow --status`.",

@@ -5,58 +5,59 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-RARE: Final = "Rare"
+APPLICATIONS: Final = "Applications"
+"""The heading under which `consilium --help` lists the installed applications, after the built-in commands."""
 SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
-    "Start": {
-        "demo": "See on this computer what the network is for.",
-        "cluster": "A local cluster: several nodes in one folder, a process each.",
-        "keys": "Wallets: keys at rest, under a passphrase.",
-        "names": "Name people and institutions in place of their ids.",
-        "error": "Say what an error code means and what to do.",
+    "Getting started": {
+        "demo": "Run a guided demo on this computer.",
+        "cluster": "Run a local cluster with one process per node.",
+        "keys": "Manage keys in passphrase-protected wallets.",
+        "names": "Assign names to use instead of ids.",
+        "error": "Explain an error code and what to do about it.",
         "version": "Show the version of this program.",
     },
     "Patients and records": {
         "records": "Import, list, read and move records.",
-        "patients": "Find a patient by a card or an official number; link two accounts of one.",
-        "treatment": "Treatment relationships: attest, end.",
-        "sessions": "Session keys of a shift: begin, end.",
-        "teams": "Teams: form, admit, join, leave.",
-        "portal": "Say where patients see and decide, in a browser.",
-        "documents": "Published documents, for everybody: publish, list, get, withdraw, adopt.",
+        "patients": "Find patients by card or national identifier, and link accounts.",
+        "treatment": "Attest and end treatment relationships.",
+        "sessions": "Create and revoke session keys for a shift.",
+        "teams": "Create teams and manage their members.",
+        "portal": "Show the address of the patient portal.",
+        "documents": "Publish, list, get, withdraw and adopt public documents.",
     },
     "Consent": {
         "consent": "Grant, revoke, list, import and export consents.",
-        "guest": "Share by a link, with somebody whom nobody enrolled: invite, list, open, end.",
-        "access": "The access log, and the accounting of disclosures.",
-        "preferences": "A patient's preferences: emergencies, policy, summaries.",
-        "representation": "Who speaks for a patient: delegates, guardians, take-over.",
-        "delegation": "Pass a transferable consent on, once.",
+        "guest": "Share records by link with a person who has no account.",
+        "access": "Show the access log and the accounting of disclosures.",
+        "preferences": "Show and set a patient's emergency and opt-out preferences.",
+        "representation": "Manage delegates and guardians, and claim a managed account.",
+        "delegation": "Delegate a transferable consent.",
     },
-    "Operate": {
-        "doctor": "Find what keeps a node from working, and say what to type.",
-        "top": "Show a node at work, live.",
-        "support": "Gather what helps with a fault, without secrets or persons.",
-        "inspect": "Show a file of ours, or a block, as readable JSON.",
-        "node": "Make, run and look at one node.",
-        "gateway": "The FHIR endpoint beside a node, for the hospital's own systems.",
+    "Operations": {
+        "doctor": "Diagnose problems with a node and suggest fixes.",
+        "top": "Show a node's live activity.",
+        "support": "Collect diagnostics without secrets or personal data.",
+        "inspect": "Show a Consilium file or a block as readable JSON.",
+        "node": "Create, run and inspect a node.",
+        "gateway": "Run the FHIR gateway for a hospital's own systems.",
         "application": "List the installed applications, or start a new one.",
-        "network": "Found a network of several institutions.",
-        "governance": "Decide who validates, and which rules run: propose, vote, switch, list.",
-        "credentials": "Credentials: issue, bind to a key, revoke.",
-        "staff": "Staff and applications: suspend, reinstate.",
+        "network": "Create a network of several institutions.",
+        "governance": "Propose and vote on validators and protocol upgrades.",
+        "credentials": "Issue, bind and revoke credentials.",
+        "staff": "Suspend and reinstate staff and client applications.",
     },
-    "Prove": {
-        "receipt": "Proofs of single facts that verify offline.",
-        "attestation": "Sign beside somebody: acts that take two.",
+    "Proofs and signatures": {
+        "receipt": "Get receipts for transactions and verify them offline.",
+        "attestation": "Co-sign operations that need two signatures.",
     },
-    RARE: {
-        "emergency": "Break-glass: declare, review, see what is overdue.",
-        "summaries": "Emergency summaries: seal, open with two persons, report.",
-        "erasure": "Order and certify erasures; hold records.",
-        "mandates": "Legal mandates: issue, withdraw.",
+    "Emergencies and legal orders": {
+        "emergency": "Declare and review break-glass access.",
+        "summaries": "Encrypt, open and report offline emergency summaries.",
+        "erasure": "Order and certify erasures, and place legal holds.",
+        "mandates": "Issue and withdraw legal mandates.",
     },
 }
-"""By who needs them, and those of every day first. Every application is a group too, among the rare ones."""
+"""The built-in commands under their help headings, with the most frequently used first."""
 ABOUT: Final = "about"
 MODULES: Final = {
     ABOUT: "standalone",
@@ -91,7 +92,7 @@ MODULES: Final = {
 }
 """The module below `consilium.cli` whose `app` holds each group's commands."""
 SINGLE: Final = ("demo", "doctor", "error", "inspect", "portal", "support", "top", "version")
-"""Commands that stand alone: the module `standalone` has them."""
+"""The top-level commands that belong to no group. The module `standalone` defines them."""
 
 
 def is_built_in(name: str) -> bool:

@@ -1,8 +1,8 @@
-"""Commands as they are described in a file, for help and completion: nothing of what they do is imported.
+"""Serve help and shell completion from a generated index, without importing the commands.
 
-`scripts/docs` writes the file, a line for each command. An installed package reads it where nobody wants to run a
-command. In a working copy the commands speak for themselves, so that whoever writes one sees its help at once. Where a
-command that was made of its description is run all the same (`--label --help`), the real one does it.
+`scripts/docs` writes the index, one line per command. An installed package uses it if only help or completion is
+requested. A source checkout always imports the real commands, so that developers see their changes immediately. If
+a stub command ends up being run (`--label --help`), it delegates to the real one.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from consilium.appkit.cli.commands import group
 FILE: Final = Path(__file__).with_name("help_index.json")
 HELP: Final = ("-h", "--help")
 COMPLETING: Final = ("COMP_WORDS", "_TYPER_COMPLETE_ARGS")
-"""Where a shell puts the words of a line that it wants completed."""
+"""The environment variables in which shells pass the command line to complete."""
 
 Described = dict[str, Any]
 
@@ -31,7 +31,7 @@ Described = dict[str, Any]
 
 
 def every(root: Any) -> dict[str, dict[str, Described]]:
-    """All commands, by their groups; those that stand alone under an empty name."""
+    """Describe all commands by group. Top-level commands are under the empty name."""
     found: dict[str, dict[str, Described]] = {"": {}}
     for name, command in root.commands.items():
         if hasattr(command, "commands"):
@@ -42,7 +42,7 @@ def every(root: Any) -> dict[str, dict[str, Described]]:
 
 
 def _within(command: Any, path: str = "") -> Iterator[tuple[str, Described]]:
-    """The commands of a group, those of groups within it by both names; a group's own line comes before them."""
+    """Yield the path and description of each command in a group, recursively. A subgroup precedes its commands."""
     for name, one in command.commands.items():
         if hasattr(one, "commands"):
             yield f"{path}{name}", {"group": one.help}
@@ -52,7 +52,7 @@ def _within(command: Any, path: str = "") -> Iterator[tuple[str, Described]]:
 
 
 def written(described: Mapping[str, Mapping[str, Described]]) -> str:
-    """The file's text: a line for each command, so that two changes seldom meet."""
+    """Serialise the index with one line per command, to reduce merge conflicts."""
     groups = []
     for group_name, commands in sorted(described.items()):
         lines = (
@@ -86,7 +86,7 @@ def _parameter(one: Any) -> Described:
 
 
 def _completion(parameter: Any) -> str:
-    """Where the function stands that completes it."""
+    """Return the `module:function` path of a parameter's completion function, or an empty string."""
     if parameter._custom_shell_complete is None:
         return ""
     function = getclosurevars(parameter._custom_shell_complete).nonlocals["autocompletion"]
@@ -97,7 +97,7 @@ def _completion(parameter: Any) -> str:
 
 
 def typed(arguments: Sequence[str], environment: Mapping[str, str]) -> list[str] | None:
-    """The words of the command line, where only help or completion is wanted."""
+    """Return the command line's words if it only asks for help or completion, and otherwise None."""
     for name in COMPLETING:
         if name in environment:
             return environment[name].split()
@@ -105,12 +105,18 @@ def typed(arguments: Sequence[str], environment: Mapping[str, str]) -> list[str]
 
 
 def is_installed() -> bool:
-    """Whether this is a package, and no working copy, whose packages are links to its folders."""
+    """Return whether this is an installed package with an index.
+
+    In a source checkout, the packages are symbolic links.
+    """
     return not FILE.parent.is_symlink() and FILE.is_file()
 
 
 def subject(name: str, words: Sequence[str], run: Callable[[], None]) -> typer.Typer | None:
-    """The commands of a group, with their options where they are among the words. `run` does what they would do."""
+    """Build a group's stub commands from the index, with parameters only for those in `words`.
+
+    `run` runs the real command.
+    """
     described = json.loads(FILE.read_text("utf-8")).get(name)
     if described is None:
         return None

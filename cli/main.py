@@ -21,7 +21,7 @@ from consilium.appkit import plugins
 from consilium.appkit.cli.commands import PLAIN, Commands, Loaded, when_asked_for
 from consilium.appkit.cli.help_pages import example
 from consilium.cli import help_index
-from consilium.cli.groups import ABOUT, MODULES, RARE, SECTIONS, SINGLE, is_built_in
+from consilium.cli.groups import ABOUT, APPLICATIONS, MODULES, SECTIONS, SINGLE, is_built_in
 from consilium.ledger.errors import Refused
 from consilium.runtime.hardening import keep_secrets_in, occupy_standard_streams
 
@@ -33,11 +33,11 @@ class Consilium(Commands):
     """The commands of this module, those that stand alone, and all groups."""
 
     def __init__(self, *, commands: Mapping[str, Any], **settings: Any) -> None:
-        rare = {name: plugins.summary(name) for name in plugins.names()}
-        for name in filter(is_built_in, rare):
+        applications = {name: plugins.summary(name) for name in plugins.names()}
+        for name in filter(is_built_in, applications):
             folder = plugins.installed()[name].folder
             raise Refused("application.broken", f"{folder}: `consilium {name}` is a built-in command")
-        self.sections = {**SECTIONS, RARE: {**SECTIONS[RARE], **rare}}
+        self.sections = {**SECTIONS, APPLICATIONS: applications}
         known = {name: line for lines in self.sections.values() for name, line in lines.items()}
 
         def load(name: str) -> Any:

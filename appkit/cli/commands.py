@@ -1,5 +1,4 @@
-"""Commands and groups of them: when they are loaded, how their help looks, and what is refused before one begins. For
-programs that is an error like any other."""
+"""Command and group classes with lazy loading, plain-text help, and JSON output for usage errors."""
 
 from __future__ import annotations
 
@@ -21,18 +20,18 @@ _F = TypeVar("_F", bound=Callable[..., Any])
 
 
 class Command(TyperCommand):
-    """A command whose help is a page, and that says all that it misses at once."""
+    """A command that has plain-text help and reports all missing parameters in one error."""
 
     def format_help(self, ctx: Any, formatter: Any) -> None:
-        """Write the page."""
+        """Write the help page."""
         formatter.write(help_pages.page(self, ctx))
 
     def format_usage(self, ctx: Any, formatter: Any) -> None:
-        """Write how it is called."""
+        """Write the usage line."""
         formatter.write(f"{help_pages.usage(self, ctx)}\n")
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        """Read the arguments. An option that is missing is named with all others."""
+        """Parse the arguments. If several required parameters are missing, name all of them in the error."""
         given = list(args)
         for one in self.get_params(ctx):
             read_plainly(one)
@@ -57,32 +56,35 @@ class Command(TyperCommand):
 
 
 class Group(TyperGroup):
-    """A group whose help is a page."""
+    """A command group that has plain-text help."""
 
     sections: help_pages.Sections | None = None
-    """What the page lists under which heading, where it is known without the commands."""
+    """The commands to list under each heading. If set, the help page does not need to load the commands."""
 
     def format_help(self, ctx: Any, formatter: Any) -> None:
-        """Write the page."""
+        """Write the help page."""
         formatter.write(help_pages.page(self, ctx, self.sections))
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        """Read the group's own options."""
+        """Parse the group's own options."""
         for one in self.get_params(ctx):
             read_plainly(one)
         return super().parse_args(ctx, args)
 
     def format_usage(self, ctx: Any, formatter: Any) -> None:
-        """Write how it is called."""
+        """Write the usage line."""
         formatter.write(f"{help_pages.usage(self, ctx)}\n")
 
 
 class Commands(Group):
-    """The root of the commands. With `--json` among the arguments, wrong usage gives one JSON value on standard output
-    too, `{"error": {…}}` with `cli.bad_value`; the parser's own words go to standard error, and the status is 2."""
+    """The root command group.
+
+    With `--json`, a usage error also prints `{"error": {…}}` with the code `cli.bad_value` on standard output. The
+    parser's message goes to standard error, and the exit status is 2.
+    """
 
     only_tells: ClassVar[bool] = False
-    """That the commands are asked for help or completion alone, and so meet no names."""
+    """True if this run only prints help or completions, and so does not need to resolve names."""
     _arguments: tuple[str, ...] = ()
 
     def make_context(self, info_name: str | None, args: list[str], parent: Any = None, **extra: Any) -> Any:
@@ -111,7 +113,7 @@ PLAIN: Final[Mapping[str, Any]] = {
     "pretty_exceptions_enable": False,
     "rich_markup_mode": None,
 }
-"""How a group is made whose words are plain text."""
+"""The Typer settings for a group whose help and errors are plain text."""
 
 
 @contextmanager
@@ -119,13 +121,13 @@ def _told(arguments: Sequence[str]) -> Iterator[None]:
     as_json = "--json" in arguments
     try:
         yield
-    except Refused as refusal:  # by the `parser` of an option
+    except Refused as refusal:  # raised by an option's `parser`
         from consilium.appkit.cli.output import Report, exit_status
 
         Report(as_json).error(refusal.code, refusal.detail)
         raise typer.Exit(exit_status(refusal.code)) from None
     except Exception as error:
-        if as_json and hasattr(error, "format_message"):  # the parser's own: the command was called wrongly
+        if as_json and hasattr(error, "format_message"):  # a usage error from the argument parser
             from consilium.appkit.cli.output import error_value, write_value
 
             detail = str(error.format_message())
@@ -135,7 +137,7 @@ def _told(arguments: Sequence[str]) -> Iterator[None]:
 
 
 class Subject(typer.Typer):
-    """Collects the commands of a module."""
+    """A Typer application that collects the commands of one module."""
 
     lazy_modules: Mapping[str, str] = MappingProxyType({})
     """The module that defines each further command of the group, by the command's name."""
@@ -146,9 +148,9 @@ class Subject(typer.Typer):
 
 
 def group() -> Subject:
-    """A group of commands, which by itself ends as `consilium` does: `CliRunner().invoke(app, …)`."""
+    """Create a command group that handles errors as `consilium` does, even if a test invokes it directly."""
     app = Subject(cls=Commands, **PLAIN)
-    app.callback()(_nothing)  # without one, typer takes a single command for the whole program
+    app.callback()(_nothing)  # without a callback, Typer treats a single command as the whole program
     return app
 
 
@@ -167,13 +169,13 @@ def _nothing() -> None:
 
 
 def when_asked_for(name: str, help: str, load: Callable[[], typer.Typer]) -> TyperGroup:
-    """A group whose module is imported once one of its commands is asked for, so that no command waits for others."""
+    """Create a group whose module is imported on first use, so that other commands start quickly."""
     commands: Any = _Inner(load)  # typer only reads it
     return Group(name=name, help=help, commands=commands, no_args_is_help=True, rich_markup_mode=None)
 
 
 class Loaded(Mapping[str, Any]):
-    """Commands by name, each loaded when somebody looks at it."""
+    """A mapping from names to commands that loads each command on first access."""
 
     def __init__(self, names: Iterable[str], load: Callable[[str], Any]) -> None:
         self._names, self._load = tuple(names), cache(load)

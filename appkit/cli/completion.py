@@ -1,5 +1,7 @@
-"""What the shell offers behind an option: purposes, classes of records, names. Each is a function of what
-was typed so far, and imports what it needs when the shell asks."""
+"""Shell completion for option values: purposes of use, sensitivity categories and names.
+
+Each function takes the prefix typed so far and imports its dependencies only when the shell calls it.
+"""
 
 from __future__ import annotations
 
@@ -16,25 +18,25 @@ FILE_BYTES_MAX: Final = 256 * 1024
 
 _SPECIAL: Final = re.compile(r"[^\w.,-]")
 _HARMLESS: Final = re.compile(r"\w[\w .,-]*")
-"""Others chose these names: nothing in them may mean something to a shell."""
+"""Other people choose these names, so they must contain no shell metacharacters."""
 
 
 def purposes(typed: str) -> list[str]:
-    """Codes of HL7's PurposeOfUse."""
+    """Complete an HL7 PurposeOfUse code."""
     from consilium.contracts.kernel.purposes import PURPOSES
 
     return _beginning(PURPOSES, typed)
 
 
 def classes(typed: str) -> list[str]:
-    """Classes of records, and `all`."""
+    """Complete a sensitivity category, or `all`."""
     from consilium.contracts.kernel.classes import NAMES
 
     return _beginning((*NAMES.values(), "all"), typed)
 
 
 def names(typed: str) -> list[str]:
-    """Names from the address book, and those of institutions in the files of the node that the line names."""
+    """Complete a name from the address book, or an institution's name from the files of the `--node` folder."""
     from consilium.client.address_book import AddressBook, book_path
     from consilium.runtime.display_names import Names, cleaned
 
@@ -45,7 +47,7 @@ def names(typed: str) -> list[str]:
 
 
 def _in_files() -> Iterator[str]:
-    """What the node's own files call it and its peers. A shell that completes complains about none of them."""
+    """Yield the names of the node and its peers from its configuration files, ignoring all errors."""
     from consilium.ledger.errors import Refused
     from consilium.runtime.edited_files import read_toml
 
@@ -58,14 +60,14 @@ def _in_files() -> Iterator[str]:
 
 
 def _node() -> str | None:
-    """What the line gives to `--node`, else the environment."""
+    """Return the value of `--node` on the command line being completed, or else CONSILIUM_NODE."""
     line = os.environ.get("COMP_WORDS") or os.environ.get("_TYPER_COMPLETE_ARGS") or ""
     given = re.search(r"\s--node[\s=]+(\S+)", line)
     return given[1] if given else os.environ.get("CONSILIUM_NODE")
 
 
 def _is_bash() -> bool:
-    """Bash puts what it is offered into the line as it is; other shells quote it."""
+    """Return whether the shell is Bash, which inserts completions verbatim. Other shells quote them."""
     return "COMP_WORDS" in os.environ
 
 

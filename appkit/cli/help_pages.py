@@ -1,7 +1,7 @@
-"""Pages of help, for terminals of 80 columns: what a command is for, what it needs, what it may be given, an example.
+"""Render help pages for 80-column terminals: description, required and optional parameters, and examples.
 
-Plain text: it is wrapped once, no word is broken, and nothing but the parser has to be imported for it. An example that
-is longer than a line goes on behind a `\\`, so that it can be copied.
+Pages are plain text, so only the parser has to be imported. Wrapping never splits a word, and a long example
+continues after a backslash so that it can be copied.
 """
 
 from __future__ import annotations
@@ -17,28 +17,28 @@ import typer
 COLUMNS_MAX: Final = 100
 """Longer lines are hard to read."""
 LEFT_MAX: Final = 28
-"""Names that are longer than this have a line of their own."""
+"""A longer parameter name gets a line of its own."""
 WORDS_MAX: Final = 40
-"""So many characters of the words of which an option takes one stand beside its name."""
+"""The longest list of choices, in characters, that is shown next to an option's name."""
 OTHERS: Final = "Commands"
 USUAL: Final = ("--passphrase-file", "--json", "--long", "--help")
-"""What nearly every command takes stands last."""
+"""The options that nearly every command has. They are listed last."""
 
 _COMMAND: Final = re.compile(r"`[^`\n]*`")
 _KEPT: Final = "\x1f"
-"""Stands for a space at which no line ends."""
+"""A placeholder for a non-breaking space."""
 
 Sections = Mapping[str, Mapping[str, str]]
-"""Names with a line about each, under headings."""
+"""Maps each heading to the names and one-line summaries of the commands under it."""
 
 
 def columns() -> int:
-    """How wide a page is."""
+    """Return the width of a help page in columns."""
     return min(shutil.get_terminal_size().columns, COLUMNS_MAX)
 
 
 def page(command: Any, context: Any, sections: Sections | None = None) -> str:
-    """The help of a command, or of a group with what is in it."""
+    """Render the help page of a command, or of a group with its list of commands."""
     width = columns()
     parameters = [one for one in command.get_params(context) if not getattr(one, "hidden", False)]
     parameters.sort(key=lambda one: (one.param_type_name != "argument", _usual(one)))
@@ -58,18 +58,18 @@ def page(command: Any, context: Any, sections: Sections | None = None) -> str:
 
 
 def example(*commands: str) -> str:
-    """The end of a command's help."""
+    """Build the examples section of a command's help, for use as its `epilog`."""
     return "\n\n".join(["Example:" if len(commands) == 1 else "Examples:", *commands])
 
 
 def summary(command: Any) -> str:
-    """The first sentence of its help, on one line."""
+    """Return the first sentence of a command's help on one line."""
     text = " ".join((command.help or "").split("\n\n")[0].split())
     return text.partition(". ")[0].rstrip(".") + "."
 
 
 def value_name(parameter: Any) -> str:
-    """What stands for an argument, or behind an option: nothing behind one that is there or not."""
+    """Return the placeholder that help shows for a parameter's value, or an empty string for a flag."""
     if parameter.metavar:
         return str(parameter.metavar)
     if getattr(parameter, "is_flag", False):
@@ -81,13 +81,13 @@ def value_name(parameter: Any) -> str:
 
 
 def choices(parameter: Any) -> list[str]:
-    """The words of which it takes one."""
+    """Return the values that a choice parameter accepts."""
     kind = getattr(parameter, "type_descriptor", None) or parameter.type
     return [str(getattr(one, "value", one)) for one in getattr(kind, "choices", None) or ()]
 
 
 def about(parameter: Any) -> str:
-    """What it is for, and the words that it takes where they have no room beside its name."""
+    """Return a parameter's help text, followed by its choices if they are too long to show next to its name."""
     text = " ".join((getattr(parameter, "help", None) or "").split())
     words = choices(parameter)
     if len("|".join(words)) > WORDS_MAX:
@@ -96,7 +96,7 @@ def about(parameter: Any) -> str:
 
 
 def default(parameter: Any) -> str:
-    """What holds where nothing is given, as people are told."""
+    """Return a parameter's default value as the help page shows it."""
     told = getattr(parameter, "show_default", None)
     if isinstance(told, str):
         return told
@@ -114,7 +114,7 @@ def _summaries(group: Any) -> Mapping[str, str]:
 
 
 def usage(command: Any, context: Any) -> str:
-    """How a command is called."""
+    """Render a command's usage line."""
     words = [context.command_path]
     for one in command.get_params(context):
         if one.required and one.param_type_name == "option":
@@ -130,7 +130,7 @@ def usage(command: Any, context: Any) -> str:
 
 
 def _flowed(words: Iterable[str], first: str, later: str, width: int, end: str = "") -> str:
-    """Words one after the other; none is broken. What goes on has `end` behind its line."""
+    """Wrap words into lines without splitting any, and append `end` to each line that continues."""
     lines, line = [], first
     for word in words:
         if line.strip() and line not in (first, later) and len(line) + len(word) + len(end) > width:
@@ -146,7 +146,7 @@ def _prose(text: str, width: int) -> str:
 
 
 def wrapped(text: str, width: int, indent: str = "") -> str:
-    """Text in lines of this width; a word that is longer stays whole."""
+    """Wrap text to a width without splitting long words."""
     return textwrap.fill(
         text,
         width,
@@ -158,7 +158,7 @@ def wrapped(text: str, width: int, indent: str = "") -> str:
 
 
 def folded(text: str, width: int) -> str:
-    """Text whose lines are too long, parted between words. A command in backquotes stays whole: so it can be copied."""
+    """Wrap long lines between words. A command in backquotes stays on one line so that it can be copied."""
     whole = _COMMAND.sub(lambda found: found[0].replace(" ", _KEPT), text)
     lines = (line if len(line) <= width else wrapped(line, width) for line in whole.split("\n"))
     return "\n".join(lines).replace(_KEPT, " ")
@@ -174,14 +174,14 @@ def _row(parameter: Any) -> tuple[str, str]:
     text = about(parameter)
     variable = getattr(parameter, "envvar", None)
     if variable:
-        text += f" Else the environment's {variable}."
+        text += f" Environment variable: {variable}."
     if default(parameter):
         text += f" [{default(parameter).strip('()')}]"
     return " ".join(filter(None, names)), text
 
 
 def _listed(lists: Mapping[str, Sequence[tuple[str, str]]], width: int) -> list[str]:
-    """Lists under their headings, whose texts begin in one column."""
+    """Render lists under their headings, with all descriptions aligned in one column."""
     names = [len(name) for rows in lists.values() for name, _ in rows]
     left = max((one for one in names if one <= LEFT_MAX), default=LEFT_MAX)
     found = []
@@ -206,7 +206,7 @@ def _examples(epilog: str, width: int) -> str:
 
 
 def _pairs(words: Sequence[str]) -> list[str]:
-    """An option stays on the line of its value."""
+    """Join each option with its value so that wrapping keeps them on one line."""
     found: list[str] = []
     for word in words:
         if found and found[-1].startswith("--") and " " not in found[-1] and not word.startswith("-"):

@@ -34,15 +34,15 @@ from consilium.ledger.transaction import TRANSACTION_BYTES_MAX
 from consilium.runtime.files import alone, read_bounded
 
 SENT, TOLD = ".sent", ".told"
-"""Of a file: nobody knows what became of it, or somebody was told."""
+"""File suffixes for an entry whose result has not been reported to the user, and one whose result has."""
 FILE_BYTES_MAX: Final = 512 * 1024
 BESIDE_MAX: Final = 1_000
 RETYPED_MS: Final = 60 * 60_000
-"""Who types it again within so long means the same."""
+"""A command that is repeated within this period counts as a retry of the same operation."""
 
 
 class Kept(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A file: what was signed."""
+    """An outbox entry on disk: the signed transaction and the values stored with it."""
 
     transaction: Annotated[bytes, msgspec.Meta(max_length=TRANSACTION_BYTES_MAX)]
     beside: Annotated[tuple[str, ...], msgspec.Meta(max_length=BESIDE_MAX)]
@@ -50,7 +50,10 @@ class Kept(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 @dataclass(frozen=True, slots=True)
 class Once:
-    """What became of it. `is_again`: it had been done before, and this time nothing was."""
+    """The result of an idempotent command.
+
+    `is_again` is true if an earlier run had already committed the transaction.
+    """
 
     committed: Committed
     is_again: bool
@@ -58,7 +61,7 @@ class Once:
 
 
 class _Meanwhile(Exception):
-    """No error: the same was signed since somebody looked."""
+    """Signals that a concurrent command saved an entry with the same idempotency key first."""
 
     def __init__(self, kept: Kept) -> None:
         super().__init__()
@@ -66,8 +69,11 @@ class _Meanwhile(Exception):
 
 
 class Retyped:
-    """See the module. The folder is made when the first act is kept. `when_told` calls what it is given once somebody
-    was told; without one, whoever calls `once` is told by that."""
+    """Runs commands idempotently, with outbox entries in a folder that is created on first use.
+
+    `when_told` registers a callback to run after the result has been shown to the user. By default, a result counts
+    as shown when `once` returns.
+    """
 
     def __init__(
         self, folder: Path, when_told: Callable[[Callable[[], None]], None] = lambda act: act()
@@ -84,10 +90,18 @@ class Retyped:
         *,
         however_late: bool = False,
     ) -> Once:
-        """Do it, unless that was done and not told. `typed` says all that makes two acts different.
+        """Perform an operation, unless an earlier run committed it without reporting the result.
 
-        Raises Refused as `perform` does; where that leaves open what became of it (`rpc.*`), it stays kept. Raises
-        `cli.done_before` where it was done long ago.
+        Args:
+            session: The session that submits the transaction.
+            typed: The idempotency key. It must include everything that distinguishes two operations.
+            perform: Submits the operation. It must pass its argument on as `keep`.
+            beside: Values to store with the entry and return on a retry.
+            however_late: Return an old result instead of raising `cli.done_before`.
+
+        Raises:
+            Refused: Any error of `perform`; the entry is kept if the outcome is unknown (`rpc.*`).
+                `cli.done_before` if the operation committed more than RETYPED_MS ago.
         """
         path = self.folder / f"{hashlib.sha256(typed.encode()).hexdigest()[:32]}{SENT}"
         store = _EntryFile(path, self._when_told)
@@ -155,7 +169,7 @@ class _EntryFile:
 
 
 def _stands(path: Path, kept: Kept) -> bool:
-    """Whether that is what is kept there, and not what another command has signed since."""
+    """Return whether the file still holds this entry, and not one that another command has saved since."""
     return path.exists() and _read(path) == kept
 
 

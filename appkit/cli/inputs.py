@@ -1,4 +1,4 @@
-"""What commands are given: ids, times, passphrases, wallets. What is wrong is a Refused with one clear line."""
+"""Parse command input: ids, times, passphrases and wallets. Invalid input raises `Refused` with a one-line message."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from consilium.runtime import clock, files
 PASSPHRASE_VARIABLE: Final = "CONSILIUM_PASSPHRASE"
 
 KEPT_PASSPHRASE_FILE: Final = "passphrase"
-"""Beside the wallets that an institution keeps for its patients."""
+"""The passphrase file in the folder of wallets that an institution manages for its patients."""
 
 _ACCOUNT: Final = re.compile(r"[0-9a-f]{4,32}")
 _KEPT: Final = re.compile(r"(?:[0-9a-f]{32}-[0-9a-f]{16}|[0-9a-f]{64})\.wallet")
@@ -56,14 +56,15 @@ _UNITS: Final[Mapping[str, timedelta]] = {
 
 
 def identity_id(text: str) -> bytes:
-    """An identity: its name or first digits, where it is known here; 32 hexadecimal digits; or the did:key of its first
-    signing key."""
+    """Parse an identity id.
+
+    Accepts 32 hexadecimal digits, a locally known name or id prefix, or the did:key of the identity's first signing
+    key.
+    """
     if text.startswith("did:"):
         parsed = parse_did(text)
         if parsed.kind is not KeyKind.ED25519:
-            raise Refused(
-                "cli.bad_value", f"{text} is an encryption key; an identity is named by its signing key"
-            )
+            raise Refused("cli.bad_value", f"{text} is an encryption key; enter the identity's signing key")
         return identity_of(parsed.key)
     if _is_whole(text, ID_BYTES):
         return bytes.fromhex(text.strip())
@@ -71,13 +72,16 @@ def identity_id(text: str) -> bytes:
 
 
 def transaction_id(text: str) -> bytes:
-    """A transaction's id: 64 hexadecimal digits."""
+    """Parse a transaction id of 64 hexadecimal digits."""
     return hexadecimal(text, DIGEST_BYTES, "a transaction's id")
 
 
 def hexadecimal(text: str, size: int, what: str) -> bytes:
-    """Bytes from hexadecimal digits of either case, or from the first of them, where it is known here.
-    Raises Refused `cli.bad_value`, `cli.ambiguous`."""
+    """Parse `size` bytes from hexadecimal digits of either case, or from a locally known prefix.
+
+    Raises:
+        Refused: `cli.bad_value` or `cli.ambiguous`. The message calls the value `what`.
+    """
     if _is_whole(text, size):
         return bytes.fromhex(text.strip())
     return naming.current().shown(text, size, what)
@@ -89,12 +93,12 @@ def _is_whole(text: str, size: int) -> bool:
 
 
 def digits(size: int, what: str) -> Callable[[str], bytes]:
-    """A `parser` for what has so many bytes, in hexadecimal digits."""
+    """Return an option parser for `size` bytes in hexadecimal, or a locally known prefix of them."""
     return partial(hexadecimal, size=size, what=what)
 
 
 def exact(size: int, what: str) -> Callable[[str], bytes]:
-    """As `digits`, for what is compared with something from elsewhere, which its first digits alone would not prove."""
+    """Return an option parser like `digits` that rejects prefixes, for values that must be compared in full."""
 
     def parse(text: str) -> bytes:
         if not _is_whole(text, size):
@@ -105,19 +109,22 @@ def exact(size: int, what: str) -> Callable[[str], bytes]:
 
 
 def identifier(what: str) -> Callable[[str], bytes]:
-    """A `parser` for a random id, such as a credential's."""
+    """Return an option parser for a random id, such as a credential id."""
     return digits(ID_BYTES, what)
 
 
 class FromNow(int):
-    """A moment that was typed as a duration: as an integer by this computer's clock. What is signed has it counted from
-    block time (`terminal.durations`)."""
+    """A time that the user typed as a duration.
+
+    Its integer value is counted from the local clock. Before signing, `appkit.cli.durations` recounts it from block
+    time.
+    """
 
     text: str
     duration_ms: int
 
     def __new__(cls, text: str, now_ms: int) -> FromNow:
-        """Raises Refused `cli.bad_value`."""
+        """Parse the duration. Raises `Refused` (`cli.bad_value`) if it is invalid."""
         duration_ms = duration(text)
         made = super().__new__(cls, now_ms + duration_ms)
         made.text, made.duration_ms = text, duration_ms
@@ -125,26 +132,37 @@ class FromNow(int):
 
 
 def time_from_now(text: str) -> int:
-    """As `moment`; a duration is a `FromNow`."""
+    """Parse a time as `moment` does, but return a duration as a `FromNow`."""
     return FromNow(text, wall_ms()) if _DURATION.fullmatch(text) else moment(text, 0)
 
 
 def wall_ms() -> int:
-    """This computer's clock, in milliseconds since 1970, or that of the test network that the environment names."""
+    """Return the Unix time in milliseconds from the local clock, or from the test network's clock if the environment
+    names one.
+    """
     return (clock.named_clock(None) or clock.wall_ms)()
 
 
 def duration(text: str) -> int:
-    """`90m`, `12h`, `30d`, `2w` or `1y` as milliseconds, also as `90 minutes`. Raises Refused `cli.bad_value`."""
+    """Parse a duration such as `90m`, `12h`, `30d`, `2w`, `1y` or `90 minutes` into milliseconds.
+
+    Raises:
+        Refused: `cli.bad_value` if the text is not a duration.
+    """
     matched = _DURATION.fullmatch(text)
     if matched is None:
-        raise Refused("cli.bad_value", f"{text[:100]!r}: give 90m, 12h, 30d, 2w or 1y")
+        raise Refused("cli.bad_value", f"{text[:100]!r} is not a duration: use 90m, 12h, 30d, 2w or 1y")
     return int(matched[1]) * (_UNITS[matched[2] or matched[3][0]] // timedelta(milliseconds=1))
 
 
 def in_utf8(text: str) -> str:
-    """An argument that is written down for others. A terminal in another encoding gives bytes that Python hands on
-    unread, and nothing can store. Raises Refused `cli.bad_value`."""
+    """Return an argument unchanged if it can be stored as UTF-8.
+
+    A terminal in another encoding sends bytes that Python passes on as surrogates, which cannot be stored.
+
+    Raises:
+        Refused: `cli.bad_value` if it cannot.
+    """
     try:
         text.encode()
     except UnicodeEncodeError:
@@ -156,13 +174,16 @@ def in_utf8(text: str) -> str:
 
 
 def is_duration(text: str) -> bool:
-    """Whether `duration` reads it."""
+    """Return whether the text is a duration that `duration` can parse."""
     return _DURATION.fullmatch(text) is not None
 
 
 def moment(text: str, now_ms: int) -> int:
-    """A moment as milliseconds since 1970: a duration from now (`90m`, `12h`, `30d`, `2w`, `1y`), a date-time with its
-    zone, or a date, which means the end of that day in UTC."""
+    """Parse a time into Unix milliseconds.
+
+    Accepts a duration from `now_ms` (`90m`, `12h`, `30d`, `2w`, `1y`), a date-time with a time zone, or a date,
+    which means the end of that day in UTC.
+    """
     try:
         if _DURATION.fullmatch(text):
             return now_ms + duration(text)
@@ -171,7 +192,8 @@ def moment(text: str, now_ms: int) -> int:
         given = dates.parse_datetime(text)
     except (ValueError, OverflowError):
         raise Refused(
-            "cli.bad_value", f"{text[:100]!r}: give 30d, 12h, 2026-12-31 or 2026-12-31T18:00:00+01:00"
+            "cli.bad_value",
+            f"{text[:100]!r} is not a time: use 30d, 12h, 2026-12-31 or 2026-12-31T18:00:00+01:00",
         ) from None
     if given.tzinfo is None:
         raise Refused("cli.bad_value", f"{text}: a time needs its zone, such as Z or +01:00")
@@ -179,13 +201,13 @@ def moment(text: str, now_ms: int) -> int:
 
 
 def purpose_code(text: str) -> str:
-    """A code of HL7's PurposeOfUse. Raises Refused `consent.unknown_purpose`."""
+    """Validate an HL7 PurposeOfUse code. Raises `Refused` (`consent.unknown_purpose`) if it is unknown."""
     require_purpose(text)
     return text
 
 
 def beginning(text: str) -> int:
-    """As `moment`, for what begins then: a date means the beginning of that day in UTC."""
+    """Parse a start time as `moment` does, except that a date means the start of that day in UTC."""
     is_day = bool(typed_dates.possible_days(text))
     return moment(text, wall_ms()) - (timedelta(days=1) // timedelta(milliseconds=1) if is_day else 0)
 
@@ -198,7 +220,9 @@ _before_asking: ContextVar[Callable[[], object]] = ContextVar("before_asking", d
 
 @contextmanager
 def asking_after(check: Callable[[], object]) -> Iterator[None]:
-    """Have whoever sits at the terminal asked for a passphrase only once this was checked: nobody types one in vain."""
+    """Run `check` before any passphrase prompt in this context, so that the user is not prompted for a command that
+    will fail.
+    """
     token = _before_asking.set(cache(check))
     try:
         yield
@@ -209,28 +233,35 @@ def asking_after(check: Callable[[], object]) -> Iterator[None]:
 def passphrase(
     file: Path | None, what: str, *, confirm: bool = False, variable: str = PASSPHRASE_VARIABLE
 ) -> str:
-    """From the file, the environment, or whoever sits at the terminal. Raises Refused `cli.no_passphrase`."""
+    """Read a passphrase from the file, else from the environment, else from a terminal prompt.
+
+    Raises:
+        Refused: `cli.no_passphrase` if a prompt is needed and standard input is not a terminal.
+    """
     found = optional_passphrase(file, variable)
     if found is not None:
         return found
     if not sys.stdin.isatty():
         raise Refused("cli.no_passphrase", f"for {what}")
     _before_asking.get()()
-    return str(typer.prompt(f"Passphrase of {what}", hide_input=True, confirmation_prompt=confirm, err=True))
+    return str(typer.prompt(f"Passphrase for {what}", hide_input=True, confirmation_prompt=confirm, err=True))
 
 
 def optional_passphrase(file: Path | None, variable: str = PASSPHRASE_VARIABLE) -> str | None:
-    """From the file or the environment, or None."""
+    """Read a passphrase from the file, else from the environment. Return None if neither is set."""
     if file is not None:
         return files.read_secret(file)
     return os.environ.get(variable) or None
 
 
 def open_wallet(path: Path, passphrase_file: Path | None) -> Wallet:
-    """A wallet from its file, or from the folder that an institution keeps it in and the first digits of the account,
-    as in `patients/5b0c`. Such a folder has the passphrase too.
+    """Open a wallet file.
 
-    Raises Refused `wallet.*`, `cli.no_passphrase`, `cli.ambiguous`, `config.*`.
+    For a wallet that an institution manages, `path` may be the folder and an account id prefix, as in
+    `patients/5b0c`. The passphrase is then read from that folder.
+
+    Raises:
+        Refused: `wallet.*`, `cli.no_passphrase`, `cli.ambiguous` or `config.*`.
     """
     found = find_wallet(path)
     if not found.is_file():
@@ -241,19 +272,27 @@ def open_wallet(path: Path, passphrase_file: Path | None) -> Wallet:
 
 
 def find_wallet(path: Path) -> Path:
-    """The file that `open_wallet` opens, or `path`. Raises Refused `cli.ambiguous`."""
+    """Return the wallet file that `path` or its account id prefix refers to, or `path` if none matches.
+
+    Raises:
+        Refused: `cli.ambiguous` if several wallets match.
+    """
     if path.exists() or not _ACCOUNT.fullmatch(path.name):
         return path
     found = sorted(path.parent.glob(f"{path.name}*-*.wallet"))
     if len(found) > 1:
-        raise Refused("cli.ambiguous", f"{path}: {len(found)} wallets begin so, {found[0].name} first")
+        raise Refused(
+            "cli.ambiguous", f"{path}: {len(found)} wallets match this prefix, starting with {found[0].name}"
+        )
     return found[0] if found else path
 
 
 def secret_words(file: Path | None) -> str:
-    """Recovery words from the file, or whoever sits at the terminal: never from an argument, which others can read.
+    """Read recovery words from the file or a terminal prompt. They are never an argument, because other users can see
+    arguments.
 
-    Raises Refused `cli.no_words`, `config.insecure_file`.
+    Raises:
+        Refused: `cli.no_words` or `config.insecure_file`.
     """
     if file is not None:
         return files.read_secret(file)

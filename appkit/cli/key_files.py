@@ -1,7 +1,7 @@
-"""Files of new keys, which are on disk before the ledger hears of the keys: a crash must not lose one that speaks.
+"""Write new key files before their keys are registered on the ledger, so that a crash cannot lose an active key.
 
-Where the ledger refuses the keys, their files go again, so that a command that is refused leaves nothing half done.
-Where nobody can tell what became of them (no answer in time, Ctrl-C), the files stay, and the command says so.
+If the ledger rejects the keys, the files are deleted. If the outcome is unknown (a timeout or Ctrl-C), the files
+are kept and the command reports that.
 """
 
 from __future__ import annotations
@@ -20,8 +20,11 @@ from consilium.client.user_files import SECRET_MODE, private_folder, write_new
 
 @contextmanager
 def unless_refused(report: Report, about: dict[str, Any]) -> Iterator[list[Path]]:
-    """Stand around an act that registers new keys. It appends what it wrote, folders before what is in them; `about`
-    names that in JSON, as the command's result does. Nothing that can be refused follows inside."""
+    """Wrap an operation that registers new keys, and delete their files if the ledger rejects it.
+
+    The caller appends each path it writes to the yielded list, folders before their contents. `about` describes the
+    files in the command's JSON output. Registration must be the last step in the block that can be rejected.
+    """
     written: list[Path] = []
     try:
         yield written
@@ -39,9 +42,13 @@ def unless_refused(report: Report, about: dict[str, Any]) -> Iterator[list[Path]
 
 
 def write_secrets(folder: Path, contents: Mapping[str, bytes]) -> list[Path]:
-    """Write new files, by name, into a folder for its owner alone, which is made unless it is there: all or none.
+    """Write new secret files into an owner-only folder, creating it if needed. Either all files are written or none.
 
-    Returns what is new. Raises Refused `cli.unwritable`.
+    Returns:
+        The paths that were created.
+
+    Raises:
+        Refused: `cli.unwritable`.
     """
     made = [] if folder.exists() else [folder]
     try:
@@ -58,7 +65,7 @@ def write_secrets(folder: Path, contents: Mapping[str, bytes]) -> list[Path]:
 def _remove(made: Sequence[Path]) -> None:
     for path in reversed(made):
         if path.is_dir():
-            with suppress(OSError):  # somebody has put something else there
+            with suppress(OSError):  # the folder now holds other files
                 path.rmdir()
         else:
             path.unlink(missing_ok=True)

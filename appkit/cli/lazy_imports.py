@@ -1,9 +1,8 @@
-"""Imports that do not wait for what a command may never need.
+"""Speed up command start-up by deferring work that imports would otherwise do.
 
-aiohttp makes its TLS contexts when it is imported, and each reads all certificate authorities of the system: for most
-commands the longest part of their start, and nothing that a node on this computer needs. Here a context reads them
-before its first connection. Importing also makes many objects that all stay: the collector of garbage looks at none of
-them, neither meanwhile nor later.
+aiohttp creates TLS contexts on import, and each loads the system's CA certificates. That dominates the start-up of
+most commands and is not needed for a local node, so here a context loads them before its first connection. Imports
+also create many long-lived objects, which are excluded from garbage collection during and after the import.
 """
 
 from __future__ import annotations
@@ -17,14 +16,14 @@ from typing import Any
 
 @contextmanager
 def quickly() -> Iterator[None]:
-    """Stand around the import of a module."""
+    """Defer loading CA certificates and suspend garbage collection while a module is imported."""
     was_collecting = gc.isenabled()
     ssl.SSLContext.set_default_verify_paths = _later  # type: ignore[method-assign,assignment]
     gc.disable()
     try:
         yield
     finally:
-        del ssl.SSLContext.set_default_verify_paths  # what it inherits holds again
+        del ssl.SSLContext.set_default_verify_paths  # restores the inherited method
         gc.freeze()
         if was_collecting:
             gc.enable()
@@ -35,15 +34,15 @@ def _later(context: ssl.SSLContext) -> None:
 
 
 class _Trusting(ssl.SSLContext):
-    """A context that reads the authorities before its first connection; from then on it is an ordinary one."""
+    """A TLS context that loads the CA certificates before its first connection, then becomes a plain one."""
 
     def wrap_bio(self, *arguments: Any, **settings: Any) -> ssl.SSLObject:
-        """As an ordinary context does."""
+        """Load the CA certificates, then wrap the BIO pair."""
         self._read()
         return self.wrap_bio(*arguments, **settings)
 
     def wrap_socket(self, *arguments: Any, **settings: Any) -> ssl.SSLSocket:
-        """As an ordinary context does."""
+        """Load the CA certificates, then wrap the socket."""
         self._read()
         return self.wrap_socket(*arguments, **settings)
 

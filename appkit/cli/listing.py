@@ -1,4 +1,4 @@
-"""Lists of what stands for somebody, as a command answers them.
+"""Build the result of a command that lists active state objects.
 
 @app.command("list", epilog=example("consilium slips list --node demo/node-0"))
 @signed(by=anybody)
@@ -19,8 +19,11 @@ from consilium.ledger import codec
 
 
 def listing(what: str, found: Sequence[Standing[Any]], *columns: str) -> Answer:
-    """People see a table of these fields beside id and end; programs get all fields, as `plain` has them. Where a
-    thing has a field `id` or `until_ms` of its own, that is what they get."""
+    """Build a command result that lists active state objects.
+
+    The table shows the id, the given `columns` and the expiry time. The JSON value has all fields, converted by
+    `plain`; an object's own `id` or `until_ms` field takes precedence there.
+    """
     value = [{"id": one.id.hex(), "until_ms": one.until_ms, **plain(one.thing)} for one in found]
     rows = [
         (one.id.hex(), *(_cell(name, getattr(one.thing, name)) for name in columns), when(one.until_ms))
@@ -31,7 +34,7 @@ def listing(what: str, found: Sequence[Standing[Any]], *columns: str) -> Answer:
 
 
 def plain(value: Any) -> Any:
-    """What the ledger keeps, as JSON has it: bytes in hexadecimal digits, parts by the names of their fields."""
+    """Convert a ledger value to JSON types: bytes become hexadecimal strings, and structs become objects."""
     if isinstance(value, codec.Wire):
         return {name: plain(getattr(value, name)) for name in value.__struct_fields__}
     if isinstance(value, list):

@@ -1,8 +1,8 @@
-"""Times of day as people type and read them: in their own time zone, which is always named.
+"""Parse and format times in the user's time zone (the computer's, or `TZ`). Output always names the zone.
 
-The ledger counts milliseconds in UTC. Who books a visit types `tomorrow 9:30` or `28.12.2026 14:00`, and reads
-`Mon 28 Dec 2026, 14:00 CET (UTC+01:00)`. An hour that the clocks skip does not exist, and one that they repeat is asked
-for with its offset: nobody comes an hour late for it. The zone is the computer's (`TZ` names another).
+The ledger stores UTC milliseconds. A user types `tomorrow 9:30` or `28.12.2026 14:00`, and reads `Mon 28 Dec 2026,
+14:00 CET (UTC+01:00)`. At a daylight saving change, a skipped time is rejected and a repeated time needs an offset,
+so that an appointment is never an hour out.
 """
 
 from __future__ import annotations
@@ -26,12 +26,16 @@ _AT: Final = re.compile(r"(?:^|\s)at$", re.IGNORECASE)
 _WEEKDAYS: Final = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 _WEEKDAY: Final = re.compile(r"^(mon|tue|wed|thu|fri|sat|sun)[a-z]*\.?,?\s+", re.IGNORECASE)
 _AS_WRITTEN: Final = re.compile(r"\s*(?:[A-Z]{2,5}\s*)?\(?UTC([+-]\d{2}:\d{2})\)?$")
-"""How `written` ends: what people copy from the screen is read again."""
+"""Matches the zone suffix that `written` prints, so that a time copied from the screen can be parsed."""
 
 
 def read(text: str, now_ms: int) -> int:
-    """A day and a time of day, as milliseconds since 1970. A weekday alone, or a day without its year, is the next one.
-    Raises Refused `cli.bad_value`, which says what to type."""
+    """Parse a local date and time into Unix milliseconds. A bare weekday, or a date without a year, means the next
+    one.
+
+    Raises:
+        Refused: `cli.bad_value`, with examples of accepted formats.
+    """
     said = " ".join(text[: CHARS_MAX + 1].split())
     weekday = _WEEKDAY.match(said)
     said = _AS_WRITTEN.sub(r" \1", _WEEKDAY.sub("", said))
@@ -49,32 +53,32 @@ def read(text: str, now_ms: int) -> int:
         raise _unclear(text, f"{day} is a {_WEEKDAYS[day.weekday()].capitalize()}")
     plain = datetime.combine(day, time(clock.hour, clock.minute))
     if weekday is not None and not named and plain <= _here(now_ms).astimezone(zone).replace(tzinfo=None):
-        plain += timedelta(weeks=1)  # today's is over
+        plain += timedelta(weeks=1)  # that time has already passed today
     try:
         return _moment(plain, zone, text, found["short"])
     except (OverflowError, ValueError):
-        raise _unclear(text, f"look at the year {day.year}") from None
+        raise _unclear(text, f"the year {day.year} is out of range") from None
 
 
 def written(time_ms: int) -> str:
-    """A moment in the reader's own time, to the minute, with the zone's name and offset."""
+    """Format a time in the local zone, to the minute, with the zone's name and offset."""
     here = _here(time_ms)
     return f"{here:%a} {here.day} {here:%b %Y, %H:%M} {zone_of(time_ms)}"
 
 
 def clock(time_ms: int) -> str:
-    """The time of day alone, for a list that names day and zone."""
+    """Format only the local time of day, for a list that shows the date and zone elsewhere."""
     return f"{_here(time_ms):%H:%M}"
 
 
 def day(time_ms: int, *, has_year: bool = True) -> str:
-    """The day alone. A list of a few weeks does without the year."""
+    """Format only the local date. Pass `has_year=False` for a list that spans a few weeks."""
     here = _here(time_ms)
     return f"{here:%a} {here.day} {here:%b}{f' {here:%Y}' if has_year else ''}"
 
 
 def zone_of(time_ms: int) -> str:
-    """What the reader's zone is called at that moment, and how far it is from UTC."""
+    """Return the local time zone's name and UTC offset at the given time."""
     here = _here(time_ms)
     offset = f"UTC{here:%z}"[:6] + f":{here:%z}"[:1] + f"{here:%z}"[3:5]
     name = here.tzname() or ""
@@ -110,20 +114,28 @@ def _next(weekday: str, today: date) -> date:
 
 
 def _moment(plain: datetime, zone: tzinfo | None, text: str, short: str | None) -> int:
-    """The moment at which clocks show it. Where they are changed it may be two, or none. `short` is a zone's
-    abbreviation: only the reader's own is understood, since several zones share one."""
+    """Convert a wall-clock time to Unix milliseconds, rejecting times that daylight saving skips or repeats.
+
+    `short` is a zone abbreviation. Only the local zone's is accepted, because abbreviations are not unique.
+    """
     first, second = (plain.replace(tzinfo=zone, fold=fold).astimezone(UTC) for fold in (0, 1))
     if first.astimezone(zone).replace(tzinfo=None) != plain:
-        raise _unclear(text, "the clocks skip that hour")
+        raise _unclear(text, "that time does not exist because the clocks go forward")
     if short is not None:
         named = [one for one in (first, second) if one.astimezone().tzname() == short.upper()]
         if not named:
-            raise _unclear(text, f"{short} is not your zone then: name its offset or place, as Europe/Berlin")
+            raise _unclear(
+                text,
+                f"{short} is not your time zone on that date: use an offset or a name such as Europe/Berlin",
+            )
         first, second = named[0], named[-1]
     if first != second:
-        raise _unclear(text, "the clocks show it twice: add the offset, such as +02:00 or +01:00")
+        raise _unclear(
+            text,
+            "that time occurs twice because the clocks go back: add the offset, such as +02:00 or +01:00",
+        )
     return dates.to_ms(first)
 
 
 def _unclear(text: str, why: str) -> Refused:
-    return Refused("cli.bad_value", f"{text[:CHARS_MAX]!r}: {why}; give {EXAMPLES}")
+    return Refused("cli.bad_value", f"{text[:CHARS_MAX]!r}: {why}; examples: {EXAMPLES}")

@@ -1,11 +1,11 @@
-"""Names in the command at hand: what its arguments mean, and how its answer calls those that it is about.
+"""Resolve names in a command's arguments to ids, and show names in place of ids in its output.
 
-Known are those of the node that `--node` names and those of the address book. On a terminal an id is shown as a name,
-or by its first digits, and these are kept in the address book, so that they can be typed. Into a file or pipe ids go
-whole, as they do with `--long`.
+Names come from the address book and from the node given by `--node`. On a terminal, an id appears as a name or a
+short prefix, and is saved in the address book so that the user can type the prefix later. Files, pipes and `--long`
+get full ids.
 
-Where something is done, and not only looked up, a name alone decides nothing: `require_meant` says whom it means and
-who vouches for that, and asks.
+A command that changes state does not rely on a name alone: `require_meant` shows the id and its source, and asks
+for confirmation.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ NODE_VARIABLE: Final = "CONSILIUM_NODE"
 LONG_OPTION: Final = "--long"
 YES_OPTION: Final = "--yes"
 FOUND_MAX: Final = 5
-"""So many that fit are named in an error."""
+"""The most matches that an error message lists."""
 
 _EDGE: Final = r"(?<![\w/:.-]){}(?![\w/-]|[.:]\w)"
 _ID: Final = re.compile(_EDGE.format("[0-9a-f]{32}"))
@@ -42,15 +42,15 @@ _ANY_ID: Final = re.compile(_EDGE.format("(?:[0-9a-f]{32}|[0-9a-f]{64})"))
 
 @runtime_checkable
 class Acquainted(Protocol):
-    """A node that can say whom it knows by name."""
+    """A node that can list the institutions it knows by name."""
 
     def acquaintances(self) -> Sequence[Known]:
-        """Institutions, as their cards call them. Raises Refused."""
+        """Return the known institutions with the names from their descriptors. May raise `Refused`."""
         ...
 
 
 class Meant(NamedTuple):
-    """What was typed, a name or first digits, and whom it means."""
+    """A name or id prefix that the user typed, and the identity it resolved to."""
 
     typed: str
     is_name: bool
@@ -58,11 +58,11 @@ class Meant(NamedTuple):
 
 
 class Whole(str):
-    """A text that shows ids as they are: for what is proved, or compared digit by digit."""
+    """Text whose ids are never abbreviated, for values that are verified or compared digit by digit."""
 
 
 class Naming:
-    """See the module. `find` is what `--node` means to whoever runs the commands."""
+    """The name resolver of one command run. `find` turns the value of `--node` into a node."""
 
     def __init__(
         self,
@@ -82,12 +82,12 @@ class Naming:
 
     @property
     def node(self) -> str:
-        """What follows `--node` in a command that an answer proposes: the same as here."""
+        """The shell-quoted `--node` value of this run, for use in suggested commands."""
         return shlex.quote(_node(self._arguments, os.environ) or "DIR|URL")
 
     @cached_property
     def names(self) -> Names:
-        """Whom the address book and the node know. Raises Refused where there is no such node."""
+        """The names known to the address book and the node. Raises `Refused` if the node does not exist."""
         names = Names(self._kept)
         node = _node(self._arguments, os.environ)
         found = None if node is None or self._find is None else self._find(node)
@@ -100,8 +100,11 @@ class Naming:
         return self._book.known() if self._book is not None else ()
 
     def identity(self, text: str) -> bytes:
-        """The identity that a name or first digits mean. Raises Refused `cli.bad_value`, `cli.ambiguous`, and what the
-        node refuses."""
+        """Resolve a name or id prefix to an identity id.
+
+        Raises:
+            Refused: `cli.bad_value`, `cli.ambiguous`, or an error from the node.
+        """
         if not may_be_known(text, ID_BYTES):
             raise _bad(text, ID_BYTES, "an id")
         one = self._resolve(self.names, text, ID_BYTES, "an id")
@@ -111,8 +114,11 @@ class Naming:
         return one.id
 
     def shown(self, text: str, size: int, what: str) -> bytes:
-        """What has so many bytes and no name, such as a consent, by the first digits that commands have shown. Raises
-        Refused `cli.bad_value`, `cli.ambiguous`."""
+        """Resolve the prefix of an unnamed id, such as a consent's, among the ids that earlier commands have shown.
+
+        Raises:
+            Refused: `cli.bad_value` or `cli.ambiguous`.
+        """
         if not may_be_known(text, size):
             raise _bad(text, size, what)
         return self._resolve(Names(Known(one.id) for one in self._kept), text, size, what).id
@@ -123,13 +129,18 @@ class Naming:
         except Unresolved as nobody:
             if nobody.found:
                 raise Refused("cli.ambiguous", f"{text[:100]!r}: {_told(names, nobody.found)}") from None
-            near = f"; known here: {', '.join(nobody.near)}" if nobody.near else ""
+            near = f"; similar names: {', '.join(nobody.near)}" if nobody.near else ""
             raise _bad(text, size, what, near) from None
 
     def require_meant(self, note: Callable[[str], None]) -> None:
-        """Say whom the names and digits that were typed mean, and those that are read later. Of a name that is not the
-        user's own, or that another has too, ask. Raises Refused `cli.unconfirmed` where nobody is there to ask, Abort
-        where somebody else is meant."""
+        """Report the identity behind each typed name or prefix, including those parsed later.
+
+        Asks for confirmation if a name is ambiguous or is not one that the user assigned.
+
+        Raises:
+            Refused: `cli.unconfirmed` if confirmation is needed and there is no terminal.
+            typer.Abort: If the user declines.
+        """
         self._check = partial(self._require, note=note)
         for meant in self._meant:
             self._check(meant)
@@ -140,7 +151,7 @@ class Naming:
         if one.name:
             told += f", vouched for by {one.voucher or 'nobody'}"
         if others:
-            told += f"; others are called that too: {_told(self.names, others)}"
+            told += f"; others have the same name: {_told(self.names, others)}"
         if YES_OPTION in self._arguments or not meant.is_name or (one.is_own and not others):
             note(told)
         elif not sys.stdin.isatty():
@@ -149,36 +160,38 @@ class Naming:
             raise typer.Abort()
 
     def readable(self, text: str, *, is_cell: bool = False) -> str:
-        """A text with names, or first digits, in place of whole ids, unless it is a `Whole`. Digests and keys stay
-        whole outside the cells of a table."""
+        """Replace full ids in the text with names or prefixes, unless it is a `Whole`.
+
+        Digests and keys are shortened only in table cells.
+        """
         if isinstance(text, Whole):
             return text
         return (_ANY_ID if is_cell else _ID).sub(self._short, text) if self._is_short else text
 
     def know(self, found: Iterable[Known]) -> None:
-        """Know some more for this command's answer."""
+        """Add names for use in this command's output."""
         for one in found:
             self._acquainted.add(one)
 
     def called(self, identifier: bytes) -> str:
-        """What somebody is called, for answers in JSON; empty where nobody here knows a name."""
+        """Return an identity's name for JSON output, or an empty string if none is known."""
         return self._acquainted.called(identifier)
 
     def digits(self, identifier: bytes) -> str:
-        """An id without a name in its place."""
+        """Format an id as hexadecimal (a prefix on a terminal), never as a name."""
         return self._acquainted.short(identifier) if self._is_short else identifier.hex()
 
     def beside(self, text: str) -> str:
-        """A text with names beside the whole ids."""
+        """Insert the known name before each full id in the text."""
         return _ID.sub(self._named, text) if self._is_short else text
 
     def has_shown(self, identifier: bytes) -> None:
-        """Note an id that a command shows whole: its first digits will do from then on, too."""
+        """Record an id that the command printed in full, so that later commands accept its prefix."""
         if self._is_short:
             self._shown[identifier] = None
 
     def keep_shown(self) -> None:
-        """Let what was shown in short be typed."""
+        """Save the ids that this command showed to the address book, so that later commands accept their prefixes."""
         if self._book is not None and self._shown:
             with suppress(Refused):
                 self._book.remember(self._shown)
@@ -197,7 +210,7 @@ class Naming:
 
     @cached_property
     def _acquainted(self) -> Names:
-        """An answer does not fail because its names are not to be had."""
+        """The known names, or none if loading fails: output must not fail because names are unavailable."""
         try:
             return self.names
         except Refused:
@@ -210,13 +223,13 @@ def _digits(text: str) -> str:
 
 def _bad(text: str, size: int, what: str, near: str = "") -> Refused:
     if near:
-        return Refused("cli.bad_value", f"{text[:100]!r}: nobody known here is called so{near}")
-    unknown = "not known here; in full, " if may_be_known(text, size) else ""
+        return Refused("cli.bad_value", f"{text[:100]!r}: unknown name{near}")
+    unknown = "unknown name or id prefix; in full, " if may_be_known(text, size) else ""
     return Refused("cli.bad_value", f"{text[:100]!r}: {unknown}{what} has {2 * size} hexadecimal digits")
 
 
 def _told(names: Names, found: Sequence[Known]) -> str:
-    """Those that fit, as they can be typed."""
+    """Describe the matching identities, each with a prefix that the user can type."""
     told = []
     for one in found[:FOUND_MAX]:
         called = f" ({cleaned(one.name)}, vouched for by {one.voucher or 'nobody'})" if one.name else ""
@@ -228,13 +241,13 @@ _CURRENT: ContextVar[Naming] = ContextVar("naming", default=Naming())  # noqa: B
 
 
 def current() -> Naming:
-    """That of the command at hand; outside of commands nobody is known, and nothing is made short."""
+    """Return the running command's name resolver. Outside a command, it knows no names and abbreviates nothing."""
     return _CURRENT.get()
 
 
 @contextmanager
 def naming(arguments: Sequence[str], find: Callable[[str], Any] | None) -> Iterator[Naming]:
-    """Stand around a command."""
+    """Install a name resolver for the duration of a command."""
     book = AddressBook(book_path())
     to_people = sys.stdout.isatty() and not {LONG_OPTION, "--json"} & set(arguments)
     made = Naming(arguments, find, book, is_short=to_people and book.is_kept())
@@ -247,7 +260,10 @@ def naming(arguments: Sequence[str], find: Callable[[str], Any] | None) -> Itera
 
 
 def _node(arguments: Sequence[str], environment: Mapping[str, str]) -> str | None:
-    """What `--node` gives. It may stand behind what is read now."""
+    """Return the value of `--node` from the raw arguments or the environment.
+
+    The parser may not have reached it yet.
+    """
     for place, one in enumerate(arguments):
         if one == NODE_OPTION:
             return arguments[place + 1] if place + 1 < len(arguments) else None

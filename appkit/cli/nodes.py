@@ -1,7 +1,7 @@
-"""The node that a command talks to. What a node's folder holds is the node's own matter, and unknown here.
+"""The interface between a command and the node it talks to. It hides the layout of a node's folder.
 
-Whoever runs commands hands them a `FindNode` as the context's object: `consilium` one that knows folders, a test its
-own, `CliRunner().invoke(app, arguments, obj=find)`.
+The caller passes a `FindNode` as the context object. `consilium` passes one that understands node folders; a test
+passes its own with `CliRunner().invoke(app, arguments, obj=find)`.
 """
 
 from __future__ import annotations
@@ -22,42 +22,48 @@ from consilium.ledger.genesis import Genesis
 
 
 class Node(Protocol):
-    """A node, by its folder or its address."""
+    """A node, identified by its folder or its RPC address."""
 
     def connect(self) -> AbstractAsyncContextManager[tuple[RpcClient, Genesis]]:
-        """A client of the node, and the genesis of its network."""
+        """Connect to the node, yielding an RPC client and the network's genesis."""
 
     def institution(self) -> Wallet:
-        """The wallet of the node's institution. Raises Refused `cli.bad_value` where only an address was given."""
+        """Return the wallet of the node's institution.
+
+        Raises `Refused` (`cli.bad_value`) if only an address was given.
+        """
 
 
 @runtime_checkable
 class Placed(Protocol):
-    """A node that may have a folder here, in which its institution keeps what it needs."""
+    """A node that may have a local folder with its institution's files."""
 
     @property
     def folder(self) -> Path | None:
-        """Its folder; None where only an address was given."""
+        """The node's folder, or None if only an address was given."""
 
 
 FindNode = Callable[[str], Node]
-"""What `--node DIR|URL` means. Raises Refused `config.*`, `rpc.unreachable`."""
+"""Resolves the value of `--node DIR|URL` to a node. Raises `Refused` (`config.*`, `rpc.unreachable`)."""
 
 
 def find_node(context: typer.Context, text: str) -> Node:
-    """The node that `--node` names, as whoever runs the command knows it."""
+    """Resolve the value of `--node` with the `FindNode` in the command's context."""
     find: FindNode = context.obj
     return find(text)
 
 
 def folder_of(node: Node) -> Path | None:
-    """The node's folder, where that is here."""
+    """Return the node's local folder, or None if it has none."""
     return node.folder if isinstance(node, Placed) else None
 
 
 async def require_known(rpc: RpcClient, identity: bytes) -> None:
-    """Raises Refused `identity.unknown` where the ledger knows nobody, and no team, by this id: an empty list would say
-    that there is nothing about somebody."""
+    """Check that an identity or team exists, so that a mistyped id does not look like an empty result.
+
+    Raises:
+        Refused: `identity.unknown`.
+    """
     for slot in (IDENTITIES, TEAMS):
         raw, _ = await rpc.state(slot.key(identity))
         if raw is not None:

@@ -1,8 +1,8 @@
-"""The options that many commands have, each in one place: what it is called, what it takes, what its help says.
+"""Options that many commands share.
 
-Commands name them as annotations: `patient: options.Patient`. An option of one command stands with that command. The
-`parser` reads what was typed: a command gets an id as bytes, a time in milliseconds. If a command needs one of
-these flags with another help text or type, it declares a `parameters.variant`.
+A command uses one as an annotation: `patient: options.Patient`. The option's `parser` converts the text, so the
+command receives ids as bytes and times as milliseconds. To change the help text or type, use `parameters.variant`.
+Declare an option that only one command needs in that command.
 """
 
 from __future__ import annotations
@@ -17,21 +17,22 @@ from consilium.client.user_files import free_path
 Node = Annotated[
     str,
     option(
-        "--node DIR|URL", "The node to talk to: its folder, or its RPC's address.", envvar="CONSILIUM_NODE"
+        "--node DIR|URL", "The node to connect to: its folder or its RPC address.", envvar="CONSILIUM_NODE"
     ),
 ]
 NodeFolder = Annotated[Path, option("--node DIR", "The node's folder.", envvar="CONSILIUM_NODE")]
 Genesis = Annotated[Path, option("--genesis FILE", "The network's genesis file.")]
-OutFile = Annotated[Path, option("--out FILE", "Where it goes.", parser=free_path)]
-OutFolder = Annotated[Path, option("--out DIR", "Where the records go.")]
+OutFile = Annotated[Path, option("--out FILE", "The file to write.", parser=free_path)]
+OutFolder = Annotated[Path, option("--out DIR", "The folder to write the records to.")]
 Json = Annotated[bool, option("--json", "Print one JSON value on standard output.")]
-Long = Annotated[bool, option("--long", "Show ids whole, and not as names or by their first digits.")]
-Yes = Annotated[bool, option("--yes", "Do not ask whether the names that were given mean the right ones.")]
+Long = Annotated[bool, option("--long", "Show full ids instead of names or prefixes.")]
+Yes = Annotated[bool, option("--yes", "Do not ask for confirmation of the identities that names resolve to.")]
 PassphraseFile = Annotated[
     Path | None,
     option(
         "--passphrase-file FILE",
-        f"The wallet's passphrase, in a file of mode 0600. Else {PASSPHRASE_VARIABLE}, else you are asked.",
+        "A file (mode 0600) with the wallet's passphrase. Without it, the command reads "
+        f"{PASSPHRASE_VARIABLE} or prompts.",
     ),
 ]
 Consent = Annotated[bytes, argument("CONSENT", "The consent's id.", parser=identifier("a consent's id"))]
@@ -44,14 +45,15 @@ Onlooker = Annotated[
     Path | None,
     option(
         "--wallet FILE",
-        "Who looks: institutions name their staff to patients, and guests go by what you called them.",
+        "Your wallet. With it, the output shows staff names and the names you gave to share-link recipients.",
     ),
 ]
 As = Annotated[
     bytes | None,
     option(
         "--as ID",
-        "Whom the wallet's key speaks for, where it was added later: a shift, a new key.",
+        "The identity to sign for, if the wallet holds a key that was added later (a shift key or a "
+        "replacement).",
         parser=identity_id,
     ),
 ]
@@ -59,31 +61,36 @@ SecondWallet = Annotated[
     Path | None,
     option(
         "--second-wallet FILE",
-        "Who signs beside, here and now, with the passphrase of --second-passphrase-file.",
+        "The co-signer's wallet. Its passphrase comes from --second-passphrase-file.",
     ),
 ]
 SecondPassphraseFile = Annotated[
-    Path | None, option("--second-passphrase-file FILE", "As --passphrase-file.")
+    Path | None, option("--second-passphrase-file FILE", "A file with the co-signer's passphrase.")
 ]
 SecondAs = Annotated[
-    bytes | None, option("--second-as ID", "As --as, of the second signature.", parser=identity_id)
+    bytes | None, option("--second-as ID", "Like --as, for the co-signer.", parser=identity_id)
 ]
 Draft = Annotated[
     Path | None,
-    option("--draft FILE", "Submit nothing: write what the other is to sign (`consilium attestation sign`)."),
+    option(
+        "--draft FILE",
+        "Do not submit. Write a draft for the co-signer to sign with `consilium attestation sign`.",
+    ),
 ]
 Patient = Annotated[bytes, option("--patient ID", "The patient's id.", parser=identity_id)]
 Until = Annotated[
     int,
     option(
-        "--until TIME", "30d, 12h, a date (its end, UTC), or 2026-12-31T18:00:00+01:00.", parser=time_from_now
+        "--until TIME",
+        "The end time: 30d, 12h, a date (end of day, UTC), or 2026-12-31T18:00:00+01:00.",
+        parser=time_from_now,
     ),
 ]
 Custodian = Annotated[
     list[str] | None,
     option(
         "--custodian DIR|URL",
-        "A custodian's node, or a cluster's folder for all its nodes; may be given again.",
+        "A custodian's node, or a cluster folder for all of its nodes. Repeatable.",
         show_default="all custodians, through --node",
     ),
 ]

@@ -1,8 +1,7 @@
-"""What a command says, and how it ends: results on standard output, everything else on standard error.
+"""Command output and exit statuses. Results go to standard output, and everything else to standard error.
 
-`reporting` stands around every command. With `--json` standard output gets exactly one JSON value, also where the
-command is refused: then `{"error": {…}}`, beside whatever was done before and stands (`Report.stands`). The status
-tells programs what happened, see `ExitStatus`.
+`reporting` wraps every command. With `--json`, standard output receives exactly one JSON value. After a failure, it
+is `{"error": {…}}` merged with any partial result (`Report.stands`).
 """
 
 from __future__ import annotations
@@ -34,19 +33,19 @@ from consilium.runtime import disk_errors
 
 
 class ExitStatus(IntEnum):
-    """How a command ended."""
+    """The exit status of a command."""
 
     OK = 0
     REFUSED = 1
-    """The ledger, a custodian or a node said no; or a receipt does not prove what it should."""
+    """The ledger, a custodian or a node rejected the request, or a receipt failed verification."""
     BAD_INPUT = 2
-    """The command was called wrongly, or a file that it was given is not what it should be."""
+    """The command line or an input file is invalid."""
     UNREACHABLE = 3
-    """No node answered, or the ledger did not decide, in time: the same command may work later."""
+    """No node responded, or the transaction did not commit in time. A retry may succeed."""
     INTERNAL = 4
-    """A bug, or a node that contradicts itself."""
+    """A bug, or a node whose responses are inconsistent."""
     INTERRUPTED = 130
-    """Ctrl-C."""
+    """The user pressed Ctrl-C."""
 
 
 UNREACHABLE_CODES: Final = frozenset(
@@ -64,7 +63,7 @@ UNREACHABLE_CODES: Final = frozenset(
 INTERNAL_CODES: Final = frozenset({"cli.internal", "contract.fault", "rpc.internal"})
 FILE_COLUMNS: Final = 400
 SHEET: Final = ("what", "value")
-"""The columns of a table about one thing."""
+"""The columns of a table that describes a single object."""
 INPUT_CODES: Final = frozenset(
     {
         "consent.unknown_purpose",
@@ -78,7 +77,7 @@ INPUT_CODES: Final = frozenset(
     }
 )
 COMPARED_CODES: Final = frozenset({"cli.unconfirmed"})
-"""Here people compare the ids in the message, so no names stand in their place."""
+"""Errors whose ids the user must compare, so they are not replaced with names."""
 REFUSED_CODES: Final = frozenset({"cli.done_before", "cluster.node_died"})
 INPUT_GROUPS: Final = frozenset(
     {"bundle", "classification", "cli", "cluster", "config", "did", "founding", "genesis", "money", "wallet"}
@@ -86,7 +85,7 @@ INPUT_GROUPS: Final = frozenset(
 
 
 def exit_status(code: str) -> ExitStatus:
-    """The status of a command that ended with this catalogue code."""
+    """Return the exit status for an error code."""
     if code in UNREACHABLE_CODES:
         return ExitStatus.UNREACHABLE
     if code in INTERNAL_CODES:
@@ -98,7 +97,7 @@ def exit_status(code: str) -> ExitStatus:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """A command's result: its JSON value, what people see in its place (a sentence, a table), and how it ends."""
+    """A command's result: its JSON value, its human-readable form (text or a table), and the exit status."""
 
     value: Any
     shown: RenderableType
@@ -106,7 +105,7 @@ class Answer:
 
 
 class Report:
-    """Where a command puts its result."""
+    """Prints a command's result, notes, progress and errors, as text or JSON."""
 
     def __init__(self, as_json: bool) -> None:
         self.as_json = as_json
@@ -117,16 +116,20 @@ class Report:
         self.errors = _console(stderr=True)
 
     def stands(self, value: dict[str, Any], show: Callable[[Console], None] = lambda console: None) -> None:
-        """What is done by now, and stays so whatever follows. Where the command ends in an error it is told with that,
-        as `result` would: a batch that fails at its last item does not hide the others."""
+        """Record a partial result to print if the command later fails, so that a failed batch still reports its
+        completed items.
+        """
         self._standing = value, show
 
     def when_told(self, act: Callable[[], None]) -> None:
-        """Do this once the result was said, and never where the command ends without one."""
+        """Register a callback to run after the result is printed.
+
+        It never runs if the command ends without a result.
+        """
         self._when_told.append(act)
 
     def result(self, value: Any, show: Callable[[Console], None]) -> None:
-        """The command's result: its JSON value, or `show` for people."""
+        """Print the command's result: `value` with `--json`, and otherwise whatever `show` prints."""
         self._standing = None
         if self.as_json:
             self._say(value)
@@ -136,7 +139,7 @@ class Report:
             self._when_told.pop(0)()
 
     def answer(self, answer: Answer) -> None:
-        """The command's result, as a value. A status other than OK ends the command."""
+        """Print an `Answer`, and exit if its status is not OK."""
         shown = answer.shown
         self.result(
             answer.value,
@@ -146,12 +149,12 @@ class Report:
             raise typer.Exit(answer.status)
 
     def note(self, text: str) -> None:
-        """A word on the way, for people."""
+        """Print an informational message on standard error, unless `--json` is set."""
         if not self.as_json:
             self.errors.print(escape(_fitting(self.errors, text)))
 
     def error(self, code: str, detail: str) -> None:
-        """Why the command did not do it, and what to do."""
+        """Print an error with its remedy, after any partial result."""
         refusal = Refused(code, detail)
         done, show = self._taken_back()
         if self.as_json:
@@ -165,7 +168,7 @@ class Report:
         self._headed("what to do:", "bold", refusal.entry.remedy)
 
     def interrupted(self) -> None:
-        """Somebody ended the command: what is done by then stands."""
+        """Report that the user interrupted the command, after printing any partial result."""
         done, show = self._taken_back()
         if done and self.as_json:
             self._say(done)
@@ -182,14 +185,16 @@ class Report:
         self.errors.print(f"[{style}]{head}[/]{escape(told)}")
 
     def _say(self, value: Any) -> None:
-        """Standard output gets one value: a result that is a refusal too (a denied reading) is not said twice."""
+        """Write the JSON value at most once, so that a result that is also an error (denied access) is not printed
+        twice.
+        """
         if not self._said:
             self._said = True
             write_value(value)
 
     @contextmanager
     def progress(self, what: str) -> Iterator[Callable[[int, int], None]]:
-        """A bar on standard error for long work, if that is a terminal: call it with (done, total)."""
+        """Show a progress bar if standard error is a terminal. Yields a function to call with (done, total)."""
         if not self.errors.is_terminal:
             yield lambda done, total: None
             return
@@ -203,8 +208,10 @@ class Report:
 
 @contextmanager
 def reporting(as_json: bool, *, is_look_up: bool = False) -> Iterator[Report]:
-    """Stand around a command: expected errors become one clear line and a status, never a traceback. Unless it only
-    looks something up, whoever was named is confirmed first."""
+    """Wrap a command so that an expected error becomes a message and an exit status instead of a traceback.
+
+    Unless `is_look_up` is set, the user first confirms the identities that typed names resolve to.
+    """
     report = Report(as_json)
     try:
         if not is_look_up:
@@ -219,11 +226,11 @@ def reporting(as_json: bool, *, is_look_up: bool = False) -> Iterator[Report]:
         report.interrupted()
         raise typer.Exit(ExitStatus.INTERRUPTED) from None
     except BrokenPipeError:
-        # Who read our output has seen enough. Python would complain once more when it flushes at the end.
+        # The reader closed the pipe. Redirect output so that the final flush does not fail again.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         raise typer.Exit(ExitStatus.OK) from None
     except Exception as error:
-        # The command's own task groups wrap what their tasks raised.
+        # Task groups wrap the errors of their tasks.
         inner = sole_error(error)
         if isinstance(inner, Refused):
             report.error(inner.code, inner.detail)
@@ -232,7 +239,8 @@ def reporting(as_json: bool, *, is_look_up: bool = False) -> Iterator[Report]:
             raise _halted(report, inner) from None
         if isinstance(error, (typer.Exit, typer.Abort, typer.BadParameter)) or is_usage(error):
             raise
-        if isinstance(inner, OSError) and inner.errno == errno.ENAMETOOLONG:  # only what was typed is so long
+        # only user input can be this long
+        if isinstance(inner, OSError) and inner.errno == errno.ENAMETOOLONG:
             report.error("cli.unreadable", f"{str(inner.filename)[:100]}…: {inner.strerror}")
             raise typer.Exit(exit_status("cli.unreadable")) from None
         if (told := disk_errors.refusal_of(inner)) is not None:
@@ -255,12 +263,12 @@ def _halted(report: Report, broken: InvariantBroken) -> typer.Exit:
 def _console(stderr: bool) -> Console:
     console = Console(stderr=stderr, highlight=False, soft_wrap=True, emoji=False)
     if not console.is_terminal:
-        console.width = FILE_COLUMNS  # lines of a file or pipe are not folded
+        console.width = FILE_COLUMNS  # do not wrap lines in a file or pipe
     return console
 
 
 def say(console: Console, text: str) -> None:
-    """Plain text for people: with names for the ids in it, and no word broken at the end of a line."""
+    """Print plain text, replacing ids with names and wrapping between words."""
     console.print(_fitting(console, naming.current().readable(text)), markup=False)
 
 
@@ -269,7 +277,7 @@ def _fitting(console: Console, text: str) -> str:
 
 
 def table(title: str, columns: Sequence[str], rows: Sequence[Sequence[object]]) -> Table:
-    """A table for people. Cells are plain text, with names for the ids in them; a sheet about one thing has both."""
+    """Build a table of plain-text cells with names in place of ids. A table with the `SHEET` columns shows both."""
     called = naming.current()
     named = called.beside if tuple(columns) == SHEET else partial(called.readable, is_cell=True)
     made = Fitted(title=escape(title))
@@ -282,12 +290,12 @@ def table(title: str, columns: Sequence[str], rows: Sequence[Sequence[object]]) 
 
 
 def sheet(title: str, rows: Iterable[Sequence[object]]) -> Table:
-    """A table about one thing, with a name and a value in each row."""
+    """Build a two-column table of field names and values for a single object."""
     return table(title, SHEET, list(rows))
 
 
 def plural(count: int, noun: str) -> str:
-    """A count with its regular noun: `1 claim`, `2 claims`."""
+    """Format a count with a regular noun: `1 claim`, `2 claims`."""
     return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
@@ -297,7 +305,7 @@ def one_line(text: str) -> str:
 
 
 def write_value(value: Any) -> None:
-    """One JSON value on standard output. What its encoding cannot show is escaped, as JSON allows."""
+    """Write one JSON value to standard output, escaping characters that its encoding cannot represent."""
     text = json.dumps(value, ensure_ascii=False, indent=2)
     try:
         text.encode(sys.stdout.encoding or "utf-8")
@@ -308,11 +316,11 @@ def write_value(value: Any) -> None:
 
 
 def error_value(code: str, detail: str) -> dict[str, str]:
-    """The JSON form of an error of the catalogue."""
+    """Return an error as a JSON object with its code, detail, cause and remedy."""
     entry = CATALOGUE[code]
     return {"code": code, "detail": detail, "cause": entry.cause, "remedy": entry.remedy}
 
 
 def is_usage(error: BaseException) -> bool:
-    """Whether it is the parser's own way to say that the command was called wrongly."""
+    """Return whether the exception is a usage error from the argument parser."""
     return hasattr(error, "exit_code") and hasattr(error, "format_message")

@@ -1,4 +1,4 @@
-"""Codes in a file that people hand in: a printed page, or what a photo's text says."""
+"""Extract secret codes from a text file, such as a saved printout or text recognised from a photo."""
 
 from __future__ import annotations
 
@@ -17,7 +17,11 @@ _T = TypeVar("_T")
 
 
 def codes_in(path: Path, read: Callable[[str], _T]) -> list[_T]:
-    """What those codes say that `read` does not refuse. Raises Refused `cli.unreadable`, `cli.bad_value` (too long)."""
+    """Parse each code in a file with `read`, skipping those that `read` rejects.
+
+    Raises:
+        Refused: `cli.unreadable`, or `cli.bad_value` if the file is too large.
+    """
     found = []
     for code in secret_codes.in_text(read_given(path, PAGE_BYTES_MAX).decode("utf-8", "replace")):
         with suppress(Refused):

@@ -1,4 +1,4 @@
-"""Whose charts a command reads: a file with an id in each line, or the folder of their wallets."""
+"""Read a list of patient ids from a file or from a folder of wallets."""
 
 from __future__ import annotations
 
@@ -14,7 +14,11 @@ LIST_BYTES_MAX: Final = 64 * 1024 * 1024
 
 
 def patients_in(path: Path) -> list[bytes]:
-    """Ids, each in a line; or the names of wallets, which begin with them; each once. Raises Refused `cli.*`."""
+    """Return the distinct patient ids in a file (one per line), or in the file names of a wallet folder.
+
+    Raises:
+        Refused: `cli.*` if the file is unreadable or contains an invalid id.
+    """
     if path.is_dir():
         names = sorted({one.name[: 2 * ID_BYTES] for one in path.iterdir()})
     else:
@@ -25,5 +29,5 @@ def patients_in(path: Path) -> list[bytes]:
             found.append(bytes.fromhex(name))
         except ValueError:
             if not path.is_dir():
-                raise Refused("cli.bad_value", f"{name[:100]!r} in {path} is no patient's id") from None
+                raise Refused("cli.bad_value", f"{name[:100]!r} in {path} is not a patient id") from None
     return [one for one in dict.fromkeys(found) if len(one) == ID_BYTES]

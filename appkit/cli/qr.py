@@ -1,6 +1,6 @@
-"""A QR code in a terminal, and as a picture.
+"""Render QR codes for terminals, web pages and image files.
 
-Source: ISO/IEC 18004, by way of segno.
+Source: ISO/IEC 18004, implemented by segno.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from rich.text import Text
 from consilium.ledger.errors import Refused
 
 QUIET_MODULES: Final = 4
-"""What the standard leaves free around a code."""
+"""The width of the quiet zone that the standard requires around a code."""
 PICTURE_SCALE: Final = 8
 PICTURES: Final = (".png", ".svg")
 _HALVES: Final = {(0, 0): " ", (1, 0): "▀", (0, 1): "▄", (1, 1): "█"}
 
 
 def shown(text: str) -> Text:
-    """Two modules in each character, dark on light whatever the terminal's colours are."""
+    """Render a QR code for a terminal, with two modules per character, dark on light in any colour scheme."""
     rows = [
         [int(one) for one in row] for row in segno.make_qr(text, error="l").matrix_iter(border=QUIET_MODULES)
     ]
@@ -34,7 +34,7 @@ def shown(text: str) -> Text:
 
 
 def inline(text: str) -> str:
-    """An SVG element, for a page, which may draw it in another size."""
+    """Render a QR code as a scalable inline SVG element."""
     code = segno.make_qr(text, error="m")
     width, height = code.symbol_size(scale=PICTURE_SCALE, border=QUIET_MODULES)
     element = str(code.svg_inline(border=QUIET_MODULES, scale=PICTURE_SCALE, omitsize=True))
@@ -42,9 +42,13 @@ def inline(text: str) -> str:
 
 
 def draw(text: str, path: Path) -> None:
-    """Write a picture, PNG or SVG by the name's end. Raises Refused `cli.bad_value`, `cli.unwritable`."""
+    """Write a QR code as a PNG or SVG image, depending on the file extension.
+
+    Raises:
+        Refused: `cli.bad_value` for another extension, or `cli.unwritable`.
+    """
     if path.suffix.lower() not in PICTURES:
-        raise Refused("cli.bad_value", f"{path}: a picture's name ends in {' or '.join(PICTURES)}")
+        raise Refused("cli.bad_value", f"{path}: the image file name must end in {' or '.join(PICTURES)}")
     try:
         segno.make_qr(text, error="m").save(str(path), border=QUIET_MODULES, scale=PICTURE_SCALE)
     except OSError as error:

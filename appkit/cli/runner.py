@@ -51,10 +51,10 @@ def reported_lookup(function: Callable[..., Answer | None]) -> Callable[..., Non
 
 
 def complete(work: Coroutine[Any, Any, _T]) -> _T:
-    """As `asyncio.run`, whatever the size of the result.
+    """Run a coroutine as `asyncio.run` does, without its overhead for large results.
 
-    Up to Python 3.12, that one writes out what its main task returns, and throws the text away: for a long list it
-    takes as much time and memory as the command itself. So this main task returns nothing.
+    Up to Python 3.12, `asyncio.run` computes and discards the repr of its main task's result. For a long list, that
+    costs as much time and memory as the command, so the main task here returns nothing.
     """
     found: list[_T] = []
 

@@ -1,15 +1,15 @@
-"""Acts that somebody signs, as commands: their options, their session, and what people and programs are answered.
+"""Turn a function that signs an operation into a command, with its options, session and output.
 
     @app.command("revoke", epilog=example("consilium keys revoke 3a… --node demo/node-0 --wallet lee.wallet"))
     @signed(by=anybody)
     async def revoke(session: Session, key: KeyArgument) -> Answer:
-        \"\"\"End one of the signer's own keys, for ever.\"\"\"
+        \"\"\"Permanently revoke one of the signer's own keys.\"\"\"
         done = await identity.revoke_key(session, key)
-        return Answer({"key": key.hex(), **committed(done)}, f"key {key.hex()} speaks no more")
+        return Answer({"key": key.hex(), **committed(done)}, f"key {key.hex()} is revoked")
 
-The function does it and says what came of it. `--node`, `--json` and what it takes to sign are added to its own
-options, and what is refused ends as `output.reporting` says. Everything given is read and every wallet opened before a
-node is asked anything; but where a passphrase has to be typed, the node answers first.
+The function performs the operation and returns the result. The decorator adds `--node`, `--json` and the signer's
+options, and handles errors as `output.reporting` does. It parses all input and opens all wallets before it contacts the
+node, except that it checks that the node responds before it prompts for a passphrase.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ _P = ParamSpec("_P")
 
 @dataclass(frozen=True, slots=True)
 class Signer:
-    """A wallet, and whom its key speaks for where that is not the wallet's own identity."""
+    """A wallet, and the identity that it signs for if that is not the wallet's own."""
 
     wallet: Wallet
     speaks_for: bytes | None = None
@@ -58,7 +58,7 @@ def anybody(
     speaks_for: options.As = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> Signer:
-    """Whose wallet is named, else the institution of the node's folder."""
+    """Sign with the wallet given by `--wallet`, or else as the institution of the node's folder."""
     if wallet_file is None:
         return Signer(node.institution(), speaks_for)
     return Signer(open_wallet(wallet_file, passphrase_file), speaks_for)
@@ -70,29 +70,31 @@ def person(
     speaks_for: options.As = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> Signer:
-    """Whose wallet is named: there is no other."""
+    """Sign with the wallet given by `--wallet`, which is required."""
     return Signer(open_wallet(wallet_file, passphrase_file), speaks_for)
 
 
 def institution(node: Node) -> Signer:
-    """The institution of the node's folder, and nobody else."""
+    """Sign as the institution of the node's folder. There is no `--wallet` option."""
     return Signer(node.institution())
 
 
 def nobody(node: Node) -> Signer:
-    """For who only looks: a wallet that nobody knows."""
+    """Use a throwaway, unregistered wallet, for commands that only read."""
     return Signer(Wallet.create("onlooker"))
 
 
 def onlooker(
     node: Node, wallet_file: options.Onlooker = None, passphrase_file: options.PassphraseFile = None
 ) -> Signer:
-    """As `nobody`, or whose wallet is named: to them more people have names."""
+    """Use the wallet given by `--wallet` for a read-only command, so that it can show more names, or else a throwaway
+    one.
+    """
     return nobody(node) if wallet_file is None else Signer(open_wallet(wallet_file, passphrase_file))
 
 
 LOOKERS: Final = (nobody, onlooker)
-"""Who does nothing on the ledger."""
+"""The signer functions of commands that do not change the ledger."""
 
 
 # --- the decorator --------------------------------------------------------------------------------------------------
@@ -100,7 +102,7 @@ LOOKERS: Final = (nobody, onlooker)
 
 @dataclass(frozen=True, slots=True)
 class Made:
-    """Marks a parameter that is made of options, those that the function takes: `Annotated[Wallet, Made(newcomer)]`."""
+    """Marks a parameter whose value a function builds from its own options: `Annotated[Wallet, Made(newcomer)]`."""
 
     of: Callable[..., Any]
 
@@ -108,9 +110,15 @@ class Made:
 def signed(
     by: Callable[..., Signer],
 ) -> Callable[[Callable[Concatenate[Session, _P], Awaitable[Answer]]], Callable[..., None]]:
-    """Make a command of an act. `by` says who signs, and takes the options that tell it: `anybody`, `person`,
-    `institution`, or a function like these. An act that takes `report: Report` can say what stands on the way,
-    one that takes `chosen: Node` knows what else is at hand there, and with `find: FindNode` it reaches other nodes."""
+    """Return a decorator that turns an async function of a `Session` into a command.
+
+    The function may also declare `report: Report` to print notes and partial results, `chosen: Node` for the
+    selected node, and `find: FindNode` to reach other nodes.
+
+    Args:
+        by: Chooses the signer and declares the options for that: `anybody`, `person`, `institution` or a similar
+            function.
+    """
 
     def decorate(act: Callable[Concatenate[Session, _P], Awaitable[Answer]]) -> Callable[..., None]:
         perform: Callable[..., Awaitable[Answer]] = act
@@ -127,7 +135,8 @@ def signed(
 
                 async def run() -> Answer:
                     async with chosen.connect() as (rpc, genesis):
-                        # Who types the next command, perhaps at another node, is to find what this one did.
+                        # Wait for certification, so that the user's next command sees this result, even on another
+                        # node.
                         session = Session(
                             rpc,
                             genesis,
@@ -140,7 +149,7 @@ def signed(
 
                 report.answer(complete(run()))
 
-        command.__annotations__ = {}  # the signature has them, of all options, evaluated
+        command.__annotations__ = {}  # typer must read the evaluated annotations of the signature
         command.__signature__ = _signature(own, signers, by not in LOOKERS)  # type: ignore[attr-defined]
         return command
 
@@ -148,11 +157,11 @@ def signed(
 
 
 unsigned = signed(by=nobody)
-"""Makes a command of a look-up, which needs no wallet."""
+"""Turns a read-only function into a command that needs no wallet."""
 
 
 def _reach(node: Node) -> None:
-    """Raises Refused `rpc.unreachable`, `rpc.timeout` where it does not answer."""
+    """Check that the node responds. Raises `Refused` (`rpc.unreachable`, `rpc.timeout`) if it does not."""
 
     async def ask() -> None:
         async with node.connect() as (rpc, _):
@@ -166,7 +175,7 @@ def _behind_the_first(function: Callable[..., Any]) -> list[Parameter]:
 
 
 def _options(parameter: Parameter) -> list[Parameter]:
-    """What a parameter is made of: itself, as a rule."""
+    """Return the command-line options behind a parameter: usually the parameter itself."""
     made = _made(parameter)
     if made is not None:
         return list(signature(made.of, eval_str=True).parameters.values())
@@ -186,9 +195,12 @@ def _made(parameter: Parameter) -> Made | None:
 
 
 def _signature(own: Sequence[Parameter], signers: Sequence[Parameter], is_signed: bool) -> Signature:
-    """What the command line takes, in the order of its help: the node, the signer that must be named, the command's own
-    options, the signer's others, and those of parameters behind a `*`. A parameter that is made of options and has no
-    default leaves those that may be left out behind the other own ones. What two take is one option."""
+    """Build the command's signature in the order of its help page.
+
+    The order is: the node, required signer options, the command's own options, optional signer options, and
+    keyword-only parameters. The optional parts of a required `Made` parameter follow the command's other options.
+    An option that is declared twice appears once.
+    """
     placed = {one.name: (4 if _is_optional(one) else 1, one) for one in signers}
     for parameter in own:
         for one in _options(parameter):
@@ -204,13 +216,13 @@ def _signature(own: Sequence[Parameter], signers: Sequence[Parameter], is_signed
 
 
 def _names_somebody(parameter: Parameter) -> bool:
-    """Whether it takes an identity, which may be given by its name."""
+    """Return whether the parameter takes an identity, which the user may give by name."""
     marks = getattr(parameter.annotation, "__metadata__", ())
     return any(getattr(one, "parser", None) is identity_id for one in marks)
 
 
 def _typed(parameter: Parameter) -> Parameter:
-    """Help shows an argument's type: people type text, whatever the `parser` makes of it."""
+    """Declare a parsed argument as `str`, because help shows its type and the user types text."""
     annotation = parameter.annotation
     for mark in getattr(annotation, "__metadata__", ()):
         if isinstance(mark, ArgumentInfo) and mark.parser is not None:
@@ -226,17 +238,17 @@ def _option(name: str, annotation: Any, default: Any = Parameter.empty) -> Param
     return Parameter(name, Parameter.KEYWORD_ONLY, default=default, annotation=annotation)
 
 
-# --- what came of it ------------------------------------------------------------------------------------------------
+# --- results ----------------------------------------------------------------------------------------------------------
 
 
 def committed(done: Committed) -> dict[str, Any]:
-    """Where it is in the chain, as JSON."""
+    """Return a committed transaction's id, block height and block time for JSON output."""
     return {"transaction": done.id.hex(), "height": done.height, "time_ms": done.time_ms}
 
 
 @dataclass(frozen=True, slots=True)
 class SecondSignature:
-    """What an act that takes two needs beside its sender's: somebody's signature here and now, or a draft for them."""
+    """The co-signature of an operation that needs two signers: a signer who is present, or a path for a draft."""
 
     signer: Signer | None
     draft: Path | None
@@ -244,11 +256,13 @@ class SecondSignature:
     async def submit(
         self, session: Session, operation: str, body: codec.Wire, about: dict[str, Any], words: str
     ) -> Answer:
-        """Submit the act, or write it down for the other. The answer is `about` it, with what became of it."""
+        """Submit the operation, or write a draft for the co-signer. The result is `about` plus the outcome."""
         if self.draft is not None:
             write_new(self.draft, attestation.draft_to_json(attestation.drafted(session, operation, body)))
             drafted = {"draft": str(self.draft), "operation": operation}
-            return Answer({**about, **drafted}, f"written to {self.draft}: the other signs it")
+            return Answer(
+                {**about, **drafted}, f"draft written to {self.draft}: the co-signer must now sign it"
+            )
         if self.signer is not None:
             body = attestation.attested(session, operation, body, self.signer.wallet, self.signer.speaks_for)
         done = await session.act(operation, body)
@@ -267,4 +281,4 @@ def _second(
 
 
 Second = Annotated[SecondSignature, Made(_second)]
-"""Of a parameter: the options of whoever signs beside the sender."""
+"""A parameter annotation that adds the co-signer's options to a command."""

@@ -1,4 +1,4 @@
-"""When this command was typed, as far as its process knows: others may have acted while it was loaded."""
+"""Record when the command's process started, because other commands may run while it is still loading."""
 
 from __future__ import annotations
 
@@ -10,10 +10,12 @@ _BEGAN: Final[ContextVar[float | None]] = ContextVar("began", default=None)
 
 
 def begin() -> None:
-    """It begins here: the first thing that its process does."""
+    """Record the start time. The process calls this first."""
     _BEGAN.set(time.time())
 
 
 def began_s() -> float:
-    """In seconds since 1970, as files say when they were written. Where no process began for it, it is typed now."""
+    """Return the process's start time in Unix seconds, comparable with file times, or the current time if none was
+    recorded.
+    """
     return _BEGAN.get() or time.time()

@@ -1,10 +1,10 @@
-"""Tables that fit the terminal: no word and no id is broken.
+"""Tables that fit the terminal without splitting words or ids.
 
-Every column is at least as wide as its longest word. Those that matter most stand first: one that has no room beside
-them is left out, and a line says so. Where not even two have room, each row becomes a paragraph. What is longer than a
-whole line stays in one piece, for the terminal to fold: so it can still be copied.
+Each column is at least as wide as its longest word. Columns come in order of importance; one that does not fit is
+omitted, with a note. If fewer than two fit, each row becomes a paragraph. A word longer than a line is left for the
+terminal to wrap, so that it can be copied.
 
-A row that needs no folding is written as it is: rich looks at each word of it, and there may be tens of thousands.
+Rows that need no wrapping bypass rich, which inspects every word and is slow for tens of thousands of rows.
 """
 
 from __future__ import annotations
@@ -25,17 +25,17 @@ from rich.text import Text
 from consilium.appkit.cli.help_pages import wrapped
 
 BESIDE: Final = 2
-"""What a column takes beside its text, with the room between two."""
+"""The gap between two columns."""
 INDENT: Final = "  "
 VALUE: Final = "value"
-"""The second of two columns whose first names it in each row."""
+"""The second column's title in a table of field names and values."""
 
 
 class Fitted(Table):
-    """A table whose cells are text."""
+    """A table of text cells that adapts to the terminal's width."""
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
-        """Lay it out in this width."""
+        """Render the table in the available width."""
         titles = [_plain(column.header) for column in self.columns]
         rows = list(zip(*([_plain(cell) for cell in column.cells] for column in self.columns), strict=True))
         columns = list(zip(titles, *rows, strict=True))
@@ -67,16 +67,16 @@ class Fitted(Table):
             yield from folded.__rich_console__(console, options)
         others = ", ".join(title or "…" for place, title in enumerate(titles) if place not in shown)
         if others:
-            told = f"left out, for want of room: {others} (--json has all)"
+            told = f"columns omitted to fit the terminal: {others} (use --json to see all)"
             yield Text(wrapped(told, options.max_width), style="dim")
 
     def __rich_measure__(self, console: Console, options: ConsoleOptions) -> Measurement:
-        """It takes what it gets."""
+        """Accept any available width."""
         return Measurement(1, options.max_width)
 
 
 def _empty(widths: Sequence[int], *, title: str = "", show_header: bool = True) -> Table:
-    """A table without rows, whose columns have these widths."""
+    """Return an empty table with the given column widths."""
     made = Table(
         title=title or None,
         title_justify="left",
@@ -92,7 +92,7 @@ def _empty(widths: Sequence[int], *, title: str = "", show_header: bool = True) 
 
 
 def _has_room(row: Sequence[str], widths: Sequence[int]) -> bool:
-    """Whether each cell is one line that its column has room for."""
+    """Return whether every cell fits in its column on one line."""
     return all(
         cell_len(cell) <= width and "\n" not in cell and "\t" not in cell
         for cell, width in zip(row, widths, strict=True)
@@ -100,7 +100,7 @@ def _has_room(row: Sequence[str], widths: Sequence[int]) -> bool:
 
 
 def _line(row: Sequence[str], widths: Sequence[int]) -> str:
-    """A row as rich writes it where it has room."""
+    """Format a row that needs no wrapping exactly as rich would."""
     cells = (cell + " " * (width - cell_len(cell)) for cell, width in zip(row, widths, strict=True))
     return (" " * BESIDE).join(cells)
 
@@ -122,7 +122,7 @@ def _width(columns: Sequence[int]) -> int:
 
 
 def _shared(needs: Sequence[int], wishes: Sequence[int], spare: int) -> list[int]:
-    """What is spare goes to those that wish for more: first to who wishes for little."""
+    """Distribute the spare width among the columns that want more, serving the smallest requests first."""
     widths = list(needs)
     order = sorted(range(len(needs)), key=lambda one: wishes[one] - needs[one])
     for done, one in enumerate(order):
@@ -135,7 +135,7 @@ def _shared(needs: Sequence[int], wishes: Sequence[int], spare: int) -> list[int
 def _paragraphs(
     title: str, titles: Sequence[str], rows: Sequence[Sequence[str]], width: int
 ) -> Iterator[Text]:
-    """Each row by itself: a sheet of `what` and `value` as it is, others with the names of the columns."""
+    """Render each row as a paragraph of `name: value` lines, for terminals that are too narrow for a table."""
     yield Text(title, style="italic")
     is_sheet = titles[1:] == [VALUE]
     for row in rows:

@@ -1,4 +1,4 @@
-"""Block times, as people read them."""
+"""Format block times for display."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _MOMENT: Final = re.compile(r"\b([12][0-9]{12}) ms\b")
 
 
 def when(time_ms: int) -> str:
-    """A moment for people, in UTC."""
+    """Format Unix milliseconds as a UTC date and time."""
     try:
         return datetime.fromtimestamp(time_ms / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
     except (ValueError, OverflowError, OSError):
@@ -19,5 +19,5 @@ def when(time_ms: int) -> str:
 
 
 def dated(text: str) -> str:
-    """What a contract said, which knows times as numbers alone: with dates."""
+    """Replace the millisecond timestamps in a contract's message with readable dates."""
     return _MOMENT.sub(lambda found: when(int(found[1])), text)

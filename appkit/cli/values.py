@@ -1,8 +1,7 @@
-"""What typed values become where that is plain: text, a number, a path, one of some words, or what an option's own
-parser makes of it.
+"""Convert simple option values (text, numbers, paths, choices and custom parsers) without importing pydantic.
 
-typer has pydantic do this, whose import takes longer than most commands. What is not plain, and all that is wrong, is
-still typer's: so its messages stay as they are.
+Typer uses pydantic for conversion, and importing it takes longer than most commands. Other types and all invalid
+values still go to Typer, so its error messages are unchanged.
 """
 
 from __future__ import annotations
@@ -16,16 +15,16 @@ _NOT_PLAIN: Final = object()
 
 
 def read_plainly(parameter: Any) -> None:
-    """Have a parameter of a typer that uses pydantic do without it, as far as that goes."""
+    """Make a parameter convert simple values without pydantic, if this version of Typer uses pydantic."""
     if getattr(parameter, "_runtime_param", _NOT_PLAIN) is None:
         parameter._runtime_param = _Plain()
 
 
 class _Plain:
-    """Stands where typer keeps what it made of an annotation."""
+    """A replacement for Typer's runtime converter of a parameter."""
 
     def coerce(self, value: Any, param: Any, ctx: Any) -> Any:
-        """The value, as the command takes it."""
+        """Convert the value, falling back to Typer if it is not simple or is invalid."""
         is_many = getattr(param, "multiple", False) or param.nargs == -1
         if value is None:
             return () if is_many else None
@@ -44,7 +43,7 @@ class _Plain:
 
 def _plain(value: Any, kind: Any, info: Any) -> Any:
     try:
-        if info.parser is not None:  # what is no text is a default, as the command takes it
+        if info.parser is not None:  # a value that is not text is an already converted default
             return info.parser(value) if isinstance(value, str) else value
         if kind is str and isinstance(value, str):
             return value
@@ -67,7 +66,7 @@ def _number(number: float, info: Any) -> Any:
 def _path(path: Path, info: Any) -> Any:
     is_checked = info.exists or info.writable or info.resolve_path or info.path_type is not None
     is_checked = is_checked or not info.file_okay or not info.dir_okay
-    # What lies in a closed folder, the command tells of: to `exists` of a path, that is an error.
+    # `Path.exists` would raise for a file in an inaccessible folder. The command reports that case itself.
     if is_checked or (info.readable and os.path.exists(path) and not os.access(path, os.R_OK)):
         return _NOT_PLAIN
     return path

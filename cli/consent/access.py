@@ -1,5 +1,4 @@
-"""`consilium access`: who asked to read and what was decided; to whom records were disclosed, and that no line is
-missing."""
+"""`consilium access`: the log of access decisions, and the verifiably complete accounting of disclosures."""
 
 from __future__ import annotations
 
@@ -56,7 +55,7 @@ SHOWN: Final = (
 
 
 class Format(StrEnum):
-    """What an accounting is written as."""
+    """The export formats of an accounting of disclosures."""
 
     csv = "csv"
     fhir = "fhir"
@@ -80,13 +79,15 @@ app = group()
 @signed(by=onlooker)
 async def log(
     session: Session,
-    subject: Annotated[bytes, variant(options.Patient, "The patient; or a reader: what they asked for.")],
+    subject: Annotated[
+        bytes, variant(options.Patient, "The patient, or a reader whose own requests you want to see.")
+    ],
 ) -> Answer:
-    """Show every verdict, allow and deny: when, who, for what purpose, on what basis; and what was released on it.
+    """Show every access decision: time, reader, purpose, legal basis and records released.
 
-    Each line is a decision on the chain: `consilium receipt get` proves it by its transaction. With the
-    patient's wallet people have names: institutions say what their staff is called to those whose records they asked
-    for.
+    Each entry is a decision on the chain, and `consilium receipt get` proves it from its transaction id. With the
+    patient's wallet, the log shows staff names, which institutions disclose to the patients whose records were
+    requested.
     """
     await require_known(session.rpc, subject)
     lines = await accesses_of(session.rpc, subject)
@@ -105,7 +106,7 @@ async def log(
         for line in lines
     ]
     columns = ("time", "verdict", "reader", "purpose", "basis", "records", "released", "transaction")
-    return Answer([_line(line) for line in lines], table(f"{len(lines)} verdicts", columns, rows))
+    return Answer([_line(line) for line in lines], table(f"{len(lines)} access decisions", columns, rows))
 
 
 def _line(line: AccessLine) -> dict[str, Any]:
@@ -148,7 +149,7 @@ def _hex(identifier: bytes | None) -> str | None:
 
 @dataclass(frozen=True, slots=True)
 class Verbatim:
-    """Bytes of a format that nothing may fold or colour."""
+    """Text that is printed exactly as it is, without wrapping or colour."""
 
     text: str
 
@@ -157,9 +158,12 @@ class Verbatim:
 
 
 def _kept(
-    out: Annotated[Path | None, variant(options.OutFolder, "Write CSV, FHIR and the proof of both.")] = None,
+    out: Annotated[
+        Path | None,
+        variant(options.OutFolder, "Write the CSV and FHIR exports and their proof to this folder."),
+    ] = None,
     receipts: Annotated[
-        bool, option("--receipts", "With --out: the receipt of each line's transaction too.")
+        bool, option("--receipts", "With --out, also write the receipt of each entry's transaction.")
     ] = False,
 ) -> tuple[Path | None, bool]:
     if receipts and out is None:
@@ -178,7 +182,12 @@ async def show_accounting(
     session: Session,
     report: Report,
     patient: Annotated[
-        bytes | None, variant(options.Patient, "Whose accounting.", show_default="the wallet's own patient")
+        bytes | None,
+        variant(
+            options.Patient,
+            "The patient whose accounting to request.",
+            show_default="the wallet's own patient",
+        ),
     ] = None,
     credential: Annotated[
         bytes | None,
@@ -189,10 +198,10 @@ async def show_accounting(
     ] = None,
     kept: Annotated[tuple[Path | None, bool], Made(_kept)] = (None, False),
 ) -> Answer:
-    """Ask for a patient's accounting of disclosures: decided and released, with nothing left out.
+    """Request a patient's complete accounting of disclosures.
 
-    It answers the patient, a representative, or an auditor with a credential. That it was asked for is a line of it.
-    The patient also sees who at the institution of this node read what that institution recorded itself.
+    The patient, a representative or an auditor with a credential may request it. The request itself becomes an
+    entry. The patient also sees which staff of this node's institution read the institution's own records.
     """
     whose, wallet = patient or session.identity, session.wallet
     own = await records.class_map_from(session, wallet) if whose == wallet.identity else None
@@ -216,12 +225,14 @@ async def show_accounting(
 
 
 async def _readings(session: Session, report: Report) -> dict[str, Any]:
-    """Who read the institution's own records. Where that cannot be known the accounting stands all the same, and says
-    so: `own_readings` is null then."""
+    """Return the access log of the institution's own records.
+
+    If it is unavailable, report that and set `own_readings` to null.
+    """
     try:
         found = await own_records.readings_of(session)
     except Refused as refusal:
-        report.note(f"who read this institution's own records cannot be known: {refusal.words}")
+        report.note(f"the access log of this institution's own records is unavailable: {refusal.words}")
         return {"own_readings": None, "own_readings_error": error_value(refusal.code, refusal.detail)}
     rows = {"rows": _readings_table(found)} if found else {}
     return {"own_readings": [_reading(one) for one in found], **rows}
@@ -252,7 +263,7 @@ def _readings_table(readings: Sequence[Reading]) -> Table:
         )
         for one in readings
     ]
-    title = f"Read by {readings[0].institution.hex()} of what it recorded itself"
+    title = f"Access by {readings[0].institution.hex()} to its own records"
     return table(title, ("number", "time", "person", "purpose", "records", "on the ledger"), rows)
 
 
@@ -268,7 +279,7 @@ def _value(found: Accounting, out: Path | None) -> dict[str, Any]:
 
 def _table(found: Accounting) -> Table:
     rows = accounting_export.rows(found)
-    title = f"{len(rows)} lines, none missing, as of {when(found.time_ms)}"
+    title = f"{len(rows)} entries, none missing, as of {when(found.time_ms)}"
     return table(title, SHOWN, [[row.get(name, "") for name in SHOWN] for row in rows])
 
 
@@ -280,12 +291,14 @@ def _show(found: Accounting, console: Console) -> None:
 @reported
 def check(
     report: Report,
-    folder: Annotated[Path, argument("DIR", "What `access accounting` wrote.")],
+    folder: Annotated[Path, argument("DIR", "The folder that `access accounting --out` wrote.")],
     genesis: options.Genesis,
 ) -> None:
-    """Check an exported accounting offline: every line, that none is missing, and that the files say the same.
+    """Verify an exported accounting of disclosures offline.
 
-    Needs the genesis file alone. Status 1: it proves nothing. Names of classes are the exporter's word.
+    Checks every entry, that none is missing, and that the exported files match the proof. It needs only the genesis
+    file. Exit status 1 means that verification failed. The names of sensitivity categories come from the exporter
+    and are not verified.
     """
     document = ceremony.read_genesis(genesis)
     found = disclosures.verify(_read(folder / PROOF_FILE, PROOF_BYTES_MAX), document)
@@ -299,7 +312,7 @@ def check(
         if path.is_file():
             receipt = verify_receipt(_read(path, RECEIPT_BYTES_MAX), document)
             if receipt.transaction_id != transaction:
-                raise Refused("accounting.broken", f"{path}: the receipt is of another transaction")
+                raise Refused("accounting.broken", f"{path}: the receipt belongs to another transaction")
             proved += 1
     value: dict[str, Any] = {
         "patient": found.patient.hex(),
@@ -314,14 +327,16 @@ def check(
     report.answer(
         Answer(
             value,
-            f"{found.head.lines} lines of patient {found.patient.hex()}, none missing, "
-            f"as of {when(found.time_ms)}; {', '.join(compared) or 'no file'} compared, {proved} receipts verified",
+            f"{found.head.lines} entries for patient {found.patient.hex()}, none missing, as of "
+            f"{when(found.time_ms)}; {', '.join(compared) or 'no file'} compared, {proved} receipts verified",
         )
     )
     if missing:
-        report.note(f"not there, and so not compared: {', '.join(missing)}")
+        report.note(f"missing files were not compared: {', '.join(missing)}")
     for name, places in apart.items():
-        report.note(f"{name} is of another version; not compared there: {', '.join(places)}")
+        report.note(
+            f"{name} was written by another version; these parts were not compared: {', '.join(places)}"
+        )
 
 
 def _write_all(out: Path, found: Accounting) -> None:
@@ -352,9 +367,11 @@ def _read(path: Path, bytes_max: int) -> bytes:
 
 
 def _compared(path: Path, found: Accounting, form: Format) -> list[str] | None:
-    """The parts of the file that only another version has, which are not compared; None where there is no file.
+    """Compare an exported file with the proof, and return the version-specific parts that were skipped, or None if it
+    is missing.
 
-    Raises Refused `accounting.broken` where it says something else than the proof.
+    Raises:
+        Refused: `accounting.broken` if the file contradicts the proof.
     """
     if not path.is_file():
         return None
@@ -366,4 +383,4 @@ def _compared(path: Path, found: Accounting, form: Format) -> list[str] | None:
     try:
         return compare(expected, raw, unread)
     except Refused as refusal:
-        raise Refused(refusal.code, f"{path} says something else than the proof: {refusal.detail}") from None
+        raise Refused(refusal.code, f"{path} does not match the proof: {refusal.detail}") from None

@@ -1,4 +1,4 @@
-"""`consilium consent`: what a patient permits, and takes back."""
+"""`consilium consent`: grant, revoke and list a patient's consents."""
 
 from __future__ import annotations
 
@@ -34,11 +34,11 @@ ALL: Final = "all"
 
 app = group()
 
-DenyOption = Annotated[bool, option("--deny", "Deny instead: it wins over every permit.")]
+DenyOption = Annotated[bool, option("--deny", "Deny access instead. A denial overrides every permission.")]
 
 
 def _end(text: str) -> int:
-    """As `time_from_now`; the last of all dates is how people and systems write that there is no end."""
+    """Parse an end time as `time_from_now` does, but treat the year 9999 as no expiry."""
     return consenting.FOREVER if text.startswith("9999-") else time_from_now(text)
 
 
@@ -51,7 +51,7 @@ def _chosen_classes(
         list[str] | None,
         option(
             "--class NAME",
-            f"Which records: {', '.join(NAMES.values())}, or all; may be given again.",
+            f"A sensitivity category: {', '.join(NAMES.values())}, or all. Repeatable.",
             autocompletion=completion.classes,
             show_default="general; with --deny all",
         ),
@@ -62,13 +62,19 @@ def _chosen_classes(
 
 
 def class_codes(names: Sequence[str]) -> list[int] | None:
-    """The codes of classes, ascending; None is all. Raises Refused `cli.bad_value`."""
+    """Return the sorted codes of the named sensitivity categories, or None for all.
+
+    Raises `Refused` (`cli.bad_value`).
+    """
     if ALL in names:
         return None
     codes = {name: code for code, name in NAMES.items()}
     for name in names:
         if name not in codes:
-            raise Refused("cli.bad_value", f"{name[:100]!r}: a class is one of {', '.join(codes)}, or {ALL}")
+            raise Refused(
+                "cli.bad_value",
+                f"{name[:100]!r} is not a sensitivity category: use one of {', '.join(codes)}, or {ALL}",
+            )
     return sorted({codes[name] for name in names})
 
 
@@ -92,8 +98,8 @@ async def grant(
         int,
         variant(
             options.Until,
-            "30d, 12h, a date (its end, UTC), or 2026-12-31T18:00:00+01:00. From then on nothing is permitted. "
-            "9999-12-31 is without end.",
+            "When the consent expires: 30d, 12h, a date (end of day, UTC), or 2026-12-31T18:00:00+01:00. "
+            "Use 9999-12-31 for no expiry.",
             parser=_end,
         ),
     ],
@@ -101,17 +107,19 @@ async def grant(
         list[str] | None,
         option(
             "--purpose",
-            "A code of HL7's PurposeOfUse; may be given again.",
+            "An HL7 PurposeOfUse code. Repeatable.",
             parser=purpose_code,
             show_default="TREAT",
         ),
     ] = None,
     begin: Annotated[
-        int | None, option("--from TIME", "When it begins.", parser=time_from_now, show_default="now")
+        int | None,
+        option("--from TIME", "When the consent takes effect.", parser=time_from_now, show_default="now"),
     ] = None,
     deny: DenyOption = False,
     transferable: Annotated[
-        bool, option("--transferable", "The grantee may pass it on, once (`delegation pass`).")
+        bool,
+        option("--transferable", "Allow the grantee to delegate the consent one level (`delegation pass`)."),
     ] = False,
     classes: Annotated[Sequence[int] | None, Made(_chosen_classes)] = (GENERAL,),
     knowing: Knowing = None,
@@ -122,9 +130,9 @@ async def grant(
     *,
     chosen: Node,
 ) -> Answer:
-    """Let somebody read, for these purposes, until then. Signed with the patient's wallet.
+    """Grant access to a patient's records for given purposes and a limited time.
 
-    What is granted is said in a sentence before it is signed.
+    The patient's wallet signs the consent. The command describes it in a sentence before signing.
     """
     purposes = purposes or ["TREAT"]
     effect: Effect = "deny" if deny else "permit"
@@ -134,7 +142,7 @@ async def grant(
         known = class_map = await records.class_map_from(session, knowing or session.wallet)
         compartments = sorted(known.compartment(code) for code in classes)
     if begin is None:
-        # Block time, not this computer's: a clock that is fast must not make a consent that is not valid yet.
+        # Use block time: a fast local clock would create a consent that is not yet valid.
         begin = min(await session.tip_ms(), until - 1)
     await require_institutions(session, limits)
     condition = limits.condition(effect)
@@ -198,7 +206,7 @@ async def revoke(
     consent: options.Consent,
     linked: LinkedAccount = None,
 ) -> Answer:
-    """Take a consent back: from that block on nothing is decided, and nothing released, on its ground."""
+    """Revoke a consent. From that block on, it authorises no access and no release of records."""
     done = await consenting.revoke(session, consent)
     in_step = await kept_in_step(session, linked, report)
     return Answer(
@@ -216,7 +224,7 @@ async def revoke(
 def _subject(
     patient: Annotated[bytes | None, variant(options.Patient, "The patient's (or a grantee's) id.")] = None,
     wallet_file: Annotated[
-        Path | None, variant(options.Wallet, "The patient's wallet, in place of the id.")
+        Path | None, variant(options.Wallet, "The patient's wallet, instead of the id.")
     ] = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> bytes:
@@ -236,7 +244,7 @@ def _subject(
 )
 @unsigned
 async def list_(session: Session, subject: Annotated[bytes, Made(_subject)]) -> Answer:
-    """List the consents that a patient granted, with their standing now."""
+    """List the consents that a patient has granted, with their current status."""
     await require_known(session.rpc, subject)
     lines, time_ms = await consents_of(session.rpc, subject), await session.tip_ms()
     rows = [

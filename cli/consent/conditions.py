@@ -1,4 +1,4 @@
-"""The options of `consilium consent` that say about which records a consent is: types, authors, dates, labels."""
+"""The `consilium consent` options that restrict a consent by resource type, author, date or security label."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _REFERENCE: Final = re.compile(r"(?:https?://.+|urn:.+|[A-Z][A-Za-z]+/[A-Za-z0-9
 
 
 class Asked(NamedTuple):
-    """What the options say. `references` are the authors as they were typed, by their tags."""
+    """The parsed restrictions of a consent. `references` maps each author's tag to the reference as typed."""
 
     types: tuple[str, ...] = ()
     references: dict[bytes, str] = {}  # noqa: RUF012
@@ -38,7 +38,7 @@ class Asked(NamedTuple):
     end_ms: int | None = None
 
     def condition(self, effect: Effect) -> Condition | None:
-        """The condition of the only provision, or None where nothing was asked for."""
+        """Return the condition for the consent's single provision, or None if there are no restrictions."""
         levels = [CONFIDENTIALITY.index(one) for one in self.labels if one in CONFIDENTIALITY]
         found = Condition(
             provision=0,
@@ -59,7 +59,7 @@ def _asked(
         list[str] | None,
         option(
             "--type TYPE",
-            "Only records of this type of FHIR's, such as Observation; may be given again.",
+            "Only records of this FHIR resource type, such as Observation. Repeatable.",
             show_default="every type",
         ),
     ] = None,
@@ -67,24 +67,25 @@ def _asked(
         list[str] | None,
         option(
             "--author NAME|ID|REFERENCE",
-            "Only records of this institution, or by whom they name as Practitioner/7; may be given again.",
+            "Only records from this institution, or by an author reference such as Practitioner/7. "
+            "Repeatable.",
             show_default="everybody's",
         ),
     ] = None,
     data_from: Annotated[
         str | None,
-        option("--data-from DATE", "Only records about this time or later: 2020, 2020-05 or 2020-05-31."),
+        option("--data-from DATE", "Only records dated at or after this: 2020, 2020-05 or 2020-05-31."),
     ] = None,
     data_until: Annotated[
         str | None,
-        option("--data-until DATE", "Only records about this time or earlier, all of it included."),
+        option("--data-until DATE", "Only records dated up to the end of this year, month or day."),
     ] = None,
     labels: Annotated[
         list[str] | None,
         option(
             "--label CODE",
-            "Only records with this label of HL7's: a sensitivity (ETHUD), or a confidentiality (N) and what is "
-            "less confidential, with --deny more; may be given again.",
+            "Only records with this HL7 security label: a sensitivity (ETHUD), or a confidentiality level "
+            "(N) and all lower levels (higher levels with --deny). Repeatable.",
             show_default="any",
         ),
     ] = None,
@@ -97,9 +98,7 @@ def _asked(
         else:
             institutions[identity_id(one)] = None
     if references and institutions:
-        raise Refused(
-            "cli.bad_value", "--author: name institutions or references: no record is by both at once"
-        )
+        raise Refused("cli.bad_value", "--author: give either institutions or author references, not both")
     period = {name: one for name, one in (("start", data_from), ("end", data_until)) if one is not None}
     try:
         found = interval(period)
@@ -119,20 +118,23 @@ def _asked(
         ("--author", len(authors or []), REFERENCES_MAX),
     ):
         if count > count_max:
-            raise Refused("cli.bad_value", f"{name}: {count} are given; a consent holds {count_max}")
+            raise Refused(
+                "cli.bad_value",
+                f"{name}: {count} values were given, but a consent allows at most {count_max}",
+            )
     return asked
 
 
 Limits = Annotated[Asked, Made(_asked)]
-"""Of a parameter: about which records a consent is."""
+"""A parameter annotation that adds the options that restrict a consent to certain records."""
 
 
 def _types(given: Sequence[str]) -> tuple[str, ...]:
-    """As the standard writes them. A word that no record has would make a denial of nothing."""
+    """Validate resource types and return their standard spelling. A misspelt type would make a denial ineffective."""
     by_letters = {one.casefold(): one for one in resource_types()}
     for one in given:
         if one.strip().casefold() not in by_letters:
-            raise Refused("cli.bad_value", f"--type: {one[:64]!r} is no resource of FHIR R4")
+            raise Refused("cli.bad_value", f"--type: {one[:64]!r} is not a FHIR R4 resource type")
     return tuple(dict.fromkeys(by_letters[one.strip().casefold()] for one in given))
 
 
@@ -143,20 +145,26 @@ def _labels(given: Sequence[str]) -> tuple[str, ...]:
         classes = table.classes_of_label(code)
         if code in table.whole_class:
             names = " ".join(f"--class {CLASS_NAMES[one]}" for one in sorted(classes))
-            raise Refused("cli.bad_value", f"--label: {code} means whole classes: give {names}")
+            raise Refused(
+                "cli.bad_value", f"--label: {code} covers whole sensitivity categories: use {names}"
+            )
         if code not in CONFIDENTIALITY and not classes:
-            raise Refused("cli.bad_value", f"--label: {code[:64]!r} is no label that records have")
+            raise Refused("cli.bad_value", f"--label: {code[:64]!r} is not a known security label")
     return codes
 
 
 async def require_institutions(session: Session, asked: Asked) -> None:
-    """Records name the institution that recorded them, and nobody else on the ledger. Raises Refused `cli.bad_value`,
-    `identity.unknown`."""
+    """Check that every author given by id is an institution, because records carry no other ledger id of an author.
+
+    Raises:
+        Refused: `cli.bad_value` or `identity.unknown`.
+    """
     for one in asked.institutions:
         if (await session.identity_of(one)).kind != INSTITUTION:
             raise Refused(
                 "cli.bad_value",
-                f"--author: {one.hex()} is no institution; name people as records do: Practitioner/7",
+                f"--author: {one.hex()} is not an institution; identify a person by a FHIR reference such as "
+                "Practitioner/7",
             )
 
 

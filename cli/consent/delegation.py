@@ -1,4 +1,4 @@
-"""`consilium delegation`: passing a consent on."""
+"""`consilium delegation`: delegate a transferable consent."""
 
 from __future__ import annotations
 
@@ -28,27 +28,30 @@ async def pass_(
     consent: Annotated[
         bytes, argument("CONSENT", "A transferable consent.", parser=identifier("a consent's id"))
     ],
-    actor: Annotated[bytes, option("--actor ID", "Who may read on it too.", parser=identity_id)],
+    actor: Annotated[
+        bytes, option("--actor ID", "The person or institution that receives access.", parser=identity_id)
+    ],
     until: options.Until,
     purposes: Annotated[
         list[str] | None,
         option(
-            "--purpose", "What for; may be given again.", parser=purpose_code, show_default="the consent's"
+            "--purpose", "A purpose of use. Repeatable.", parser=purpose_code, show_default="the consent's"
         ),
     ] = None,
     compartments: Annotated[
         list[bytes] | None,
         option(
             "--compartment ID",
-            "What; may be given again.",
+            "A compartment to include. Repeatable.",
             parser=identifier("a compartment's id"),
             show_default="the consent's",
         ),
     ] = None,
 ) -> Answer:
-    """Let another read on the ground of a consent that was given to you: never more, never longer, never further.
+    """Delegate a consent that was granted to you.
 
-    It dies with the consent that it comes from.
+    The delegated consent cannot be broader or last longer than yours, and cannot be delegated again. It ends when
+    yours ends.
     """
     known = await session.state(CONSENTS, consent)
     if known is None:

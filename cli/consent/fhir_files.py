@@ -1,4 +1,4 @@
-"""`consilium consent import` and `export`: consents as FHIR's files."""
+"""`consilium consent import` and `export`: convert between ledger consents and FHIR Consent files."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ from consilium.runtime import files
 
 
 def join(app: typer.Typer) -> None:
-    """Put the commands into a group."""
+    """Add the import and export commands to a group."""
     app.command(
         "import",
         epilog=example(
@@ -62,7 +62,7 @@ def join(app: typer.Typer) -> None:
     )(export)
 
 
-# --- in -------------------------------------------------------------------------------------------------------------
+# --- import -----------------------------------------------------------------------------------------------------------
 
 
 def _names(
@@ -70,7 +70,7 @@ def _names(
         list[str] | None,
         option(
             "--name REFERENCE=NAME|ID",
-            "Whom the file means by a reference, such as 'Practitioner/7=Dr Lee'; may be given again.",
+            "Map a reference in the file to an identity, such as 'Practitioner/7=Dr Lee'. Repeatable.",
         ),
     ] = None,
 ) -> dict[str, bytes]:
@@ -78,20 +78,22 @@ def _names(
     for one in names or []:
         reference, is_given, name = one.rpartition("=")
         if not is_given or not reference:
-            raise Refused("cli.bad_value", f"--name: {one[:100]!r}: give a reference, = and a name or id")
+            raise Refused(
+                "cli.bad_value", f"--name: {one[:100]!r} must have the form REFERENCE=NAME or REFERENCE=ID"
+            )
         found[reference.strip()] = identity_id(name.strip())
     return found
 
 
 def _zone(
     zone: Annotated[
-        str, option("--zone ZONE", "Where the file's dates begin and end: Europe/Berlin.")
+        str, option("--zone ZONE", "The time zone of the file's dates, such as Europe/Berlin.")
     ] = "UTC",
 ) -> tzinfo:
     try:
         return ZoneInfo(zone)
     except (ZoneInfoNotFoundError, ValueError, OSError):
-        raise Refused("cli.bad_value", f"--zone: {zone[:64]!r} is no time zone that is known here") from None
+        raise Refused("cli.bad_value", f"--zone: {zone[:64]!r} is not a known time zone") from None
 
 
 @signed(by=person)
@@ -103,8 +105,8 @@ async def import_(
         bytes | None,
         variant(
             options.Patient,
-            "Whose consent it is, where the signer speaks for somebody.",
-            show_default="the signer's own",
+            "The patient, if the signer acts as a representative.",
+            show_default="the signer",
         ),
     ] = None,
     names: Annotated[dict[str, bytes], Made(_names)] = {},  # noqa: B006
@@ -112,7 +114,7 @@ async def import_(
         list[str] | None,
         option(
             "--policy URI",
-            "A policy that the file names, and that adds nothing to its rules; may be given again.",
+            "Accept a policy that the file refers to as adding no further rules. Repeatable.",
         ),
     ] = None,
     zone: Annotated[tzinfo | None, Made(_zone)] = None,
@@ -122,11 +124,11 @@ async def import_(
     *,
     chosen: Node,
 ) -> Answer:
-    """Grant what a FHIR Consent says, or refuse it whole. Signed by the patient, or who speaks for the patient.
+    """Grant the consent in a FHIR Consent file, either completely or not at all.
 
-    What it means is said in sentences before it is signed, with all that was read in another way than it is written.
-    Where --node is a folder, its institution keeps the file as a sealed record. A file that says what a
-    consent in force says already grants nothing again.
+    The patient or a representative signs it. Before signing, the command describes the consent in sentences and
+    lists anything that it had to reinterpret. If --node is a folder, its institution stores the file as an
+    encrypted record. If an identical consent is already in force, nothing new is granted.
     """
     raw = files.read_bounded(file, CONSENT_BYTES_MAX)
     resource = consent_from_json(raw)
@@ -164,7 +166,7 @@ async def import_(
         kept = None if stands.source is None else stands.source.hex()
         return Answer(
             {"consent": stands.consent.hex(), "source": kept, **value, **place},
-            f"consent {stands.consent.hex()} says what {file} says: nothing was granted again",
+            f"consent {stands.consent.hex()} already matches {file}: nothing was granted again",
         )
     missing: list[bytes] = []
     async with keepers(session, custodian) as vaults:
@@ -178,7 +180,9 @@ async def import_(
             )
             (source,) = imported.records
         else:
-            report.note(f"the ledger keeps what {file} means, and not the file: keep it yourself")
+            report.note(
+                f"the ledger stores the rules from {file}, but not the file itself: keep your own copy"
+            )
         consent, done = await consenting.grant_provisions(
             session,
             draft.provisions,
@@ -193,12 +197,12 @@ async def import_(
     kept = None if source is None else source.hex()
     return Answer(
         {"consent": consent.hex(), "source": kept, "undelivered": undelivered, **value, **committed(done)},
-        f"consent {consent.hex()} is granted, as {file} says",
+        f"consent {consent.hex()} is granted from {file}",
     )
 
 
 async def _granted_before(session: Session, draft: Draft) -> tuple[GrantConsent, EventAt] | None:
-    """The consent that says just this, and is not over: a file that is imported twice grants one."""
+    """Return an identical active or pending consent, so that importing a file twice grants only one."""
     time_ms = await session.tip_ms()
     lines = await consents_of(session.rpc, draft.patient)
     in_force = {one.consent for one in lines if one.standing(time_ms) in ("active", "pending")}
@@ -216,7 +220,7 @@ async def _granted_before(session: Session, draft: Draft) -> tuple[GrantConsent,
 
 
 async def _are_conditions(session: Session, granted: GrantConsent, conditions: Sequence[Condition]) -> bool:
-    """Whether a consent has these conditions. What the signer cannot open is taken for others."""
+    """Return whether a consent has these conditions. Conditions that the signer cannot decrypt count as different."""
     if granted.obligations is None or not conditions:
         return granted.obligations is None and not conditions
     try:
@@ -228,7 +232,7 @@ async def _are_conditions(session: Session, granted: GrantConsent, conditions: S
 def _people(
     resource: dict[str, Any], names: dict[str, bytes], whose: bytes, signer: bytes
 ) -> tuple[dict[str, bytes], list[str]]:
-    """Whom the file means by its patient and who signed it, and a sentence where it is taken for whoever signs here."""
+    """Map the file's patient and performer references to identities, with a note for each one that had to be assumed."""
     found, notes = {**identities_in(resource), **names}, []
     performers = resource.get("performer")
     people = [(resource.get("patient"), whose), *((one, signer) for one in performers or [])]
@@ -236,7 +240,7 @@ def _people(
         reference = one.get("reference") if isinstance(one, dict) else None
         if isinstance(reference, str) and reference not in found:
             found[reference] = meant
-            notes.append(f"{reference} in the file is taken for {meant.hex()}")
+            notes.append(f"{reference} in the file is assumed to be {meant.hex()}")
     return found, notes
 
 
@@ -244,7 +248,7 @@ def _has_restricted(class_map: ClassMap) -> bool:
     return any(class_map.class_of(one.compartment) == RESTRICTED for one in class_map.entries)
 
 
-# --- and out --------------------------------------------------------------------------------------------------------
+# --- export -----------------------------------------------------------------------------------------------------------
 
 
 @signed(by=person)
@@ -255,7 +259,7 @@ async def export(
     out: options.OutFile,
     knowing: Knowing = None,
 ) -> Answer:
-    """Write a consent as a FHIR R4 Consent, which `consent import` reads as the same."""
+    """Export a consent as a FHIR R4 Consent that `consent import` can read back."""
     held = await session.state(CONSENTS, consent)
     if held is None:
         raise Refused("consent.unknown", consent.hex())
@@ -276,7 +280,7 @@ async def export(
     notes = []
     if held.revoked_ms is not None:
         resource["status"] = "inactive"
-        notes.append("the consent is revoked: the file says that it is inactive, and is not imported again")
+        notes.append("the consent is revoked: the file marks it as inactive, so it cannot be imported")
     write_json(out, resource)
     for one in notes:
         report.note(one)
@@ -284,7 +288,10 @@ async def export(
 
 
 async def _conditions(session: Session, consent: bytes, held: Consent) -> Sequence[Condition]:
-    """The conditions, opened with the patient's wallet. Raises Refused `vault.*`, `sealing.*`."""
+    """Fetch a consent's conditions and decrypt them with the patient's wallet.
+
+    Raises `Refused` (`vault.*`, `sealing.*`).
+    """
     if held.obligations is None:
         return ()
     consents = [consent] if held.parent is None else [consent, held.parent]

@@ -1,4 +1,4 @@
-"""What commands that change a consent do for a linked account: denials of one count for the other."""
+"""Copy consent denials between a patient's linked accounts, so that a denial in one applies to both."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from consilium.client.wallet import Wallet
 from consilium.ledger.errors import Refused
 
 LinkedWallet = Annotated[
-    Path | None, option("--linked-wallet FILE", "The wallet of the linked account, where it is here.")
+    Path | None, option("--linked-wallet FILE", "The linked account's wallet, if you have it.")
 ]
 
 
@@ -30,11 +30,14 @@ def _opened(
 
 
 LinkedAccount = Annotated[Wallet | None, Made(_opened)]
-"""Of a parameter: the linked account's wallet."""
+"""A parameter annotation that adds `--linked-wallet` and opens that wallet."""
 
 
 async def in_step(session: Session, wallet: Wallet, linked: Linked, other: Wallet | None) -> list[str]:
-    """Keep up the denials of an account, and of the linked one if its wallet is here. Returns the new consents."""
+    """Synchronise the denials of an account, and of the linked account if its wallet is given.
+
+    Return the new consent ids.
+    """
     there = other if other is not None and other.identity == linked.account else None
     mine = as_patient(session, wallet)
     done = [await linked_denials.keep_up(mine, linked.account, there, linked=linked)]
@@ -44,9 +47,9 @@ async def in_step(session: Session, wallet: Wallet, linked: Linked, other: Walle
 
 
 async def kept_in_step(session: Session, other: Wallet | None, report: Report) -> list[dict[str, Any]]:
-    """After a consent changed: have it count for the linked accounts, or say what is left to do.
+    """Apply a consent change to the linked accounts, or tell the user what remains to be done.
 
-    The consent stands whatever comes of this, so nothing here is refused.
+    The consent is already committed, so a failure here is reported as a note and never raised.
     """
     told = []
     try:
@@ -58,11 +61,11 @@ async def kept_in_step(session: Session, other: Wallet | None, report: Report) -
                 told[-1]["in_step"] = True
             else:
                 report.note(
-                    f"the account is linked with {one.account.hex()}: for this to count there, give "
-                    "--linked-wallet, or run there: consilium patients links --update"
+                    f"this account is linked to {one.account.hex()}: to apply the change there too, use "
+                    "--linked-wallet, or run this for that account: consilium patients links --update"
                 )
     except Refused as refusal:
         report.note(
-            f"linked accounts are not in step, run consilium patients links --update: {refusal.words}"
+            f"the linked accounts are out of sync; run consilium patients links --update: {refusal.words}"
         )
     return told

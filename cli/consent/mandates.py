@@ -1,4 +1,4 @@
-"""`consilium mandates`: legal orders, by an authority, countersigned."""
+"""`consilium mandates`: legal access orders that an authority issues and another institution countersigns."""
 
 from __future__ import annotations
 
@@ -31,21 +31,22 @@ async def issue(
     reader: Annotated[
         bytes, option("--reader ID", "An institution, or one practitioner.", parser=identity_id)
     ],
-    purposes: Annotated[list[str], option("--purpose", "What for; may be given again.", parser=purpose_code)],
+    purposes: Annotated[list[str], option("--purpose", "A purpose of use. Repeatable.", parser=purpose_code)],
     until: options.Until,
     compartments: Annotated[
         list[bytes] | None,
         option(
             "--compartment ID",
-            "What it opens; may be given again.",
+            "A compartment that the mandate covers. Repeatable.",
             parser=identifier("a compartment's id"),
             show_default="all",
         ),
     ] = None,
 ) -> Answer:
-    """Issue a mandate, as the node's institution, an authority; another institution, not the reader's, countersigns.
+    """Issue a legal mandate as the node's institution, which must be an authority.
 
-    It opens what it names whatever the patient says, and the patient is told.
+    Another institution, not the reader's, must countersign. The mandate grants access regardless of the patient's
+    consent, and the patient is notified.
     """
     body = mandates.mandate(
         patient, reader, purposes, not_before_ms=0, not_after_ms=until, compartments=compartments
@@ -58,8 +59,8 @@ async def issue(
 @signed(by=institution)
 async def withdraw(
     session: Session,
-    mandate: Annotated[bytes, argument("MANDATE", "Its id.", parser=identifier("a mandate's id"))],
+    mandate: Annotated[bytes, argument("MANDATE", "The mandate's id.", parser=identifier("a mandate's id"))],
 ) -> Answer:
-    """Withdraw a mandate, as the node's institution, which issued it."""
+    """Withdraw a mandate that the node's institution issued."""
     done = await mandates.withdraw(session, mandate)
     return Answer({"mandate": mandate.hex(), **committed(done)}, f"mandate {mandate.hex()} is withdrawn")

@@ -1,4 +1,4 @@
-"""Options that several commands of `consilium consent` have."""
+"""Options that several `consilium consent` commands share."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from consilium.appkit.cli.parameters import option
 from consilium.appkit.cli.signing import Made
 from consilium.client.wallet import Wallet
 
-CheckOption = Annotated[bool, option("--check", "Say what it would mean, and sign nothing.")]
+CheckOption = Annotated[bool, option("--check", "Dry run: describe the consent without signing it.")]
 
 
 def _knowing(
@@ -19,8 +19,8 @@ def _knowing(
         Path | None,
         option(
             "--class-wallet FILE",
-            "The wallet that knows the compartments' classes: that of the last take-over, "
-            "else the one that opened them.",
+            "The wallet that knows each compartment's sensitivity category: the one from the last account "
+            "claim, or else the one that created the compartments.",
             show_default="--wallet",
         ),
     ] = None,
@@ -30,4 +30,4 @@ def _knowing(
 
 
 Knowing = Annotated[Wallet | None, Made(_knowing)]
-"""Of a parameter: the wallet that knows the classes of the patient's compartments."""
+"""A parameter annotation for the wallet that knows the sensitivity categories of the patient's compartments."""

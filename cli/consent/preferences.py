@@ -1,4 +1,4 @@
-"""`consilium preferences`: what a patient decides once for everybody."""
+"""`consilium preferences`: a patient's choices that apply to all institutions."""
 
 from __future__ import annotations
 
@@ -27,24 +27,28 @@ async def set_(
         bool | None,
         option(
             "--emergency-deny/--emergency-allow",
-            "Nobody breaks the glass, and no summary is opened.",
-            show_default="as it is",
+            "Forbid break-glass access and the opening of emergency summaries.",
+            show_default="unchanged",
         ),
     ] = None,
     opt_out: Annotated[
         bool | None,
-        option("--opt-out/--opt-in", "The network's policy opens nothing.", show_default="as it is"),
+        option(
+            "--opt-out/--opt-in",
+            "Opt out of the access that the network's default policy allows.",
+            show_default="unchanged",
+        ),
     ] = None,
     summary_opt_out: Annotated[
         bool | None,
         option(
             "--summary-opt-out/--summary-opt-in",
-            "No emergency summary is kept or opened.",
-            show_default="as it is",
+            "Opt out of having an emergency summary stored or opened.",
+            show_default="unchanged",
         ),
     ] = None,
 ) -> Answer:
-    """Change the patient's preferences, signed with the patient's wallet and no other. What is not named stays."""
+    """Change a patient's preferences. Only the patient's wallet can sign, and options that you omit stay unchanged."""
     chosen, done = await preferences.set_preferences(
         session, emergency_deny=emergency_deny, opt_out=opt_out, summary_opt_out=summary_opt_out
     )
@@ -54,7 +58,7 @@ async def set_(
 @app.command("show", epilog=example("consilium preferences show --node demo/node-0 --patient 5b0c…"))
 @unsigned
 async def show(session: Session, patient: options.Patient) -> Answer:
-    """Show a patient's preferences. They are public: every node must honour them."""
+    """Show a patient's preferences. They are public because every node must enforce them."""
     await require_known(session.rpc, patient)
     chosen = await session.state(PREFERENCES, patient) or DEFAULTS
     return _answer({"patient": patient.hex(), **_value(chosen)})

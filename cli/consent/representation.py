@@ -1,4 +1,4 @@
-"""`consilium representation`: who speaks for a patient, and the patient's take-over."""
+"""`consilium representation`: manage a patient's representatives, and let the patient claim a managed account."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ app = group()
 
 
 class Capacity(StrEnum):
-    """As what somebody speaks."""
+    """The capacity in which a representative acts."""
 
     delegate = "delegate"
     guardian = "guardian"
@@ -43,19 +43,22 @@ class Capacity(StrEnum):
 @signed(by=anybody)
 async def appoint(
     session: Session,
-    who: Annotated[bytes, argument("ID", "Who is to speak.", parser=identity_id)],
-    capacity: Annotated[Capacity, option("--capacity", "As what.")],
+    who: Annotated[bytes, argument("ID", "The representative.", parser=identity_id)],
+    capacity: Annotated[Capacity, option("--capacity", "The representative's role.")],
     until: options.Until,
     patient: Annotated[
-        bytes | None, variant(options.Patient, "Whose, where a manager signs.", show_default="who signs")
+        bytes | None,
+        variant(
+            options.Patient, "The patient, if the managing organisation signs.", show_default="the signer"
+        ),
     ] = None,
     *,
     second: Second,
 ) -> Answer:
-    """Appoint a representative, or renew the lease. A guardian's ends on a quarter day (1 January, April, July,
-    October).
+    """Appoint a representative, or renew an appointment.
 
-    By the patient; a guardian also by the manager, with the countersignature of another institution.
+    The patient signs. The managing organisation may also appoint a guardian if another institution countersigns. A
+    guardian's appointment must end on 1 January, April, July or October.
     """
     body = await representation.appointment(session, who, capacity.value, until, patient=patient)
     return await second.submit(
@@ -74,22 +77,23 @@ async def appoint(
 @signed(by=anybody)
 async def dismiss(
     session: Session,
-    who: Annotated[bytes, argument("ID", "Who speaks no more.", parser=identity_id)],
+    who: Annotated[bytes, argument("ID", "The representative to dismiss.", parser=identity_id)],
     patient: Annotated[
-        bytes | None, variant(options.Patient, "Whose, where one gives up.", show_default="who signs")
+        bytes | None,
+        variant(options.Patient, "The patient, if the representative resigns.", show_default="the signer"),
     ] = None,
 ) -> Answer:
-    """Dismiss a representative, as the patient, or give up oneself."""
+    """Dismiss a representative as the patient, or resign as a representative."""
     done = await representation.dismiss(session, who, patient=patient)
     return Answer(
-        {"representative": who.hex(), **committed(done)}, f"{who.hex()} speaks for the patient no more"
+        {"representative": who.hex(), **committed(done)}, f"{who.hex()} no longer represents the patient"
     )
 
 
 @app.command("show", epilog=example("consilium representation show --node demo/node-0 --patient 5b0c…"))
 @signed(by=institution)
 async def show(session: Session, patient: options.Patient) -> Answer:
-    """Show who may speak for a patient beside the patient. Asked with the folder of a node."""
+    """Show a patient's representatives and managing organisation. --node must be a node's folder."""
     account = await representation.account_of(session, patient)
     value = {
         "patient": patient.hex(),
@@ -101,7 +105,7 @@ async def show(session: Session, patient: options.Patient) -> Answer:
         ],
     }
     rows = [(one.identity.hex(), one.capacity, when(one.not_after)) for one in account.representatives]
-    title = f"manager {value['manager'] or 'none'}, {account.generation} take-overs"
+    title = f"managing organisation: {value['manager'] or 'none'}; account claims: {account.generation}"
     return Answer(value, table(title, ("identity", "capacity", "until"), rows))
 
 
@@ -118,16 +122,17 @@ def takeover(
     wallet_file: options.Wallet,
     out: Annotated[Path, variant(options.OutFile, "The patient's new wallet.", parser=None)],
     new_passphrase_file: Annotated[
-        Path | None, option("--new-passphrase-file FILE", "The new wallet's passphrase.")
+        Path | None, option("--new-passphrase-file FILE", "A file with the new wallet's passphrase.")
     ] = None,
     custodian: options.Custodian = None,
     speaks_for: options.As = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> Answer:
-    """Make the account the patient's own: a fresh wallet in place of every key, nobody else speaks, new epochs.
+    """Claim a managed account for the patient.
 
-    What others kept until now they may still have. If the old wallet knows which compartment is of which class, the new
-    one knows it from now on, and the old one no longer does. Else only the wallet that opened the compartments knows.
+    A new wallet replaces all keys, all representatives are removed, and new key epochs start. Others may still hold
+    data that they obtained earlier. If the old wallet knows each compartment's sensitivity category, that knowledge
+    moves to the new wallet. Otherwise, only the wallet that created the compartments has it.
     """
     if out.exists():
         raise Refused("wallet.exists", f"{out} exists")
@@ -157,5 +162,5 @@ def takeover(
         return value
 
     value = asyncio.run(run())
-    words = f"{value['patient']} is its own: use {out} with --as {value['patient']}"
+    words = f"the patient now controls account {value['patient']}: use {out} with --as {value['patient']}"
     return Answer(value, words)

@@ -1,4 +1,4 @@
-"""`consilium treatment`: that an institution treats a patient now."""
+"""`consilium treatment`: record that an institution is currently treating a patient."""
 
 from __future__ import annotations
 
@@ -32,15 +32,16 @@ async def attest(
         list[bytes] | None,
         option(
             "--practitioner ID",
-            "Who treats; may be given again.",
+            "A treating practitioner. Repeatable.",
             parser=identity_id,
             show_default="all of its staff",
         ),
     ] = None,
 ) -> Answer:
-    """Attest, as the node's institution, that it treats a patient, at most 30 days ahead.
+    """Attest that the node's institution is treating a patient, for up to 30 days.
 
-    The witness is the patient, or somebody of another institution. The network's policy then opens the general class.
+    The patient or a person from another institution co-signs as a witness. The network's policy then allows access
+    to records in the general category.
     """
     body = treatment.relationship(patient, until, practitioners)
     relationship = body.relationship.hex()
@@ -54,7 +55,10 @@ async def attest(
 async def end(
     session: Session,
     relationship: Annotated[
-        bytes, argument("RELATIONSHIP", "Its id.", parser=identifier("a relationship's id"))
+        bytes,
+        argument(
+            "RELATIONSHIP", "The treatment relationship's id.", parser=identifier("a relationship's id")
+        ),
     ],
 ) -> Answer:
     """End a treatment relationship, as the institution or the patient."""

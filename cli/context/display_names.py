@@ -1,4 +1,6 @@
-"""Names for the people in a command's answer: staff as their institutions call them, guests as the patient did."""
+"""Load display names for command output: staff names from their institutions, and the patient's labels for share
+links.
+"""
 
 from __future__ import annotations
 
@@ -15,10 +17,9 @@ from consilium.runtime.display_names import Known
 
 
 async def get_to_know(session: Session, patient: bytes, people: Iterable[bytes]) -> None:
-    """Have the command at hand name people who acted on a patient's records, as far as the session's identity may know
-    who they are."""
+    """Load the names of people who accessed a patient's records, as far as the session's identity may see them."""
     if await session.state(identity.IDENTITIES, session.identity) is None:
-        return  # somebody without a wallet looks
+        return  # the caller has no registered identity
     called = naming.current()
     if session.identity == patient:
         for link in await guests.links(session):
@@ -31,6 +32,6 @@ async def get_to_know(session: Session, patient: bytes, people: Iterable[bytes])
 
 
 async def get_to_know_readers(session: Session) -> None:
-    """The same for everybody who asked for the session's own records."""
+    """Load the names of everyone who requested the session's own records."""
     lines = await accesses_of(session.rpc, session.identity)
     await get_to_know(session, session.identity, {line.reader for line in lines})

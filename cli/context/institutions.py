@@ -1,4 +1,4 @@
-"""Other institutions, whose nodes are asked for a patient, and who agreed that they find one."""
+"""Connect to the institutions that a patient search queries, and record who agreed to the search."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ from consilium.client.session import Session
 from consilium.ledger.errors import Refused
 
 STATUS_TIMEOUT_S: Final = 3.0
-"""Somebody waits at the desk: a node that is silent for so long is left out, and named."""
+"""A user is waiting, so a node that does not respond within this time is skipped and reported."""
 
 
 class Agreed(StrEnum):
-    """Who agreed."""
+    """The person who agreed that other institutions may find the patient."""
 
     patient = "patient"
     representative = "representative"
 
 
 class _Asked(NamedTuple):
-    """The institutions whose nodes answer, and the addresses that do not, with the reason."""
+    """The institutions whose nodes responded, and the addresses that failed, each with its error."""
 
     members: list[Member]
     silent: list[tuple[str, Refused]]
@@ -66,4 +66,4 @@ async def _member(rpc: RpcClient) -> Member | Refused:
     except Refused as refusal:
         return refusal
     except TimeoutError:
-        return Refused("rpc.unreachable", f"{rpc.urls[0]} within {STATUS_TIMEOUT_S:g} s")
+        return Refused("rpc.unreachable", f"{rpc.urls[0]} did not respond within {STATUS_TIMEOUT_S:g} s")

@@ -1,7 +1,7 @@
-"""Whom a node knows by name: the institutions whose cards it was given. Their files say so while it does not run; of
-those that joined the network later it says so itself.
+"""The institution names that a node knows from validator descriptors (cards).
 
-A card names its own institution. That a node's operator took it in is what vouches for the name.
+They come from the node's files, which also works while it is stopped. Institutions that joined later come from the
+running node. A descriptor's name is self-declared; the operator vouches for it by accepting the descriptor.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ STATUS_TIMEOUT_S: Final = 3.0
 
 
 def of_folder(config: Config) -> tuple[list[Known], bool]:
-    """Those in a node's files, and whether all of its peers are among them."""
+    """Return the institutions named in a node's files, and whether they include all of its peers."""
     if not config.genesis_path.exists():
         return [], False
     owners = {
@@ -33,7 +33,7 @@ def of_folder(config: Config) -> tuple[list[Known], bool]:
         for one in ceremony.read_genesis(config.genesis_path).validator_set.validators
     }
     known = []
-    with suppress(Refused):  # a folder can do without its card
+    with suppress(Refused):  # the descriptor file is optional
         own = ceremony.read_card(config.folder / CARD_FILE)
         known.append(Known(own.institution, own.name, "its own node"))
     voucher = f"{cleaned(config.node.name)}, which was given its card"
@@ -43,21 +43,21 @@ def of_folder(config: Config) -> tuple[list[Known], bool]:
 
 
 def staff_of(config: Config) -> list[Known]:
-    """Those who work for a node's institution, as its own list calls them."""
+    """Return the staff of a node's institution from its local staff list."""
     at = cleaned(config.node.name)
     book = book_of(config.folder)
     return [Known(one.id, one.name, f"the staff list of {at}", at=at) for one in book.known() if one.name]
 
 
 def of_node(url: str, tls: ssl.SSLContext | None = None) -> list[Known]:
-    """Those that a node names. Raises Refused `rpc.*`."""
-    # A command may ask from inside its own event loop.
+    """Return the institutions that a running node reports. Raises `Refused` (`rpc.*`)."""
+    # Use a thread, because the calling command may already be running an event loop.
     with ThreadPoolExecutor(1) as beside:
         return named_in(beside.submit(lambda: asyncio.run(_status(url, tls))).result(), url)
 
 
 def named_in(status: Mapping[str, Any], url: str) -> list[Known]:
-    """Those whom a status names. Its node's own name nobody vouches for."""
+    """Return the validators in a node's status. The node's own name has no independent source."""
     own = status.get("institution")
     validators: Sequence[Mapping[str, Any]] = status.get("validators", [])
     return [

@@ -1,4 +1,4 @@
-"""Wallets that an institution keeps for its patients, named as people know them: by the account."""
+"""Open the wallets that an institution manages for its patients, by account id."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from consilium.ledger.errors import Refused
 
 
 def open_kept(node: str, path: Path, passphrase_file: Path | None) -> Wallet:
-    """A wallet from its file, or from the folder of `records import --patients` and the account's id: `patients/5b0c…`.
+    """Open a wallet by file name, or by the `records import --patients` folder and account id: `patients/5b0c…`.
 
-    Of wallets that release 0.1.0 made, only the node's journal knows whose account they are of. Raises Refused as
-    `open_wallet`.
+    For wallets that release 0.1.0 created, only the node's journal maps the account to the file. Raises the same
+    errors as `open_wallet`.
     """
     is_account = re.fullmatch(r"[0-9a-f]{32}", path.name) is not None
     if find_wallet(path).exists() or not is_account or "://" in node:
         return open_wallet(path, passphrase_file)
-    # FHIR's models take a second to import: only who names an account pays for it.
+    # The FHIR models take a second to import, so import them only when they are needed.
     from consilium.ingest.intake import wallet_path
 
     person = IntakeJournal(node_config(Path(node)).folder / JOURNAL_FILE).person(bytes.fromhex(path.name))
     file = None if person is None else wallet_path(path.parent, person)
     if file is None or not file.exists():
-        raise Refused("wallet.missing", f"{path.parent} has no wallet of account {path.name}")
+        raise Refused("wallet.missing", f"{path.parent} has no wallet for account {path.name}")
     return open_wallet(file, passphrase_file)

@@ -1,5 +1,6 @@
-"""What `--node DIR|URL` means: a node's folder has its address, its token, its network's genesis, and the wallet of its
-institution. `main` hands this to the commands that know no folders (`appkit.cli.nodes`).
+"""Resolve `--node DIR|URL`. A node's folder provides its address, token, genesis and institution wallet.
+
+`main` passes this resolver to the commands, which know nothing about folders (`appkit.cli.nodes`).
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ _ADDRESS: Final = re.compile(r"([\w.-]+|\[[0-9a-fA-F:.]+\]):[0-9]{1,5}")
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """A node by its address; a folder gives token and configuration too. Implements `appkit.cli.nodes.Node`."""
+    """A node's address, plus its token and configuration if a folder was given. Implements `appkit.cli.nodes.Node`."""
 
     url: str
     token: str | None = None
@@ -42,21 +43,23 @@ class Target:
 
     @property
     def folder(self) -> Path | None:
-        """The node's folder, as `appkit.cli.nodes.Placed`."""
+        """The node's folder, or None if only an address was given."""
         return None if self.config is None else self.config.folder
 
     @property
     def tls(self) -> ssl.SSLContext | None:
-        """How its certificate is checked; None: by the public authorities."""
+        """The TLS context that verifies the node's certificate, or None to use the public CAs."""
         return None if self.config is None else own_tls(self.config)
 
     def client(self) -> RpcClient:
-        """A client of the node."""
+        """Return an RPC client for the node."""
         return RpcClient(self.url, self.token, tls=self.tls)
 
     async def status(self) -> dict[str, Any]:
-        """What the node says of itself. Raises Refused `rpc.*`: also where the folder's node does not run, and another
-        has taken its port."""
+        """Return the node's status.
+
+        Raises `Refused` (`rpc.*`), also if a different node is listening on this node's port.
+        """
         async with self.client() as rpc:
             said = await rpc.status()
         config = self.config
@@ -73,19 +76,25 @@ class Target:
 
     @asynccontextmanager
     async def connect(self) -> AsyncIterator[tuple[RpcClient, Genesis]]:
-        """A client of the node, and the genesis of its network: from the node's folder, else the node's word.
-        Raises Refused `clock.*` where the environment names the clock of another network."""
+        """Yield an RPC client and the network's genesis, read from the node's folder if possible and otherwise from
+        the node.
+
+        Raises:
+            Refused: `clock.*` if the environment selects another network's test clock.
+        """
         async with self.client() as rpc:
             if self.config is not None and self.config.genesis_path.exists():
                 genesis = ceremony.read_genesis(self.config.genesis_path)
             else:
                 genesis = await rpc.genesis()
-            named_clock(genesis.chain_id)  # refused where it is another network's
+            named_clock(genesis.chain_id)  # raises if the test clock belongs to another network
             yield rpc, genesis
 
     def acquaintances(self) -> Sequence[Known]:
-        """Whom the node knows by name, as `appkit.cli.naming.Acquainted`. Raises Refused `rpc.*` where only the
-        node itself can say it."""
+        """Return the institutions and staff that the node knows by name.
+
+        Raises `Refused` (`rpc.*`) if the node must be asked and fails.
+        """
         from consilium.cli.context import known_peers as acquaintances
 
         if self.config is None:
@@ -97,30 +106,41 @@ class Target:
         return [*known, *acquaintances.staff_of(self.config)]
 
     def institution(self) -> Wallet:
-        """The wallet of the node's institution. Raises Refused `cli.bad_value` where only an address was given."""
+        """Return the wallet of the node's institution.
+
+        Raises `Refused` (`cli.bad_value`) if only an address was given.
+        """
         if self.config is None:
             raise Refused(
-                "cli.bad_value", f"{self.url}: give the node's folder: it has the institution's wallet"
+                "cli.bad_value",
+                f"{self.url}: give the node's folder instead, because this command needs the "
+                "institution's wallet",
             )
         return wallet_of(self.config)
 
 
 def wallet_of(config: Config) -> Wallet:
-    """The wallet of a node's institution. Raises Refused `wallet.*`, `cli.no_passphrase`, `config.*`."""
+    """Open the wallet of a node's institution. Raises `Refused` (`wallet.*`, `cli.no_passphrase`, `config.*`)."""
     return wallets.load(wallet_path(config), wallet_passphrase(config))
 
 
 def wallet_passphrase(config: Config) -> str:
-    """The passphrase of that wallet: from its file, the environment, or whoever sits at the terminal. Raises Refused
-    `cli.no_passphrase`, `config.*`."""
+    """Read the institution wallet's passphrase from its configured file, the environment or a terminal prompt.
+
+    Raises:
+        Refused: `cli.no_passphrase` or `config.*`.
+    """
     named = config.custodian.passphrase_file
     file = config.folder / named if named else None
     return passphrase(file, str(wallet_path(config)), variable=INSTITUTION_VARIABLE)
 
 
 def target(text: str) -> Target:
-    """A node from its folder or address, such as `127.0.0.1:7201`. Raises Refused `config.*` where the folder is none,
-    `rpc.unreachable` where the node does not run."""
+    """Resolve a node's folder or address, such as `127.0.0.1:7201`.
+
+    Raises:
+        Refused: `config.*` if the folder is not a node's, or `rpc.unreachable` if the node is not running.
+    """
     if text.startswith(("http://", "https://")):
         return Target(text)
     if _ADDRESS.fullmatch(text) and not Path(text).exists():

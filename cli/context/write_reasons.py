@@ -1,4 +1,4 @@
-"""Why a record was written, as commands tell it."""
+"""Format the reason why a record was written, for command output."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from consilium.contracts.writing.writing import Written
 
 
 def reason_value(written: Written | None) -> dict[str, Any]:
-    """Why a record was written, as JSON. `confirmed` is null for what is older than reasons."""
+    """Return a record's write reason as JSON. `confirmed` is null for records from before reasons were recorded."""
     return {
         "confirmed": None if written is None else written.is_confirmed,
         "hidden": written is not None and written.is_hidden,

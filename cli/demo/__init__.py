@@ -1,1 +1,1 @@
-"""`consilium demo`: four hospitals on this computer, and what happens to the records of invented patients."""
+"""`consilium demo`: run four hospitals on this computer and follow the records of fictional patients."""

@@ -1,4 +1,4 @@
-"""What the ledger decides about a question, in the words of whoever asked."""
+"""Describe an access decision in plain words for the demo."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from consilium.contracts.access.access import UNKNOWN
 from consilium.contracts.words import BASES
 
 WORDS: Final = {
-    "break-glass": "it is an emergency, and two persons answer for that",
+    "break-glass": "it is an emergency, and two clinicians take responsibility",
     "consent": "{patient} has allowed it",
     "denied": "{patient} has forbidden it",
     "emergency-deny": "{patient} has forbidden it even in an emergency",
@@ -18,10 +18,10 @@ WORDS: Final = {
     "representative": "{patient} may always read them",
     UNKNOWN: "there are no such records",
 }
-"""Each basis of a verdict, as the reason behind a yes or no. One that is missing here reads as in `BASES`."""
+"""The plain-language reason for each basis of a decision. Other bases use the text in `BASES`."""
 
 
 def answer(allowed: bool, bases: Iterable[str], patient: str) -> str:
-    """The verdicts of one question in a sentence: `No: Ada has not allowed it`."""
+    """Summarise the decisions on one request in a sentence, such as `No: Ada has not allowed it`."""
     reasons = [WORDS.get(basis, BASES.get(basis, basis)).format(patient=patient) for basis in sorted(bases)]
     return f"{'Yes' if allowed else 'No'}: {', and '.join(reasons)}"

@@ -1,4 +1,4 @@
-"""An application shows itself: on a fresh network of its own, of which nothing is left."""
+"""Run an application's demo on a temporary network."""
 
 from __future__ import annotations
 
@@ -12,9 +12,11 @@ from consilium.testkit.local_cluster import LocalCluster
 
 
 def show(name: str, teller: Teller) -> None:
-    """Found the network of `applications/<name>/demo.py`, and let it tell its story there.
+    """Create a temporary network and run the named application's demo on it.
 
-    Raises Refused `cluster.*`, `application.broken` and what the story is refused; KeyboardInterrupt.
+    Raises:
+        Refused: `cluster.*`, `application.broken`, or any error of the demo.
+        KeyboardInterrupt: If the user interrupts it.
     """
     plugin = plugins.installed()[name]
     demo = plugin.module(str(plugin.manifest.demo))
@@ -31,4 +33,4 @@ async def _show(demo: ModuleType, teller: Teller) -> None:
     async with LocalCluster(len(names), names=names) as cluster:
         await demo.tell(Stage([cluster.session(place) for place in range(len(names))], teller))
     teller.say("")
-    teller.say("The network is gone again.")
+    teller.say("The demo network has been removed.")

@@ -1,10 +1,9 @@
-"""Canaries: marked words in everything that people put in, searched for in everything that nodes keep.
+"""Detect plaintext leaks by planting canary words in input documents and searching the nodes' files for them.
 
-`plant` writes a word of its own into each field of a FHIR document in which people write what they like: names,
-addresses, identifiers, notes. `find` looks for the words in files, byte by byte, as themselves and in the encodings in
-which they would slip through: UTF-16, base64 at every alignment, hexadecimal, reversed, and the common digests of the
-whole field. What is compressed or encrypted is not found, so the files that are searched must not be compressed; the
-stores are not, and a test plants each form to see that it would be noticed.
+`plant` adds a unique word to each free-text field of a FHIR document: names, addresses, identifiers and notes.
+`find` searches files for the words in UTF-8, UTF-16, base64 at every alignment, hexadecimal and reversed, and for
+common digests of the whole field. It cannot see into compressed or encrypted data. The stores are not compressed,
+and a test plants each form to check that it is detected.
 """
 
 from __future__ import annotations
@@ -18,23 +17,23 @@ from pathlib import Path
 from typing import Any, Final
 
 STEM: Final = "zqkanari"
-"""Every canary begins with it, so that one search finds them all. No word of any language, nor of FHIR."""
+"""The prefix of every canary, so that one search finds them all. It occurs in no language and not in FHIR."""
 NAMES: Final = frozenset({"family", "given", "prefix", "suffix", "name", "line", "city", "district"})
 NOTES: Final = frozenset({"text", "display", "title", "description", "comment", "valueString"})
 VALUED: Final = frozenset({"identifier", "telecom"})
-"""Elements whose `value` is somebody's number or address."""
+"""Elements whose `value` is a person's identifier or contact address."""
 DIGESTS: Final = ("sha256", "sha1", "md5", "blake2b")
 DIGESTED_MAX: Final = 64
-"""Fields whose digests are looked for: the first ones, which are those of the patient."""
+"""The number of fields whose digests are searched for. The first fields are the patient's."""
 WORD_CHARS_MIN: Final = 8
-"""A shorter word may stand in ciphertext by chance, in one of its forms."""
+"""An encoding of a shorter word could occur in ciphertext by chance."""
 OVERLAP_BYTES: Final = 256
 CHUNK_BYTES: Final = 32 * 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
 class Planted:
-    """A document with canaries in it, and the texts of all fields that hold one."""
+    """A document with canaries, and the text of each field that contains one."""
 
     raw: bytes
     texts: tuple[str, ...]
@@ -42,7 +41,7 @@ class Planted:
 
 @dataclass(frozen=True, slots=True)
 class Sighting:
-    """Where something was found, in which form, and what stands around it."""
+    """A match: the file, the offset and the encoding in which a word was found."""
 
     file: Path
     offset: int
@@ -50,7 +49,7 @@ class Sighting:
 
 
 def plant(raw: bytes, label: str) -> Planted:
-    """Write canaries into a JSON document. `label` makes them others than those of another document."""
+    """Add canaries to a JSON document. `label` makes them differ from those of other documents."""
     texts: list[str] = []
 
     def marked(text: str) -> str:
@@ -72,8 +71,10 @@ def plant(raw: bytes, label: str) -> Planted:
 
 
 def words_in(raw: bytes) -> list[str]:
-    """The names, addresses and numbers of people in a JSON document that are long enough to be nothing else. Addresses
-    of web pages are left out: they are those of institutions."""
+    """Return the personal names, addresses and identifiers in a JSON document that are long enough to be distinctive.
+
+    URLs are excluded because they identify institutions.
+    """
     found: dict[str, None] = {}
 
     def is_word(value: Any) -> bool:
@@ -96,7 +97,7 @@ def words_in(raw: bytes) -> list[str]:
 
 
 def forms_of(word: str) -> dict[str, bytes]:
-    """The encodings in which a word would slip through, by name."""
+    """Return the encodings in which a word could leak, by name."""
     plain = word.encode()
     forms = {
         "utf-8": plain,
@@ -108,7 +109,7 @@ def forms_of(word: str) -> dict[str, bytes]:
         "reversed": plain[::-1],
     }
     for shift in range(3):
-        # What comes before shares a group of three bytes with the word, what comes after too: both are left out.
+        # The first and last base64 groups depend on the neighbouring bytes, so omit them.
         whole = base64.b64encode(bytes(shift) + plain)
         inner = whole[-(-shift * 4 // 3) : len(whole) - 4]
         forms[f"base64 at {shift}"] = inner
@@ -117,7 +118,7 @@ def forms_of(word: str) -> dict[str, bytes]:
 
 
 def needles_of(texts: Iterable[str], words: Iterable[str] = (STEM,)) -> dict[str, bytes]:
-    """What is searched for, by name: all forms of the words, and digests of whole texts."""
+    """Return the named byte patterns to search for: all encodings of the words, and digests of the texts."""
     needles = {f"{word} as {name}": form for word in words for name, form in forms_of(word).items()}
     for number, text in enumerate(texts):
         if number >= DIGESTED_MAX:
@@ -130,7 +131,7 @@ def needles_of(texts: Iterable[str], words: Iterable[str] = (STEM,)) -> dict[str
 
 
 def find(folders: Iterable[Path], needles: Mapping[str, bytes]) -> Iterator[Sighting]:
-    """Every file below the folders that holds a needle; the first place for each of them."""
+    """Yield the first occurrence of each pattern in each file below the folders."""
     for path in files_below(folders):
         seen: set[str] = set()
         for offset, chunk in _chunks(path):
@@ -142,12 +143,12 @@ def find(folders: Iterable[Path], needles: Mapping[str, bytes]) -> Iterator[Sigh
 
 
 def files_below(folders: Iterable[Path]) -> list[Path]:
-    """Every regular file below the folders, in a fixed order."""
+    """Return every regular file below the folders, sorted."""
     return sorted(path for folder in folders for path in folder.rglob("*") if path.is_file())
 
 
 def _chunks(path: Path) -> Iterator[tuple[int, bytes]]:
-    """A file piece by piece, each with the end of the one before. A file that a running node took away has none."""
+    """Yield a file in overlapping chunks with their offsets. Yields nothing if a running node has deleted the file."""
     offset, kept = 0, b""
     try:
         with path.open("rb") as file:

@@ -1,4 +1,4 @@
-"""The invented patient of the story, and her chart."""
+"""The demo's fictional patient and her chart."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ FAMILY: Final = "Lindqvist"
 ALLERGY: Final = "Allergy to penicillin"
 ALLERGY_CODE: Final = "91936005"
 SEED: Final = 1
-"""None of the records that it gives is sensitive: one question has one answer."""
+"""This seed generates no sensitive records, so each access request gets a single decision."""
 RESOURCES: Final = 16
 
 
 def adas_chart() -> bytes:
-    """Her chart, as a FHIR transaction bundle: the same bytes every time."""
+    """Return the patient's chart as a deterministic FHIR transaction bundle."""
     bundle = json.loads(generate_bundle(SEED, RESOURCES))
     for entry in bundle["entry"]:
         resource: dict[str, Any] = entry["resource"]
@@ -35,6 +35,6 @@ def adas_chart() -> bytes:
 
 
 def allergy_in(resource: bytes) -> str | None:
-    """What a record says that its patient must not be given, if it says so."""
+    """Return the allergy that a resource records, or None if it is not an AllergyIntolerance."""
     read = json.loads(resource)
     return str(read["code"]["text"]) if read["resourceType"] == "AllergyIntolerance" else None

@@ -1,4 +1,4 @@
-"""`consilium demo`: four hospitals on this computer, and the story of one patient; or an application shows itself."""
+"""`consilium demo`: run the four-hospital demo or an application's demo."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ EPILOG = example(
 
 
 def that_show_themselves(typed: str) -> list[str]:
-    """Applications by the beginning of their names, for completion."""
+    """Complete the name of an application that has a demo."""
     return [name for name in plugins.demos() if name.startswith(typed)]
 
 
@@ -33,44 +33,46 @@ def demo(
         str | None,
         argument(
             "[NAME]",
-            "An application that shows itself, and leaves nothing behind.",
+            "An application whose demo to run on a temporary network.",
             autocompletion=that_show_themselves,
-            show_default="the story of the four hospitals",
+            show_default="the four-hospital demo",
         ),
     ] = None,
-    stop: Annotated[bool, option("--stop", "Take the network away, with its folder.")] = False,
+    stop: Annotated[bool, option("--stop", "Stop the demo network and delete its folder.")] = False,
     folder: Annotated[
-        Path | None, option("--folder DIR", "Where the network is.", show_default="~/consilium-demo")
+        Path | None, option("--folder DIR", "The demo network's folder.", show_default="~/consilium-demo")
     ] = None,
     once: Annotated[
-        bool, option("--once", "Show everything, proofs and a broken node too, and leave nothing behind.")
+        bool, option("--once", "Run the full demo, including proofs and a node failure, and then clean up.")
     ] = False,
     data: Annotated[
         Path | None,
         option(
             "--data DIR",
-            "As --once, with the FHIR R4 transaction bundles of a folder.",
-            show_default="invented patients",
+            "Like --once, with the FHIR R4 transaction bundles in this folder.",
+            show_default="synthetic patients",
         ),
     ] = None,
     patients: Annotated[
         int | None,
-        option("--patients", "As --once, with so many invented patients.", min=1, show_default="4"),
+        option("--patients", "Like --once, with this many synthetic patients.", min=1, show_default="4"),
     ] = None,
-    seed: Annotated[int, option("--seed", "With --once: of the invented patients.")] = 1,
+    seed: Annotated[int, option("--seed", "With --once, the random seed for the synthetic patients.")] = 1,
     as_json: Annotated[
-        bool, variant(options.Json, "As --once, and end with one JSON value on standard output.")
+        bool, variant(options.Json, "Like --once, and print one JSON value on standard output at the end.")
     ] = False,
 ) -> None:
-    """See what this is for: four hospitals on this computer, and the records of an invented patient.
+    """Run a demo with four hospitals and a fictional patient on this computer.
 
-    It takes some seconds. The network goes on running until --stop.
+    It takes a few seconds. The network keeps running until you use --stop.
     """
     whole = once or data is not None or patients is not None or as_json
     if stop and whole:
-        raise typer.BadParameter("--stop stands alone: --once and what goes with it leave nothing behind")
+        raise typer.BadParameter(
+            "--stop cannot be combined with --once or its options, which clean up automatically"
+        )
     if name is not None and (stop or whole or folder is not None):
-        raise typer.BadParameter("NAME stands alone: an application's demonstration has no options")
+        raise typer.BadParameter("NAME cannot be combined with options: an application's demo has none")
     with reporting(as_json) as report:
         if name is not None:
             _show_application(report, name)
@@ -95,7 +97,7 @@ def _show_application(report: Report, name: str) -> None:
     if name not in known:
         meant = [one for one in known if one.startswith(name.lower().removesuffix("s") or " ")]
         if len(meant) != 1:
-            raise Refused("cli.bad_value", f"{name[:80]!r}: give one of {', '.join(known)}")
+            raise Refused("cli.bad_value", f"{name[:80]!r} is not a demo: choose one of {', '.join(known)}")
         (name,) = meant
     from consilium.appkit.demo_output import Teller
     from consilium.cli.demo.application import show
@@ -111,7 +113,9 @@ def _stop(report: Report, folder: Path | None) -> None:
         there = where.exists()
         ended = take_away(where)
     report.console.print(
-        f"{ended} hospitals stopped, and {shown(where)} is gone." if there else "No demo is here.",
+        f"{ended} hospitals stopped, and {shown(where)} was deleted."
+        if there
+        else "No demo network was found.",
         markup=False,
     )
 
@@ -121,7 +125,7 @@ def _show_all(report: Report, data: Path | None, patients: int | None, seed: int
 
     console = report.errors if report.as_json else report.console
     counted = show_all(data, patients, seed, lambda line: console.print(line, markup=False))
-    if report.as_json:  # one line: the last one of a log
+    if report.as_json:  # on one line, so that it is the last line of a log
         sys.stdout.write(json.dumps(counted) + "\n")
 
 

@@ -1,7 +1,7 @@
-"""The doctor of the demonstration and her colleague, who work at the hospital that needs the records.
+"""Set up the demo's two doctors at the hospital that needs the patient's records.
 
-Its FHIR endpoint runs for them, as a process beside its node, and lets them log in without a password. The patient is
-on today's list. Both have a licence, and the key to it in a file: together they can open the chart in an emergency.
+That hospital's FHIR gateway runs as a separate process and lets them log in without a password. The patient is on
+today's list. Each doctor has a licence and a wallet file, so together they can open the chart in an emergency.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ START_TIMEOUT_S: Final = 60.0
 
 
 async def employ(hospital: Session, issuer: Session, node: NodeFolder, patient: Wallet) -> None:
-    """Take both on, with licences of `issuer`'s, and put the patient on today's list."""
+    """Enrol both doctors, have `issuer` license them, and put the patient on today's list."""
     change_config(node.path / CONFIG_FILE, {"login.demo": "true"}, {})
     folder = node.config().data_dir / FOLDER
     for name, file in zip((NAME, COLLEAGUE), keys(node.path.parent), strict=True):
@@ -63,15 +63,16 @@ async def employ(hospital: Session, issuer: Session, node: NodeFolder, patient: 
 
 
 def keys(folder: Path) -> tuple[Path, Path]:
-    """The wallet files of both, in the demonstration's folder."""
+    """Return the paths of both doctors' wallets in the demo folder."""
     return folder / "dr-lee.wallet", folder / "dr-moss.wallet"
 
 
 def open_endpoint(node: NodeFolder, check: Callable[[], None] = lambda: None) -> bool:
-    """Let her log in. False where the endpoint ended, or does not listen in time; `check` may raise to end the wait.
+    """Start the FHIR gateway, and return False if it exits or does not listen in time. `check` may raise to end the
+    wait.
 
-    It gets the port that it had, where pages that are open look for it, or another one where that is taken. Its start
-    takes seconds, in which any connection of this machine could be given the port: so that is held until it listens.
+    The gateway reuses its previous port if that is free, so that open pages keep working. Start-up takes seconds,
+    so the port is reserved until the gateway listens.
     """
     if endpoint(node.path) is not None:
         return True
@@ -81,7 +82,7 @@ def open_endpoint(node: NodeFolder, check: Callable[[], None] = lambda: None) ->
             node.path, owned=False, program=PROGRAM, pid_file=ENDPOINT_PID_FILE, log_file=LOG_FILE
         )
         until_s = stopwatch_s() + START_TIMEOUT_S
-        # Where no port is held, there is nothing to wait for, and a look at it could take it from the endpoint.
+        # Without a reserved port, do not wait: probing the port could take it from the gateway.
         while port and SHARES_RESERVED and is_free(LOOPBACK, port):
             if not child.mark.alive or stopwatch_s() >= until_s:
                 return False
@@ -91,10 +92,10 @@ def open_endpoint(node: NodeFolder, check: Callable[[], None] = lambda: None) ->
 
 
 def endpoint(node: Path) -> ProcessMark | None:
-    """The process of the endpoint beside a node, if one runs."""
+    """Return the process of the node's FHIR gateway, or None if it is not running."""
     return processes.running(node, ENDPOINT_PID_FILE)
 
 
 def page_of(node: NodeFolder) -> str:
-    """Where she logs in."""
+    """Return the URL of the doctors' login page."""
     return f"http://{LOOPBACK}:{read_ports(node.config().ports_path)['rpc']}/"

@@ -1,4 +1,4 @@
-"""Acts of the whole path (`proofs`): a sensitive record that takes a consent of its own; a glass that two break."""
+"""Steps of the full demo (`proofs`): consent for sensitive records, and two-person break-glass access."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ ISSUERS = (2, 3)
 """The institutions of a local cluster that issue credentials."""
 
 Ask = Callable[[Session, str, tuple[bytes, ...], bool], Awaitable[int]]
-"""Ask for records, for a purpose; what is expected; how many came back as they went in."""
+"""Requests records for a purpose, checks the expected decision, and returns how many matched the originals."""
 Say = Callable[[str], None]
 
 
 @dataclass(frozen=True)
 class Ward:
-    """Two practitioners of one institution, whose licences are another's, bound to their own keys."""
+    """Two practitioners of one institution, with licences that another institution issued and bound to their keys."""
 
     institution: int
     lee: Wallet
@@ -37,8 +37,7 @@ class Ward:
 async def consent_to_sensitive(
     owner: Session, reader: Session, sensitive: tuple[bytes, ...], ask: Ask, say: Say
 ) -> int:
-    """A consent to the general class does not open what is sensitive; one to its compartments does. Returns how many
-    records were read."""
+    """Show that sensitive records need a consent for their own compartments. Return the number of records read."""
     opened = await owner.state(records.PATIENTS, owner.identity)
     compartments = list(opened.compartments) if opened is not None else []
     known = {one: await owner.state(records.COMPARTMENTS, one) for one in compartments}
@@ -61,10 +60,13 @@ async def consent_to_sensitive(
         return consent
 
     first = await permit(general)
-    say("  the patient consents to the general class alone; asked for the sensitive ones:")
+    say("  the patient consents to the general category only; a request for the sensitive records:")
     await ask(reader, "TREAT", sensitive, False)
     second = await permit(list(dict.fromkeys(wanted)))
-    say("  the patient consents to these compartments too; asked again, two custodians open them together:")
+    say(
+        "  the patient consents to these compartments too; on the next request, two custodians decrypt them "
+        "together:"
+    )
     identical = await ask(reader, "TREAT", sensitive, True)
     for consent in (first, second):
         await consenting.revoke(owner, consent)
@@ -72,7 +74,7 @@ async def consent_to_sensitive(
 
 
 async def staff(cluster: LocalCluster, institution: int) -> Ward:
-    """Two practitioners with licences from an institution that does not employ them."""
+    """Enrol two practitioners, with licences from an institution that does not employ them."""
     issuer = cluster.session(next(one for one in ISSUERS if one != institution))
     people, licences = [], []
     for name in ("lee", "kim"):
@@ -88,12 +90,12 @@ async def staff(cluster: LocalCluster, institution: int) -> Ward:
 async def break_glass(
     cluster: LocalCluster, patient: bytes, ward: Ward, wanted: tuple[bytes, ...], ask: Ask, say: Say
 ) -> tuple[int, int]:
-    """Without consent nothing opens, in an emergency two persons open it; the patient is told, another reviews.
+    """Show break-glass access: denial without consent, a two-person declaration, patient notification and review.
 
-    Returns how many records were read, and of how many things the patient was told.
+    Returns the number of records read and the number of notifications to the patient.
     """
     clinician = cluster.session(ward.institution, ward.lee)
-    say(f"  a clinician of institution {ward.institution + 1} asks in an emergency, without consent:")
+    say(f"  a clinician of institution {ward.institution + 1} requests emergency access without consent:")
     await ask(clinician, emergency.PURPOSE, wanted, False)
     glass, _ = await emergency.declare(
         clinician,
@@ -104,10 +106,15 @@ async def break_glass(
         second=ward.kim,
         second_credential=ward.licences[1],
     )
-    say(f"  two licensed persons break the glass ({glass.hex()[:8]}…), each with an own key; asked again:")
+    say(
+        f"  two licensed clinicians break the glass ({glass.hex()[:8]}…), each with their own key; the next "
+        "request:"
+    )
     identical = await ask(clinician, emergency.PURPOSE, wanted, True)
     reviewer = (ward.institution + 1) % NODES
     await emergency.review(cluster.session(reviewer), glass, "justified")
     told = await emergency.notices_of(cluster.clients[reviewer], patient)
-    say(f"  the patient was told {len(told)} times; institution {reviewer + 1} has reviewed it: justified")
+    say(
+        f"  the patient was notified {len(told)} times; institution {reviewer + 1} has reviewed it: justified"
+    )
     return identical, len(told)

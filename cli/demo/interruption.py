@@ -1,8 +1,7 @@
-"""Ctrl-C during the demonstration: what runs is cancelled at its next wait, and nothing is cut in the middle.
+"""Handle Ctrl-C during the demo by cancelling the running task at its next await.
 
-Python's own way raises KeyboardInterrupt between any two steps from the second press on, also between the start of a
-process and the note of its number. A closed terminal and a request to end count as Ctrl-C: they too must leave nothing
-behind.
+From the second Ctrl-C on, Python raises KeyboardInterrupt at any point, even between starting a process and
+recording its pid. SIGHUP and SIGTERM are treated like Ctrl-C, so that they also clean up.
 """
 
 from __future__ import annotations
@@ -20,8 +19,7 @@ _T = TypeVar("_T")
 
 
 class Interruption:
-    """A context manager: within it signals are noted, and end what `run` runs; when it is left, and one came, it
-    raises KeyboardInterrupt."""
+    """A context manager that defers signals: they cancel the task in `run`, and raise KeyboardInterrupt on exit."""
 
     def __init__(self) -> None:
         self.came = False
@@ -29,9 +27,9 @@ class Interruption:
         self._running: tuple[asyncio.AbstractEventLoop, asyncio.Task[Any]] | None = None
 
     def __enter__(self) -> Interruption:
-        if threading.current_thread() is threading.main_thread():  # elsewhere no signal arrives
+        if threading.current_thread() is threading.main_thread():  # only the main thread receives signals
             for number in SIGNALS:
-                if signal.getsignal(number) is not signal.SIG_IGN:  # as nohup has it
+                if signal.getsignal(number) is not signal.SIG_IGN:  # respect nohup
                     self._before[number] = signal.signal(number, self._note)
         return self
 
@@ -44,12 +42,12 @@ class Interruption:
             raise KeyboardInterrupt from None
 
     def check(self) -> None:
-        """Raises KeyboardInterrupt where a signal came: for long work that never waits."""
+        """Raise KeyboardInterrupt if a signal has arrived. Call this from long work that never awaits."""
         if self.came:
             raise KeyboardInterrupt
 
     def run(self, work: Coroutine[Any, Any, _T]) -> _T:
-        """As `asyncio.run`. Raises KeyboardInterrupt where it was ended by a signal."""
+        """Run a coroutine as `asyncio.run` does. Raises KeyboardInterrupt if a signal cancelled it."""
 
         async def noted() -> _T:
             task = asyncio.current_task()

@@ -1,6 +1,6 @@
-"""The demonstration's network: four hospitals founded and started here, the story told on them, and left running.
+"""Create and start the demo's four-hospital network, run the story, and leave the network running.
 
-Whatever goes wrong before the last line, be it Ctrl-C, takes everything away again.
+Any failure or Ctrl-C before the end removes the new network.
 """
 
 from __future__ import annotations
@@ -29,29 +29,29 @@ from consilium.node.portal.pages import is_built
 from consilium.testkit.cluster.folder import create_cluster, open_cluster, start_cluster
 
 STEPS: Final = 3 * len(HOSPITALS) + 1
-"""Keys and stores of each hospital, then its start; and the start of all processes."""
+"""Three steps per hospital (keys, stores, start), plus one for launching the processes."""
 
 
 Progress = Callable[[str], AbstractContextManager[Callable[[int, int], None]]]
-"""A bar while something takes long, as `Report.progress` has it."""
+"""A progress bar factory, such as `Report.progress`."""
 
 
 def found_and_tell(folder: Path, teller: Teller, progress: Progress) -> None:
-    """Make the network, tell the story, and leave the network running. One that is there already is started where it
-    does not run, and its story is not told again.
+    """Create the network, run the story, and leave the network running. An existing network is only restarted.
 
-    Raises Refused `demo.*`, `cluster.*`, KeyboardInterrupt; then nothing is left of a new network.
+    Raises:
+        Refused: `demo.*` or `cluster.*`. A new network is removed, as it is after KeyboardInterrupt.
     """
     with Interruption() as interruption, alone(folder):
         if is_demo(folder):
             patient = patient_of(folder)
             if patient is not None:
                 interruption.run(start_cluster(folder))
-                teller.say("The four hospitals are here already.")
+                teller.say("The demo network already exists.")
                 _end(folder, teller, patient, interruption)
-                teller.say("Then `consilium demo` tells the story again.")
+                teller.say("After that, `consilium demo` runs the story again.")
                 return
-            take_away(folder)  # it was killed before it had a patient
+            take_away(folder)  # an earlier run was killed before it enrolled the patient
         require_free(folder)
         told = False
         try:
@@ -87,7 +87,7 @@ async def _tell(folder: Path, teller: Teller, progress: Progress, interruption: 
 
 
 def _chart() -> tuple[Payload, ...]:
-    """The patient's records, checked and classified. The modules for that take a second to import."""
+    """Return the patient's validated and classified records. The required modules take a second to import."""
     from consilium.ingest.payloads import prepare
     from consilium.ingest.validation.bundle import parse_bundle
 
@@ -95,68 +95,70 @@ def _chart() -> tuple[Payload, ...]:
 
 
 def _end(folder: Path, teller: Teller, patient: Wallet, interruption: Interruption) -> None:
-    """What to do with a network that runs."""
+    """Print what the user can try next on the running network."""
     away = open_cluster(folder)[AWAY]
-    # Waited for first: Ctrl-C meanwhile takes away a network of which nothing was promised yet.
+    # Wait before printing anything: Ctrl-C during the wait removes the network.
     can_log_in = is_built() and doctor.open_endpoint(away, interruption.check)
     teller.say("")
-    teller.say("The four hospitals go on running.")
+    teller.say("The four hospitals keep running.")
     if is_built():
         if not can_log_in:
-            teller.say(f"{doctor.NAME} cannot log in yet: {typed(away.path / doctor.LOG_FILE)} says why.")
-        teller.command(portal_of(folder, patient), f"See and decide what {GIVEN} does, in a browser:")
+            teller.say(f"{doctor.NAME} cannot log in yet: see {typed(away.path / doctor.LOG_FILE)}.")
+        teller.command(portal_of(folder, patient), f"Open {GIVEN}'s patient portal in a browser:")
         teller.command(
-            doctor.page_of(away), f"Be {doctor.NAME}, who treats her at {HOSPITALS[AWAY]} (`I work here`):"
+            doctor.page_of(away),
+            f"Log in as {doctor.NAME}, who treats her at {HOSPITALS[AWAY]} (`I work here`):",
         )
         teller.command(
             "\n".join(typed(one) for one in doctor.keys(folder)),
-            f"Open it in an emergency with {doctor.COLLEAGUE}: their keys, under `{doctor.PASSPHRASE}`:",
+            f"For emergency access with {doctor.COLLEAGUE}, use these wallets (passphrase "
+            f"`{doctor.PASSPHRASE}`):",
         )
     else:
-        teller.say(f"The page on which {GIVEN} sees all this is not built here: `scripts/portal` does that.")
+        teller.say(f"{GIVEN}'s patient portal is not built yet: run `scripts/portal` to build it.")
     teller.say("")
     teller.say("Three things to try here:")
     checkout, environment = (os.environ.get(name) for name in ("CONSILIUM_ROOT", "CONSILIUM_VENV"))
     if (
         checkout and environment
-    ):  # as `scripts/demo` sets them: the user's own shell does not find the program yet
+    ):  # set by `scripts/demo`, in which case the program is not yet on the user's PATH
         teller.command(
-            f". {typed(Path(environment, 'bin', 'activate'))}", "First let this shell find the program:"
+            f". {typed(Path(environment, 'bin', 'activate'))}", "First, put the program on this shell's PATH:"
         )
     naming.current().has_shown(patient.identity)
     for command, what in commands(folder, patient.identity):
         teller.command(command, what)
     teller.say("")
-    teller.say(f"The network lives in {shown(folder)}. To take it away:")
+    teller.say(f"The network is stored in {shown(folder)}. To remove it:")
     teller.command(stopping(folder))
 
 
 def commands(folder: Path, patient: bytes) -> list[tuple[str, str]]:
-    """Commands that work on the network as they stand, and what each is for."""
+    """Return commands that the user can run on the demo network, each with a description."""
     where = typed(folder)
     witness = HOSPITALS[WITNESS]
     return [
         (
             f"consilium cluster status {where}",
-            f"See how the four are, from node-0, {HOSPITALS[0]}, to node-{WITNESS}, {witness}:",
+            f"Check all four, from node-0 ({HOSPITALS[0]}) to node-{WITNESS} ({witness}):",
         ),
         (
             f"consilium access log --node {where}/node-{WITNESS} \\\n    --patient {patient.hex()}",
-            f"Ask {witness} who wanted to read {GIVEN}'s records:",
+            f"Ask {witness} who requested {GIVEN}'s records:",
         ),
         (
             f"consilium cluster stop {where} --only {WITNESS}",
-            f"Switch {witness} off; the others go on. `consilium demo` starts it again:",
+            f"Stop {witness}; the others keep running. `consilium demo` restarts it:",
         ),
     ]
 
 
 def stopping(folder: Path) -> str:
-    """The command that takes the network away."""
+    """Return the command that removes the demo network."""
     return "consilium demo --stop" + ("" if folder == usual_folder() else f" --folder {typed(folder)}")
 
 
 def typed(folder: Path) -> str:
-    """A folder for a shell: quoted where it must be, `~` left to the shell."""
+    """Quote a path for the shell, leaving a leading `~` unquoted."""
     text = shown(folder)
     return f"~/{shlex.quote(text[2:])}" if text.startswith("~/") else shlex.quote(text)

@@ -1,6 +1,6 @@
-"""The folder of the demonstration's network: found, made by one at a time, and taken away with all that runs in it.
+"""Locate, lock and remove the demo network's folder.
 
-The network's name is the mark: a folder is removed only where its genesis has this name.
+A folder is removed only if its genesis has the demo network's name.
 """
 
 from __future__ import annotations
@@ -22,23 +22,23 @@ NETWORK: Final = "consilium demo"
 FOLDER: Final = "consilium-demo"
 END_TIMEOUT_S: Final = 5.0
 ENDPOINT_PID_FILE: Final = "endpoint.pid"
-"""In a node's folder: the process of the FHIR endpoint beside it."""
+"""The pid file of the FHIR gateway, in a node's folder."""
 
 
 def usual_folder() -> Path:
-    """Where the network is, unless somebody says otherwise."""
+    """Return the default folder of the demo network."""
     return Path.home() / FOLDER
 
 
 def shown(folder: Path) -> str:
-    """A folder as people type it."""
+    """Format a path with `~` for the home folder."""
     with contextlib.suppress(ValueError, RuntimeError):
         return f"~/{folder.relative_to(Path.home())}"
     return str(folder)
 
 
 def is_demo(folder: Path) -> bool:
-    """Whether a folder has the network of a demonstration."""
+    """Return whether a folder contains a demo network."""
     if not (folder / GENESIS_FILE).is_file():
         return False
     with contextlib.suppress(Refused):
@@ -48,9 +48,9 @@ def is_demo(folder: Path) -> bool:
 
 @contextlib.contextmanager
 def alone(folder: Path) -> Iterator[None]:
-    """Let nobody else make or take away the folder meanwhile. Raises Refused `demo.busy`, `demo.unwritable`.
+    """Lock the demo folder against concurrent creation or removal. Raises `Refused` (`demo.busy`, `demo.unwritable`).
 
-    What is locked is the folder around it, which is there already: no file is left, and a lock ends with its process.
+    The lock is on the parent folder, which already exists, so it leaves no file and ends with the process.
     """
     try:
         held = os.open(folder.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -68,7 +68,10 @@ def alone(folder: Path) -> Iterator[None]:
 
 
 def require_free(folder: Path) -> None:
-    """Raises Refused where the network cannot be made there: `demo.folder_taken`, `demo.unwritable`."""
+    """Check that the network can be created in this folder.
+
+    Raises `Refused` (`demo.folder_taken`, `demo.unwritable`).
+    """
     try:
         taken = folder.exists() and (not folder.is_dir() or any(folder.iterdir()))
     except OSError as error:
@@ -80,10 +83,12 @@ def require_free(folder: Path) -> None:
 
 
 def take_away(folder: Path) -> int:
-    """End the nodes that run there, at once, and remove the folder. Returns how many nodes ran.
+    """Kill the demo's nodes, delete the folder, and return how many nodes were running.
 
-    Nothing is worth keeping, so nobody is asked to end in order. Raises Refused `demo.folder_taken` where it is none of
-    a demonstration.
+    The data is disposable, so there is no clean shutdown.
+
+    Raises:
+        Refused: `demo.folder_taken` if the folder is not a demo network.
     """
     if not folder.exists():
         return 0

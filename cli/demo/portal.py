@@ -1,7 +1,7 @@
-"""The portal of the demonstration, with its patient logged in.
+"""Build a portal link that logs in the demo's patient.
 
-What follows the # stays in the browser: it is the root of the invented patient's wallet. Pages take it of a network
-with the demonstration's name alone, so that nobody learns to trust such links.
+The URL fragment, which stays in the browser, holds the root secret of the fictional patient's wallet. The portal
+accepts it only on a network with the demo's name, so that users do not learn to trust such links.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from consilium.testkit.cluster.folder import open_cluster
 
 
 def portal_of(folder: Path, patient: Wallet) -> str:
-    """Its address, at the node that keeps the patient's records."""
+    """Return the patient's login link at the node that stores her records."""
     port = read_ports(open_cluster(folder)[HOME].config().ports_path)["rpc"]
     root = base64.urlsafe_b64encode(patient.root).decode().rstrip("=")
     return f"http://{LOOPBACK}:{port}/#{GIVEN}.{root}"

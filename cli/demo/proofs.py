@@ -1,12 +1,12 @@
-"""The whole path: four institutions agree on patients' records, step by step, on a cluster of real processes.
+"""The full demo (`consilium demo --once`), on a cluster of four node processes. Any unexpected result aborts it.
 
-For every patient: an institution imports a FHIR bundle; another institution asks to read and is refused by the
-ledger; the patient grants consent; the same request is allowed, the custodian opens what the decision names, and
-every resource's bytes are compared with what went in; the patient revokes, and the next request is refused. In the
-middle the primary is killed. The last patient's sensitive records take a consent of their own, and in an emergency
-two persons break the glass, which another institution reviews. At the end the access log is counted, the last
-patient has everything erased, the receipts of all decisions, and of the erasure, are verified with the genesis
-file alone, and every file of every node is searched for the patients' names. What does not hold ends it.
+For each patient, one institution imports a FHIR bundle, and another requests the records and is denied. The patient
+grants consent, the request is allowed, and each resource is compared byte for byte with the original. The patient
+then revokes consent, and the next request is denied. Halfway through, the primary is killed.
+
+The last patient demonstrates consent for sensitive records, break-glass access with review, and erasure. Finally,
+the demo checks the access log, verifies all receipts and the erasure certificate with only the genesis file, and
+searches every node's files for the patients' names.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ Say = Callable[[str], None]
 
 
 class Demo:
-    """The story, on one cluster."""
+    """Runs the full demo on one cluster."""
 
     def __init__(self, cluster: LocalCluster, say: Say, workers: ProcessPoolExecutor) -> None:
         self._cluster = cluster
@@ -65,7 +65,7 @@ class Demo:
         self._patients: list[Patient] = []
 
     async def run(self, bundles: Sequence[tuple[str, bytes]]) -> None:
-        """The whole story, for every bundle."""
+        """Run every step of the demo for the given bundles."""
         middle = max(1, len(bundles) // 2)
         for index, (name, raw) in enumerate(bundles):
             if index == middle:
@@ -91,7 +91,7 @@ class Demo:
         patient = await self._import(index, name, raw, home)
         reader = self._cluster.session(away, self._cluster.institution(away))
         owner = self._cluster.session(home, patient.wallet)
-        self._say(f"  institution {away + 1} asks to read, for {PURPOSE}:")
+        self._say(f"  institution {away + 1} requests the records for {PURPOSE}:")
         await self._ask(reader, patient, expected=False)
         start_s = monotonic_s()
         now_ms = wall_ms()
@@ -105,15 +105,18 @@ class Demo:
         )
         self.tally.spent("consent", start_s)
         self._say(
-            f"  the patient grants consent {consent.hex()[:8]}… for {PURPOSE}, for one day; asked again:"
+            f"  the patient grants consent {consent.hex()[:8]}… for {PURPOSE}, for one day; the next request:"
         )
         identical = await self._ask(reader, patient, expected=True)
         self.tally.resources_identical += identical
-        self._say(f"  {identical} of {len(patient.records)} resources read, byte for byte as they went in")
+        self._say(
+            f"  {identical} of {len(patient.records)} resources read, byte for byte identical to the "
+            "originals"
+        )
         start_s = monotonic_s()
         await consenting.revoke(owner, consent)
         self.tally.spent("consent", start_s)
-        self._say("  the patient revokes; asked once more:")
+        self._say("  the patient revokes the consent; the next request:")
         await self._ask(reader, patient, expected=False)
         self._patients.append(patient)
 
@@ -147,8 +150,8 @@ class Demo:
         self.tally.resources_sensitive += sensitive
         self._say(
             f"  institution {home + 1} validated and classified {len(prepared.payloads)} resources "
-            f"({sensitive} of them sensitive), sealed and anchored them "
-            f"in {len(imported.transactions)} transaction(s), block {imported.height}"
+            f"({sensitive} of them sensitive), then encrypted and anchored them in "
+            f"{len(imported.transactions)} transaction(s), block {imported.height}"
         )
         originals = tuple(payload.raw for payload in prepared.payloads)
         hidden = zip(imported.records, prepared.payloads, strict=True)
@@ -156,10 +159,12 @@ class Demo:
         return Patient(name, wallet, home, imported.records, originals, marked)
 
     async def _emergency(self, patient: Patient) -> None:
-        """What is sensitive takes a consent of its own; in an emergency two persons open it without one."""
+        """Show that sensitive records need their own consent, and that two clinicians can override that in an
+        emergency.
+        """
         wanted = patient.sensitive or patient.records[:1]
         away = (patient.home + 1) % NODES
-        self._say(f"Of {patient.name} {len(patient.sensitive)} resources are sensitive:")
+        self._say(f"{patient.name} has {len(patient.sensitive)} sensitive resources:")
         start_s = monotonic_s()
 
         async def ask(reader: Session, purpose: str, records: tuple[bytes, ...], expected: bool) -> int:
@@ -174,7 +179,9 @@ class Demo:
         read, told = await break_glass(self._cluster, whose, ward, wanted, ask, self._say)
         self.tally.glass_read, self.tally.glass_notices = read, told
         if read != len(wanted) or told < 2:
-            raise DemoFailed(f"{read} of {len(wanted)} resources in the emergency, {told} notices")
+            raise DemoFailed(
+                f"emergency access read {read} of {len(wanted)} resources and sent {told} notices"
+            )
         self.tally.spent("emergency", start_s)
 
     async def _ask(
@@ -186,7 +193,7 @@ class Demo:
         purpose: str = PURPOSE,
         wanted: Sequence[bytes] = (),
     ) -> int:
-        """Ask for records (default: all) in slices; when allowed, fetch and compare: how many were identical."""
+        """Request records (all by default) in batches, fetch them if allowed, and return how many match the originals."""
         chosen = wanted or patient.records
         original = dict(zip(patient.records, patient.originals, strict=True))
         custodians = [self._cluster.clients[one] for one in (patient.home, *beside(patient.home))]
@@ -208,14 +215,14 @@ class Demo:
                 self.tally.decisions_deny += 1
             if allowed != expected:
                 raise DemoFailed(
-                    f"the ledger decided {'allow' if allowed else 'deny'}, the opposite was expected"
+                    f"the ledger decided {'allow' if allowed else 'deny'}, but the opposite was expected"
                 )
             if allowed:
                 start_s = monotonic_s()
                 opened = await reading.fetch(reader, asked, *custodians)
                 self.tally.spent("read", start_s)
                 if sorted(one.record for one in opened) != sorted(part):
-                    raise DemoFailed("the custodian opened other records than the decision names")
+                    raise DemoFailed("the custodian released records that differ from those in the decision")
                 identical += sum(one.payload == original[one.record] for one in opened)
         self._say(f"    {answer(expected, bases, patient.name)}")
         return identical
@@ -235,16 +242,18 @@ class Demo:
         self.tally.failover_ms = round((monotonic_s() - start_s) * 1000)
         after = int((await self._cluster.clients[witness].status())["height"])
         if after <= before:
-            raise DemoFailed("no block was decided after the primary was killed")
-        self._say(f"  the other three go on: block {after} is committed after {self.tally.failover_ms} ms.")
+            raise DemoFailed("no block was committed after the primary was killed")
+        self._say(
+            f"  the other three go on: block {after} is committed after {self.tally.failover_ms} ms."
+        )
         start_s = monotonic_s()
         await self._cluster.restart(victim)
         await self._cluster.wait_height(after, nodes=[victim], timeout_s=CATCH_UP_TIMEOUT_S)
         self.tally.spent("restart", start_s)
-        self._say(f"  institution {victim + 1} is started again, and has caught up.")
+        self._say(f"  institution {victim + 1} has restarted and caught up.")
 
     async def _check_log(self) -> None:
-        """Every verdict, allow and deny, stands in the log of every node, in the order of the decisions."""
+        """Check that every node's access log contains all decisions, allowed and denied, in order."""
         start_s = monotonic_s()
         for node in range(NODES):
             height = max([int((await client.status())["height"]) for client in self._cluster.clients])
@@ -253,15 +262,16 @@ class Demo:
                 logged = await access_log(self._cluster.clients[node], patient)
                 if logged != verdicts:
                     raise DemoFailed(
-                        f"node {node + 1} logs {len(logged)} verdicts, {len(verdicts)} were given"
+                        f"node {node + 1} logged {len(logged)} access decisions, but {len(verdicts)} were "
+                        "made"
                     )
         lines = sum(len(verdicts) for verdicts in self._verdicts.values())
         self.tally.spent("log", start_s)
-        self._say(f"The access log of every node shows all {lines} verdicts, allow and deny.")
+        self._say(f"The access log of every node shows all {lines} decisions, allowed and denied.")
 
     async def _account(self, patient: Patient) -> None:
         start_s = monotonic_s()
-        self._say(f"{patient.name} asks whom the records went to:")
+        self._say(f"{patient.name} requests an accounting of disclosures:")
         owner = self._cluster.session(patient.home, patient.wallet)
         self.tally.accounting_lines = await account(owner, self._say)
         self.tally.spent("accounting", start_s)
@@ -273,7 +283,7 @@ class Demo:
         self.tally.erasure_attested = len(proved.attested)
         self.tally.spent("erasure", start_s)
         away = (patient.home + 1) % NODES
-        self._say(f"  institution {away + 1} asks to read again:")
+        self._say(f"  institution {away + 1} requests the records again:")
         await self._ask(self._cluster.session(away, self._cluster.institution(away)), patient, expected=False)
 
     async def _verify_receipts(self) -> None:
@@ -283,10 +293,10 @@ class Demo:
             receipt = await self._cluster.clients[node].verdict_receipt(transaction)
             proved = await asyncio.to_thread(verify_receipt, receipt, genesis)
             if proved.transaction_id != transaction or proved.leaf is None:
-                raise DemoFailed("a receipt proves something else")
+                raise DemoFailed("a receipt does not prove the expected transaction")
             decision = access.DECISIONS.decode(proved.leaf.results[0])
             if all(verdict.allow for verdict in decision.verdicts) != allowed:
-                raise DemoFailed("a receipt proves another verdict than the one that was given")
+                raise DemoFailed("a receipt proves a different decision from the one that was made")
             self.tally.receipts_verified += 1
         self.tally.blocks = max([int((await client.status())["height"]) for client in self._cluster.clients])
         self.tally.spent("receipts", start_s)
@@ -296,32 +306,32 @@ class Demo:
 
 
 def check_and_classify(raw: bytes) -> Prepared:
-    """A bundle's bytes to what is sealed. Heavy: for a process of its own."""
+    """Validate and classify a bundle for import. It is CPU-intensive, so run it in a worker process."""
     return prepare(parse_bundle(raw))
 
 
 def beside(home: int) -> tuple[int, int]:
-    """The institutions that keep a patient's sensitive compartments with the home institution: any two open them."""
+    """Return the two other custodians of a patient's sensitive compartments. Any two of the three can decrypt them."""
     return (home + 1) % NODES, (home + 2) % NODES
 
 
 def load(folder: Path | None, patients: int, seed: int) -> list[tuple[str, bytes]]:
-    """The bundles: every .json file of a folder, or patients that are generated."""
+    """Return named bundles: every .json file in the folder, or synthetic patients if there is no folder."""
     if folder is None:
         from consilium.testkit.synthetic.labelled import generate_labelled
         from consilium.testkit.synthetic.patients import generate_population
 
-        # the last one's records are sensitive in every way there is
+        # the last patient has records in every sensitivity category
         generated = [*generate_population(seed, patients - 1), generate_labelled(seed).raw]
         return [(f"generated {number + 1}", raw) for number, raw in enumerate(generated)]
     files = sorted(folder.glob("*.json"))
     if not files:
-        raise DemoFailed(f"{folder} holds no .json file")
+        raise DemoFailed(f"{folder} contains no .json file")
     return [(UUID_TAIL.sub("", path.stem).replace("_", " "), read_bundle_file(path)) for path in files]
 
 
 async def demonstrate(bundles: Sequence[tuple[str, bytes]], say: Say) -> Tally:
-    """Found a cluster, show everything, stop the cluster, whatever happens."""
+    """Start a cluster, run the full demo, and always stop the cluster afterwards."""
     start_s = monotonic_s()
     async with AsyncExitStack() as stack:
         workers = stack.enter_context(
@@ -329,7 +339,9 @@ async def demonstrate(bundles: Sequence[tuple[str, bytes]], say: Say) -> Tally:
                 max_workers=1, initializer=signal.signal, initargs=(signal.SIGINT, signal.SIG_IGN)
             )
         )
-        say(f"Four institutions found a network and start a node each ({len(bundles)} patients to come).")
+        say(
+            f"Four institutions create a network and start one node each ({len(bundles)} patients to import)."
+        )
         founding_s = monotonic_s()
         cluster = await stack.enter_async_context(LocalCluster(nodes=NODES))
         demo = Demo(cluster, say, workers)
@@ -339,14 +351,18 @@ async def demonstrate(bundles: Sequence[tuple[str, bytes]], say: Say) -> Tally:
     tally.seconds = round(monotonic_s() - start_s, 1)
     if tally.resources_identical != tally.resources_in:
         raise DemoFailed(
-            f"{tally.resources_identical} of {tally.resources_in} resources came back as they went in"
+            f"only {tally.resources_identical} of {tally.resources_in} resources matched the originals"
         )
     return tally
 
 
 def show_all(folder: Path | None, patients: int | None, seed: int, say: Say) -> dict[str, Any]:
-    """Show everything and leave nothing behind: with the bundles of a folder, or with patients that are generated.
-    Returns what was counted. Raises Refused `demo.failed`, and as `load`."""
+    """Run the full demo on a temporary cluster, with a folder's bundles or synthetic patients, and return its
+    statistics.
+
+    Raises:
+        Refused: `demo.failed`, or an error from reading a bundle.
+    """
     with Interruption() as interruption:
         try:
             bundles = load(folder, patients or GENERATED_PATIENTS, seed)

@@ -1,7 +1,7 @@
-"""The story of one invented patient, told while it happens on four hospitals' nodes of this computer.
+"""The default demo: a narrated story of one fictional patient on four local hospital nodes.
 
-A hospital keeps her records, another one needs them, and the network decides by what she allows. Every sentence is
-printed after its act: what did not hold ends the story with `DemoFailed`.
+One hospital stores her records, another needs them, and the network decides according to her consent. Each step is
+described after it has run. An unexpected result raises `DemoFailed`.
 """
 
 from __future__ import annotations
@@ -33,21 +33,21 @@ from consilium.testkit.cluster.folder import NodeFolder, cluster_genesis, open_c
 
 HOSPITALS: Final = ("St. Anna", "Riverside", "Northgate", "Oak Hill")
 HOME: Final = 0
-"""Who keeps the records."""
+"""The hospital that stores the records."""
 AWAY: Final = 1
-"""Who needs them."""
+"""The hospital that requests the records."""
 WITNESS: Final = 3
-"""Who has nothing to do with them, and knows nevertheless who asked."""
+"""An uninvolved hospital, which still has the access log."""
 PURPOSE: Final = "TREAT"
 CLOCKS_MS: Final = 60_000
-"""A consent begins this much earlier: block time may be behind this computer's clock."""
+"""The consent is backdated by this much, because block time may lag behind the local clock."""
 WALLET_FILE: Final = "ada.wallet"
 PASSPHRASE_FILE: Final = "ada.passphrase"
 PASSPHRASE_BYTES: Final = 16
 
 
 class Story:
-    """See the module. The network runs."""
+    """Runs the story on a demo network that is already running."""
 
     def __init__(self, folder: Path, teller: Teller) -> None:
         self._folder = folder
@@ -60,7 +60,7 @@ class Story:
         self._originals: tuple[bytes, ...] = ()
 
     async def tell(self, payloads: Sequence[recording.Payload]) -> Wallet:
-        """Tell it whole. `payloads` is her chart, checked. Returns the patient's wallet."""
+        """Run the story with the patient's validated records, and return her wallet."""
         async with AsyncExitStack() as stack:
             for node in self._nodes:
                 rpc = await stack.enter_async_context(RpcClient(node.url(), node.token()))
@@ -76,7 +76,7 @@ class Story:
 
     async def _keep(self, payloads: Sequence[recording.Payload]) -> None:
         home, away = HOSPITALS[HOME], HOSPITALS[AWAY]
-        self._teller.heading(f"{home} keeps {chart.GIVEN}'s records")
+        self._teller.heading(f"{home} stores {chart.GIVEN}'s records")
         hospital = self._hospitals[HOME]
         await recording.enrol(hospital, "patient", self._ada)
         owner = self._owner()
@@ -94,22 +94,23 @@ class Story:
         self._records = imported.records
         self._originals = tuple(payload.raw for payload in payloads)
         self._teller.tell(
-            f"{chart.GIVEN} {chart.FAMILY} is an invented patient of {home}, which has just sealed her "
-            f"{len(payloads)} records. {away} and the others know that these exist, and cannot read them."
+            f"{chart.GIVEN} {chart.FAMILY} is a fictional patient of {home}, which has just encrypted her "
+            f"{len(payloads)} records. {away} and the others know that these exist, but cannot read them."
         )
 
     async def _refuse(self) -> None:
         away = HOSPITALS[AWAY]
-        self._teller.heading(f"{away} needs them, and may not read them")
+        self._teller.heading(f"{away} needs them, but may not read them")
         self._teller.tell(
-            f"{chart.GIVEN} breaks a leg on a journey. The doctors at {away} must know what she cannot take. They ask:"
+            f"{chart.GIVEN} breaks a leg on a journey. The doctors at {away} need to know her allergies. "
+            "They ask:"
         )
         await self._ask(expected=False)
         self._teller.tell("No single hospital decides that. The four do it together, by the same rules.")
 
     async def _allow(self) -> bytes:
         away = HOSPITALS[AWAY]
-        self._teller.heading(f"{chart.GIVEN} allows it")
+        self._teller.heading(f"{chart.GIVEN} gives her consent")
         now_ms = wall_ms()
         consent, _ = await consenting.grant(
             self._owner(),
@@ -119,7 +120,8 @@ class Story:
             not_after_ms=now_ms + DAY_MS,
         )
         self._teller.tell(
-            f"With a key of her own she lets {away} read, for her treatment, until tomorrow. They ask again:"
+            f"With her own key, she allows {away} to read her records for treatment until tomorrow. They ask "
+            "again:"
         )
         opened = await self._ask(expected=True)
         found = next((said for raw in opened if (said := chart.allergy_in(raw))), None)
@@ -133,16 +135,18 @@ class Story:
 
     async def _end(self, consent: bytes) -> None:
         away = HOSPITALS[AWAY]
-        self._teller.heading(f"{chart.GIVEN} takes it back, and sees who asked")
+        self._teller.heading(f"{chart.GIVEN} withdraws her consent and sees who asked")
         await consenting.revoke(self._owner(), consent)
         self._teller.tell(f"She is home again. {away} asks once more:")
         await self._ask(expected=False)
         lines = await accesses_of(self._hospitals[WITNESS].rpc, self._ada.identity)
         asked = {line.transaction: line for line in lines}
         if [line.allow for line in asked.values()] != [False, True, False]:
-            raise DemoFailed(f"{HOSPITALS[WITNESS]} knows of other questions than were asked")
+            raise DemoFailed(
+                f"the access log at {HOSPITALS[WITNESS]} does not match the requests that were made"
+            )
         self._teller.tell(
-            "Every question stands in the same list at all four hospitals, and none can remove it:"
+            "Every request is in the same access log at all four hospitals, and none of them can remove it:"
         )
         for line in asked.values():
             self._teller.row(self._log_line(line))
@@ -154,11 +158,13 @@ class Story:
         return f"{moment}  {names[line.reader]} {verdict}"
 
     async def _ask(self, *, expected: bool) -> list[bytes]:
-        """Riverside asks for all records: what it reads, none where it is refused."""
+        """Request all records as the second hospital, and return them, or an empty list if access is denied."""
         reader = self._hospitals[AWAY]
         asked = await reading.request(reader, PURPOSE, record_ids=self._records)
         if asked.allowed is not expected:
-            raise DemoFailed(f"the answer was {'yes' if asked.allowed else 'no'}, the opposite was expected")
+            raise DemoFailed(
+                f"the answer was {'yes' if asked.allowed else 'no'}, but the opposite was expected"
+            )
         bases = {verdict.basis for verdict in asked.decision.verdicts}
         self._teller.answer(answer(asked.allowed, bases, chart.GIVEN), asked.allowed)
         if not asked.allowed:
@@ -166,14 +172,14 @@ class Story:
         found = await reading.fetch(reader, asked, *(one.rpc for one in self._hospitals[:WITNESS]))
         opened = {one.record: one.payload for one in found}
         if [opened.get(record) for record in self._records] != list(self._originals):
-            raise DemoFailed("what was read is not what was recorded")
+            raise DemoFailed("the records that were read differ from those that were imported")
         return list(self._originals)
 
     def _owner(self) -> Session:
         return Session(self._hospitals[HOME].rpc, self._genesis, self._ada)
 
     def _save(self, wallet: Wallet) -> None:
-        """Keep her wallet with its passphrase, so that everything can be tried in her name."""
+        """Save the patient's wallet and passphrase, so that the user can run commands as her."""
         self._ada = wallet
         passphrase = secrets.token_hex(PASSPHRASE_BYTES)
         wallets.save(wallet, self._folder / WALLET_FILE, passphrase, LOCAL_COST)
@@ -181,7 +187,7 @@ class Story:
 
 
 def patient_of(folder: Path) -> Wallet | None:
-    """The wallet of the patient of whom the story was told there; None where it never came so far."""
+    """Return the demo patient's wallet, or None if the demo stopped before creating it."""
     if not ((folder / WALLET_FILE).is_file() and (folder / PASSPHRASE_FILE).is_file()):
         return None
     return wallets.load(folder / WALLET_FILE, files.read_secret(folder / PASSPHRASE_FILE))

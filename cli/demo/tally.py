@@ -1,4 +1,4 @@
-"""What the whole path (`proofs`) counts, and whom it tells of."""
+"""The statistics and patient data of the full demo (`proofs`)."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from consilium.runtime.clock import monotonic_s
 
 
 class DemoFailed(Exception):
-    """Something did not hold; the message says what."""
+    """A demo step produced an unexpected result."""
 
 
 @dataclass
 class Tally:
-    """What the summary tells."""
+    """The counts and timings in the demo's summary."""
 
     patients: int = 0
     resources_in: int = 0
@@ -40,14 +40,14 @@ class Tally:
         self.seconds_by_step[step] = self.seconds_by_step.get(step, 0.0) + monotonic_s() - since_s
 
     def summary(self, steps: dict[str, float]) -> dict[str, Any]:
-        """The JSON object at the end; `steps` are the seconds by step, rounded."""
+        """Return the summary as a JSON object. `steps` holds the rounded duration of each step in seconds."""
         values = {one.name: getattr(self, one.name) for one in fields(self)}
         return {**values, "seconds_by_step": steps}
 
 
 @dataclass(frozen=True)
 class Patient:
-    """An imported patient: at which institution, with which resources, by record id."""
+    """An imported patient, with the index of the home institution, the record ids and the original resources."""
 
     name: str
     wallet: Wallet

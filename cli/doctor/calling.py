@@ -1,7 +1,8 @@
-"""Calling other nodes as a node does, to hear who answers at each address, and what the time is there.
+"""Probe peers as a node would, to learn which node responds at each address and what its clock shows.
 
-The line for long messages is opened and ended again at once: a peer takes nobody for connected who has not both, so
-nothing comes of it there but an entry in its log. Times come from the `Date` of HTTP, which has whole seconds.
+The probe opens only the bulk channel and closes it immediately. A peer needs both channels to count a node as
+connected, so the probe causes only a log entry. Times come from the HTTP `Date` header, which has one-second
+resolution.
 
 Source: RFC 9110, section 6.6.1 (Date).
 """
@@ -26,33 +27,32 @@ from consilium.p2p.policy import Address, MeshPolicy
 from consilium.p2p.tls import Credentials
 
 CALLS_MAX: Final = 32
-"""At a time."""
+"""The most concurrent probes."""
 DIAL_TIMEOUT_S: Final = 3.0
 SECOND_MS: Final = 1_000
 
 
 @dataclass(slots=True)
 class Answer:
-    """What came of calling a peer. `event` is why it did not welcome this node, as the log calls it, with its fields in
-    `said`; empty where it did."""
+    """The result of probing a peer. If the handshake failed, `event` is the log event and `said` holds its fields."""
 
     peer: Peer
     event: str = ""
     said: dict[str, Any] = field(default_factory=dict)
     about: str = ""
-    """Which rules its program has (`contract_digests.about`)."""
+    """The peer's contract versions and digests (`contract_digests.about`)."""
     ahead_ms: int | None = None
     """How far this machine's clock is ahead of the peer's."""
 
 
 Call = Callable[[SigningKey, bytes, Sequence[Peer], Callable[[], int]], Coroutine[Any, Any, list[Answer]]]
-"""What `call` is."""
+"""The signature of `call`."""
 
 
 async def call(
     key: SigningKey, chain_id: bytes, peers: Sequence[Peer], clock_ms: Callable[[], int]
 ) -> list[Answer]:
-    """Call these peers with the node's own key."""
+    """Probe the peers concurrently, authenticating with the node's key."""
     credentials, places = Credentials(key), asyncio.Semaphore(CALLS_MAX)
 
     async def ask(peer: Peer) -> Answer:
@@ -63,8 +63,10 @@ async def call(
 
 
 def ahead(began_ms: int, ended_ms: int, told_ms: int) -> int:
-    """How far this clock is ahead of one that told its time, in whole seconds, between these two moments; 0 where both
-    may be right, however long the way took."""
+    """Estimate how far the local clock is ahead of a peer's, from a whole-second time received during a request.
+
+    Returns 0 if the difference could be due to rounding and network delay.
+    """
     if began_ms - SECOND_MS < told_ms <= ended_ms:
         return 0
     return (began_ms + ended_ms - SECOND_MS) // 2 - told_ms

@@ -1,4 +1,4 @@
-"""Checks of the certificates that a node shows to programs: of its RPC, and of the FHIR endpoint beside it."""
+"""Checks of the TLS certificates of a node's RPC server and FHIR gateway."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ CERTBOT: Final = Path("/etc/letsencrypt/live")
 
 @dataclass(frozen=True, slots=True)
 class Shown:
-    """A pair of files that the configuration names, and the hosts by which programs call what shows it."""
+    """A configured certificate chain and key, with the host names that clients use to reach the server."""
 
     section: str
     chain: Path
@@ -42,7 +42,7 @@ class Shown:
 
     @property
     def certificates(self) -> list[x509.Certificate]:
-        """The chain, its own certificate first. Raises Refused `config.*`."""
+        """The certificate chain, leaf first. Raises `Refused` (`config.*`) if it cannot be read."""
         try:
             return x509.load_pem_x509_certificates(read_bounded(self.chain, CHAIN_BYTES_MAX))
         except ValueError as error:
@@ -50,7 +50,7 @@ class Shown:
 
     @property
     def names(self) -> list[str]:
-        """For whom the certificate is, as it says itself."""
+        """The DNS names and IP addresses in the certificate's subject alternative names."""
         try:
             told = self.certificates[0].extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         except x509.ExtensionNotFound:
@@ -61,7 +61,9 @@ class Shown:
         ]
 
     def renewal(self, *more: str) -> str:
-        """What makes it anew, for its names and `more`: where this machine can do that by itself."""
+        """Return a command that renews the certificate for its names and `more`, or an empty string if it cannot be
+        renewed locally.
+        """
         own = self.certificates[0]
         if self.chain.parent.parent == CERTBOT:
             return words(["certbot", "renew", "--cert-name", self.chain.parent.name])
@@ -76,7 +78,7 @@ class Shown:
 
 @check(after=(configuration, secrets))
 def pairs(node: Examined) -> Iterator[Finding]:
-    """Each certificate can be read, and its key belongs to it."""
+    """Each certificate is readable and matches its private key."""
     for shown in _shown(node):
         try:
             Certificate(str(shown.chain), str(shown.key), shown.section)
@@ -87,7 +89,7 @@ def pairs(node: Examined) -> Iterator[Finding]:
 
 @check(after=(configuration, secrets, pairs))
 def ends(node: Examined) -> Iterator[Finding]:
-    """No certificate ends within 30 days, or within the last quarter of its life."""
+    """No certificate expires within 30 days, or is in the last quarter of its lifetime."""
     now_ms = node.machine.clock_ms()
     for shown in _shown(node):
         ending = of_certificate(shown.section, shown.chain, shown.certificates)
@@ -97,7 +99,7 @@ def ends(node: Examined) -> Iterator[Finding]:
 
 @check(after=(configuration,))
 def others(node: Examined) -> Iterator[Finding]:
-    """No credential of the institution or its staff ends soon, and no vote that waits for it."""
+    """No credential of the institution or its staff expires soon, and no vote that it has yet to cast closes soon."""
     for one in ((node.status or {}).get("ending") or {}).get("soon", ()):
         if one["what"] == CERTIFICATE:
             continue
@@ -107,25 +109,25 @@ def others(node: Examined) -> Iterator[Finding]:
 
 @check(after=(configuration, secrets, pairs))
 def names(node: Examined) -> Iterator[Finding]:
-    """Each certificate is for the names by which programs call."""
+    """Each certificate covers the host names that clients use."""
     for shown in _shown(node):
         missing = [host for host in shown.hosts if not any(_covers(name, host) for name in shown.names)]
         if missing:
             whose = ", ".join(shown.names) or "nobody"
-            detail = f"[{shown.section}] {shown.chain} is for {whose}, and not for {', '.join(missing)}"
+            detail = f"[{shown.section}] {shown.chain} is for {whose}, but not for {', '.join(missing)}"
             yield Finding("certificate.other_name", detail, shown.renewal(*missing))
 
 
 @check(after=(configuration, secrets, pairs))
 def chains(node: Examined) -> Iterator[Finding]:
-    """Each file has the whole chain, where that lies beside it."""
+    """Each certificate file includes the intermediate certificates that are available in its folder."""
     for shown in _shown(node):
         own, last = shown.certificates[0], shown.certificates[-1]
         for path, beside in _beside(shown):
             if beside[0] == own and len(beside) > len(shown.certificates):
                 change = f"{shown.section}.tls_certificate={path}"
                 mend = words(["consilium", "node", "set", node.folder, change])
-            elif beside[0].subject == last.issuer != beside[0].issuer:  # who signed itself is an authority
+            elif beside[0].subject == last.issuer != beside[0].issuer:  # skip self-signed root certificates
                 mend = f"{words(['cat', path])} >> {words([shown.chain])}"
             else:
                 continue
@@ -147,7 +149,7 @@ def _shown(node: Examined) -> Iterator[Shown]:
 
 
 def _beside(shown: Shown) -> Iterator[tuple[Path, list[x509.Certificate]]]:
-    """Files with other certificates in the same folder, the longest first."""
+    """Yield the other certificate files in the same folder, longest chain first."""
     found = []
     for path in sorted(
         {*shown.chain.parent.glob("*.pem"), *shown.chain.parent.glob("*.crt")} - {shown.chain}
@@ -158,6 +160,6 @@ def _beside(shown: Shown) -> Iterator[tuple[Path, list[x509.Certificate]]]:
 
 
 def _covers(name: str, host: str) -> bool:
-    """Whether a certificate's name holds for a host: a star stands for one label (RFC 6125, section 6.4.3)."""
+    """Return whether a certificate name matches a host. A wildcard matches one label (RFC 6125, section 6.4.3)."""
     name, host = name.lower(), host.lower().strip("[]")
     return name == host or (name.startswith("*.") and host.partition(".")[2] == name[2:])

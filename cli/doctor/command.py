@@ -1,4 +1,4 @@
-"""`consilium doctor`: what keeps a node from working, and what to type."""
+"""`consilium doctor`: diagnose problems with a node and suggest commands that fix them."""
 
 from __future__ import annotations
 
@@ -24,14 +24,15 @@ EPILOG = example("consilium doctor demo/node-0")
 @reported_lookup
 def doctor(
     report: Report,
-    # If the folder is another user's, a finding says so.
+    # An unreadable folder is reported as a finding.
     folder: Annotated[
-        Path, argument("[NODE]", "The node's folder.", show_default="the one where you are", readable=False)
+        Path, argument("[NODE]", "The node's folder.", show_default="the current folder", readable=False)
     ] = Path(),
 ) -> None:
-    """Find what keeps a node from working, before its first start and at any time later, and say what to type.
+    """Diagnose problems with a node, running or stopped, and suggest fixes.
 
-    It mends nothing by itself. Status 0: nothing found; 1: something was; 2: the folder is no node's.
+    It does not apply any fix itself. Exit status 0 means no problems, 1 means that problems were found, and 2 means
+    that the folder is not a node's.
     """
     from consilium.cli.doctor.examination import examine
     from consilium.cli.doctor.examined import Examined
@@ -44,7 +45,7 @@ def doctor(
 
 
 def show(found: Sequence[Finding], console: Console) -> None:
-    """Findings for people: what is wrong, why, and what to do. A line to type stays whole, so that it can be copied."""
+    """Print each finding with its cause and remedy. Commands are not wrapped, so that they can be copied."""
     for place, one in enumerate(found):
         if place:
             console.print()

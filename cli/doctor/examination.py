@@ -1,4 +1,4 @@
-"""All checks, one after the other."""
+"""Run all doctor checks in order."""
 
 from __future__ import annotations
 
@@ -10,18 +10,21 @@ from consilium.ledger.errors import Refused
 from consilium.runtime import disk_errors
 
 MODULES = (own_files, surroundings, certificates, network, hospital)
-"""Where the checks stand."""
+"""The modules that define the checks."""
 NO_FOLDER = ("cli.bad_value", "config.missing")
-"""What the configuration is refused with where the folder is no node's."""
+"""The error codes which mean that the folder is not a node's."""
 
 
 def examine(node: Examined) -> list[Finding]:
-    """What is wrong with a node, each cause once. Raises Refused where its folder is none: see NO_FOLDER."""
+    """Run all checks and return the findings, one per cause.
+
+    Raises `Refused` (NO_FOLDER) if the folder is not a node's.
+    """
     findings: dict[tuple[str, str], Finding] = {}
     troubled: set[Look] = set()
     for one in CHECKS:
         if troubled & {*one.after}:
-            troubled.add(one.look)  # what it would have told is not known: nor can others rely on it
+            troubled.add(one.look)  # a skipped check also blocks the checks that depend on it
             continue
         told: list[Finding] = []
         try:

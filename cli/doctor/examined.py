@@ -1,7 +1,6 @@
-"""One node as the checks see it: its files, its own word where it runs, and what its peers answer.
+"""The data that doctor checks examine: a node's files, its status if it is running, and its peers' responses.
 
-Each is read once, when the first check asks for it. What cannot be read is refused in the words of whoever reads it for
-the node too.
+Each value is loaded once, on first use, by the same code that the node uses, so errors have the same messages.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ STATUS_TIMEOUT_S: Final = 3.0
 
 
 class Examined:
-    """See the module. `folder` stands in commands as it was typed."""
+    """A node under examination. `folder` is kept as the user typed it, for use in suggested commands."""
 
     def __init__(self, folder: Path, machine: Machine | None = None) -> None:
         self.folder = folder
@@ -40,34 +39,34 @@ class Examined:
 
     @cached_property
     def config(self) -> Config:
-        """Its configuration. Raises Refused `config.*`, `cli.bad_value`."""
+        """The node's configuration. Raises `Refused` (`config.*`, `cli.bad_value`)."""
         return node_config(self.folder)
 
     @cached_property
     def key(self) -> SigningKey:
-        """Its key. Raises Refused `config.*`."""
+        """The node's key. Raises `Refused` (`config.*`)."""
         return load_node_key(self.config.key_path)
 
     @cached_property
     def genesis(self) -> Genesis:
-        """Its network's genesis. Raises Refused `config.*`, `genesis.malformed`."""
+        """The network's genesis. Raises `Refused` (`config.*`, `genesis.malformed`)."""
         return read_genesis(self.config)
 
     @cached_property
     def disks(self) -> list[Path]:
-        """The folders of its stores, as far as they are there: each may lie on a disk of its own."""
+        """The existing store folders. Each may be on a separate disk."""
         data = self.config.data_dir
         return [path for path in (data, *(data / name for name in FOLDERS)) if path.exists()]
 
     @cached_property
     def process(self) -> int | None:
-        """Its process, where it runs on this machine and can be seen."""
+        """The node's process id, if it is visibly running on this machine."""
         here = self.config.folder
         return next((pid for pid, folder in node_processes() if folder.resolve() == here), None)
 
     @cached_property
     def status(self) -> dict[str, Any] | None:
-        """What it says of itself; None where it does not answer, or somebody else does at its old port."""
+        """The node's status, or None if it does not respond or another node responds on its port."""
         with contextlib.suppress(Refused):
             said = asyncio.run(self._ask())
             return said if said.get("node_id") == self.key.public.hex() else None
@@ -75,7 +74,7 @@ class Examined:
 
     @property
     def runs(self) -> bool:
-        """Whether it runs, however well: in a container, say, where only its lock can be seen."""
+        """Whether the node is running, healthy or not. In a container, only its lock may be visible."""
         return self.process is not None or self.status is not None or self._is_locked
 
     @cached_property
@@ -88,22 +87,25 @@ class Examined:
 
     @cached_property
     def connected(self) -> frozenset[str]:
-        """The keys of the nodes that it is connected to."""
+        """The keys of the peers that the node is connected to."""
         return frozenset(one["key"] for one in (self.status or {}).get("peers", ()) if one["connected"])
 
     @property
     def answers(self) -> list[Answer]:
-        """What the other nodes answer whose addresses it has. Those to which it is connected are not called."""
+        """The probe results of the configured peers that the node is not already connected to."""
         return [one for one in self._heard if one.peer != self.itself]
 
     @property
     def own_answer(self) -> Answer | None:
-        """What somebody answers at the address that others have of this node, while it does not run."""
+        """The result of probing this node's advertised address, which is done only while the node is stopped."""
         return next((one for one in self._heard if one.peer == self.itself), None)
 
     @cached_property
     def itself(self) -> Peer | None:
-        """This node as others dial it; None where its folder has no card. Raises Refused `founding.bad_card`."""
+        """This node's advertised address and key, or None without a descriptor file.
+
+        Raises `Refused` (`founding.bad_card`).
+        """
         card = self.config.folder / CARD_FILE
         return read_card(card).peer if card.exists() else None
 

@@ -1,4 +1,4 @@
-"""A finding, and how a function becomes a check."""
+"""The `Finding` type, and the decorator that registers doctor checks."""
 
 from __future__ import annotations
 
@@ -14,8 +14,10 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """What is wrong: a code of the catalogue, what was seen here, and what to type. Without a command, the catalogue's
-    remedy says what to do: it is not done by this machine alone."""
+    """A problem: its error code, the observed detail, and a command that fixes it.
+
+    If no local command can fix it, `command` is empty and the catalogue's remedy applies.
+    """
 
     code: str
     detail: str
@@ -23,7 +25,7 @@ class Finding:
 
     @property
     def value(self) -> dict[str, Any]:
-        """Its JSON form."""
+        """The finding as a JSON object."""
         return {**error_value(self.code, self.detail), "command": self.command}
 
 
@@ -32,23 +34,23 @@ Look = Callable[["Examined"], Iterator[Finding]]
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """A function that looks, and those that must have found nothing before it does."""
+    """A check function, and the checks that must pass before it runs."""
 
     look: Look
     after: tuple[Look, ...]
 
     @property
     def sentence(self) -> str:
-        """What holds where nothing is wrong."""
+        """The statement that is true if the check passes, taken from its docstring."""
         return (self.look.__doc__ or "").strip().split("\n\n")[0].replace("\n    ", " ")
 
 
 CHECKS: Final[list[Check]] = []
-"""In the order in which they look."""
+"""The registered checks, in the order in which they run."""
 
 
 def check(*, after: tuple[Look, ...] = ()) -> Callable[[Look], Look]:
-    """Add a function to the checks."""
+    """Register a function as a check that runs only if the checks in `after` have passed."""
 
     def add(look: Look) -> Look:
         CHECKS.append(Check(look, after))

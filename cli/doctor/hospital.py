@@ -1,4 +1,4 @@
-"""Check of the hospital's own FHIR server, as whoever follows it found it."""
+"""Check the FHIR connector's last reported status of the hospital's FHIR server."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from consilium.gateway.connector.status import statuses
 
 @check(after=(configuration,))
 def followed(node: Examined) -> Iterator[Finding]:
-    """The hospital's FHIR server is followed, where the configuration names one, and answers."""
+    """If a hospital FHIR server is configured, its connector is running and the server responds."""
     url = node.config.follow.url.rstrip("/")
     if not url:
         return
     status = next((one for one in statuses(node.config.data_dir) if one.get("url") == url), None)
     if status is None or not status["runs"]:
         begin = words(["consilium", "gateway", "follow", "--node", node.folder])
-        yield Finding("following.stopped", f"no process follows {url}", begin)
+        yield Finding("following.stopped", f"no FHIR connector is running for {url}", begin)
     elif trouble := status.get("trouble"):
         since = when(trouble["since_ms"])
         yield Finding(trouble["code"], f"{url}: {trouble['detail']}, since {since}")

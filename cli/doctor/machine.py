@@ -1,4 +1,4 @@
-"""What is read of the machine that a node runs on. Each reading can be exchanged: nobody fills a disk for a test."""
+"""Measurements of the machine that a node runs on. Tests can replace each one, for example to simulate a full disk."""
 
 from __future__ import annotations
 
@@ -23,17 +23,17 @@ from consilium.runtime.clock import stopwatch_s, wall_ms
 
 SYNCS: Final = 5
 SYNCED_BYTES: Final = 4_096
-"""A vote, with room: what is synced before a node may speak."""
+"""An upper estimate of a vote's size. A node must sync each vote to disk before sending it."""
 ROUNDS_MAX: Final = 8
 FSTAB: Final = Path("/etc/fstab")
 PROBE_FILE: Final = ".doctor"
 PROGRAM: Final = "consilium"
 SUDO_FOLDERS: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-"""Where sudo looks for programs, whatever the environment says."""
+"""The folders that sudo searches for programs, regardless of PATH."""
 
 
 def sync_ms(folder: Path) -> float:
-    """How long the disk below a folder takes to make a vote durable: the middle of a few. Raises OSError."""
+    """Return the median fsync latency of the folder's disk, in milliseconds. Raises OSError."""
     path = folder / f"{PROBE_FILE}.{os.getpid()}"
     took: list[float] = []
     with path.open("xb", buffering=0) as file:
@@ -49,7 +49,7 @@ def sync_ms(folder: Path) -> float:
 
 
 def files_max(pid: int | None) -> tuple[int, int]:
-    """How many files a process may open, and how far its user may raise that: this process, or another one."""
+    """Return the soft and hard limits on open files of a process, or of this process if `pid` is None."""
     if pid is not None:
         with suppress(OSError, ValueError, StopIteration):
             lines = Path(f"/proc/{pid}/limits").read_text("ascii").splitlines()
@@ -59,8 +59,10 @@ def files_max(pid: int | None) -> tuple[int, int]:
 
 
 def tls_fault() -> str:
-    """Why two nodes could not meet on this machine, in the words of OpenSSL, whose policy may rule out Ed25519. Empty
-    where they can."""
+    """Test a local TLS handshake with Ed25519, which OpenSSL's policy may forbid.
+
+    Return the error, or an empty string.
+    """
     key = SigningKey(bytes(SEED_BYTES))
     try:
         own = Credentials(key)
@@ -81,23 +83,23 @@ def _shake_hands(called: ssl.SSLContext, calling: ssl.SSLContext) -> None:
                 ends.remove(end)
         if not ends:
             return
-    raise ssl.SSLError("the handshake does not end")
+    raise ssl.SSLError("the TLS handshake did not complete")
 
 
 def disks() -> str:
-    """The system's table of disks, fstab(5); empty where it has none."""
+    """Return the contents of fstab(5), or an empty string if it cannot be read."""
     with suppress(OSError):
         return FSTAB.read_text("utf-8", errors="replace")
     return ""
 
 
 def user_of(path: Path) -> int:
-    """To whom a file belongs; a link is a file of its own."""
+    """Return the user id of a file's owner, without following symbolic links."""
     return path.lstat().st_uid
 
 
 def name_of(user: int) -> str:
-    """What a user is called, for a command line."""
+    """Return a user's name, or the numeric id if the user is unknown."""
     try:
         return pwd.getpwuid(user).pw_name
     except KeyError:
@@ -105,7 +107,7 @@ def name_of(user: int) -> str:
 
 
 def groups_of(user: int) -> list[int]:
-    """The groups that a user's programs have."""
+    """Return the ids of a user's groups."""
     if user == os.geteuid():
         return [os.getegid(), *os.getgroups()]
     try:
@@ -117,7 +119,7 @@ def groups_of(user: int) -> list[int]:
 
 @dataclass(frozen=True, slots=True)
 class Machine:
-    """All readings."""
+    """The replaceable functions through which checks measure the machine."""
 
     call: Call = call
     space: Callable[[Iterable[Path], Merging], Space] = look
@@ -130,12 +132,12 @@ class Machine:
     user: int = os.geteuid()
 
     def as_root(self, command: str) -> str:
-        """A command line that only root may run."""
+        """Prefix a command with sudo unless the current user is root."""
         return command if self.user == 0 else f"sudo {command}"
 
 
 def words(arguments: Sequence[object]) -> str:
-    """A command line that any shell takes for these arguments."""
+    """Join arguments into a shell-quoted command line."""
     import shlex
 
     first, *others = map(str, arguments)
@@ -143,8 +145,7 @@ def words(arguments: Sequence[object]) -> str:
 
 
 def program(folders: str | None = None) -> str:
-    """How a shell that looks in these folders, or in those of the environment, finds this program: by its name, or else
-    by its path, as where it is in /opt."""
+    """Return this program's name if it is in `folders` (by default, PATH), and otherwise its absolute path."""
     called = shutil.which(sys.argv[0])
     if called is None or Path(called).name != PROGRAM or shutil.which(PROGRAM, path=folders):
         return PROGRAM

@@ -1,4 +1,4 @@
-"""Checks of the way between nodes: at which address others look for this one, and what each of them answers."""
+"""Network checks: the node's advertised address, and the response of each peer."""
 
 from __future__ import annotations
 
@@ -23,34 +23,39 @@ from consilium.runtime.net.listener import is_address, is_loopback
 
 FIRST_RELEASE: Final = "the first release"
 TOLD_ELSEWHERE: Final = ("storage", "rpc", "clock")
-"""Parts of the status of which there are checks."""
+"""The status components that other checks cover."""
 STANDINGS: Final = {"removed": "node.removed", "doubled": "key.doubled"}
-"""What a running node knows of its own place in the network, and what that is called here."""
+"""Maps the membership problems that a running node reports to error codes."""
 _BY_ERROR: Final = {OTHER_NODE: "peer.other_node", SHUT_OUT: "peer.shut_out"}
 
 
 @check(after=(configuration, genesis))
 def address(node: Examined) -> Iterator[Finding]:
-    """The node listens where others look for it, and they can get there."""
+    """The node listens on its advertised address, and its peers can reach that address."""
     config, itself = node.config, node.itself
     away = [one for one in config.p2p.peers if one.key.hex() not in node.connected]
     if itself is None or (node.runs and not away):
-        return  # whoever reached all others needs no way back
+        return  # a node that is connected to all peers needs no incoming connections
     host, told = itself.host, itself.address
     if is_loopback(config.p2p.host) and not is_loopback(host):
         mend = words(["consilium", "node", "set", node.folder, f"p2p.host={ALL_INTERFACES}"])
-        yield Finding("address.closed", f"others call {told}, and it listens at {config.p2p.host}", mend)
+        yield Finding(
+            "address.closed", f"peers connect to {told}, but the node listens on {config.p2p.host}", mend
+        )
     elif _is_private(host) and (public := [one for one in away if _is_public(one.host)]):
-        yield Finding("address.private", f"others call {told}; {_name(public[0])} is at {public[0].address}")
+        yield Finding(
+            "address.private",
+            f"peers connect to the private address {told}; {_name(public[0])} is at {public[0].address}",
+        )
 
 
 @check(after=(configuration, secrets, genesis, ed25519))
 def peers(node: Examined) -> Iterator[Finding]:
-    """Each of the other nodes answers, and belongs to this network."""
+    """Each peer responds and belongs to this network."""
     away = [one for one in node.answers if one.event and _code(one) == "peer.away"]
     if len(away) == len(node.config.p2p.peers) > 1:
         errors = ", ".join(sorted({_reason(one) for one in away}))
-        yield Finding("peer.away", f"none of the {len(away)} other nodes: {errors}")
+        yield Finding("peer.away", f"none of the {len(away)} other nodes is reachable: {errors}")
         return
     for one in node.answers:
         if one.event and not (_code(one) == "peer.shut_out" and _is_let_in(node)):
@@ -59,7 +64,7 @@ def peers(node: Examined) -> Iterator[Finding]:
 
 @check(after=(configuration, secrets, genesis, ed25519))
 def programs(node: Examined) -> Iterator[Finding]:
-    """All nodes have the same program."""
+    """All nodes run the same software."""
     own = contract_digests.about()
     told = {_name(one.peer): one.about for one in node.answers if not one.event}
     for peer in (node.status or {}).get("peers", ()):
@@ -72,14 +77,14 @@ def programs(node: Examined) -> Iterator[Finding]:
 
 @check(after=(configuration, secrets))
 def answers(node: Examined) -> Iterator[Finding]:
-    """A running node answers."""
+    """The node responds if it is running."""
     if node.process is not None and node.status is None:
-        yield Finding("node.failing", f"process {node.process} runs, and does not answer")
+        yield Finding("node.failing", f"process {node.process} is running but does not respond")
 
 
 @check(after=(configuration, secrets, peers))
 def parts(node: Examined) -> Iterator[Finding]:
-    """All parts of a running node work."""
+    """All components of a running node are healthy."""
     said = node.status
     if said is None:
         return
@@ -104,8 +109,11 @@ def parts(node: Examined) -> Iterator[Finding]:
 
 
 def _is_let_in(node: Examined) -> bool:
-    """Whether the node has all the way that it is to have, though others hang up: one on whom the institutions still
-    vote is known to who invited it, and an observer to whoever was given its card."""
+    """Return whether it is expected that some peers reject this node.
+
+    A candidate awaiting a vote is known only to its inviter, and an observer only to the nodes that have its
+    descriptor.
+    """
     if (node.config.folder / KEPT_FILE).exists():
         return True
     reached = node.connected or any(not one.event for one in node.answers)
@@ -113,7 +121,7 @@ def _is_let_in(node: Examined) -> bool:
 
 
 def _differing(own: str, about: str) -> str:
-    """Which rules another program has in another version, or by the same version and not the same."""
+    """Describe the contracts for which a peer has a different version, or different code under the same version."""
     theirs = {rule.partition("=")[0]: rule.partition("=")[2] for rule in about.split() if "=" in rule}
     if not theirs:
         return FIRST_RELEASE
@@ -123,14 +131,14 @@ def _differing(own: str, about: str) -> str:
         version, _, digest = what.partition(":")
         known, _, other = theirs.get(name, "").partition(":")
         if known != version:
-            found.append(f"{name} {known or 'not at all'}, here {version}")
+            found.append(f"{name} {known or 'missing'}, this node has {version}")
         elif digest != other:
-            found.append(f"another {name} {version}")
+            found.append(f"different code for {name} {version}")
     return "; ".join(found)
 
 
 def _code(answer: Answer) -> str:
-    """What it means that a peer did not welcome this node."""
+    """Return the error code for a peer's failed handshake."""
     if answer.event == "p2p.not_welcome":
         return "peer.other_network" if answer.said["verdict"] == Verdict.WRONG_CHAIN else "peer.other_program"
     if answer.event == "p2p.wrong_key":

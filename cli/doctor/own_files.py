@@ -1,4 +1,4 @@
-"""Checks of a node's folder: what it is told, its secrets, its stores."""
+"""Checks of a node's folder: its configuration, secrets and stores."""
 
 from __future__ import annotations
 
@@ -22,21 +22,21 @@ from consilium.runtime.disk_errors import damage
 from consilium.runtime.files import NAMES_OF_DISKS, read_secret
 
 LOOKED_AT_MAX: Final = 10_000
-"""Files of other users are most often many: who has looked at so many has seen one."""
+"""The most files whose owner is checked. Ownership problems usually affect many files, so a sample finds them."""
 
 
 @check()
 def configuration(node: Examined) -> Iterator[Finding]:
-    """The configuration can be read, and the program knows all that it says."""
+    """The configuration is readable and contains only known settings."""
     _ = node.config
     yield from ()
 
 
 @check(after=(configuration,))
 def whole(node: Examined) -> Iterator[Finding]:
-    """The configuration has not lost its end."""
+    """The configuration file is not truncated."""
     config, path = node.config, node.config.folder / CONFIG_FILE
-    # Of a node that keeps no shares, the file says so: it has the key, as a comment or empty.
+    # Even if a node holds no key shares, its file contains this key, empty or commented out.
     if config.custodian.wallet_file or not (config.folder / WALLET_FILE).exists():
         return
     if "wallet_file" not in path.read_text("utf-8"):
@@ -53,7 +53,7 @@ def whole(node: Examined) -> Iterator[Finding]:
 
 @check(after=(configuration,))
 def owners(node: Examined) -> Iterator[Finding]:
-    """All files of the node belong to one user, whom the command runs as."""
+    """All of the node's files belong to the user who runs this command."""
     machine, config = node.machine, node.config
     if not config.key_path.exists():
         return
@@ -63,8 +63,8 @@ def owners(node: Examined) -> Iterator[Finding]:
     others = [path for path in foreign if not _is_shared(path, owner)]
     if others:
         whose = name_of(machine.user_of(others[0]))
-        detail = f"{others[0]} belongs to {whose}, the node's key to {name_of(owner)}"
-        more = f"; {len(others) - 1} more are not the node's" if len(others) > 1 else ""
+        detail = f"{others[0]} belongs to {whose}, but the node's key belongs to {name_of(owner)}"
+        more = f"; {len(others) - 1} more files have the wrong owner" if len(others) > 1 else ""
         mend = words(["chown", "-R", name_of(owner), config.folder])
         yield Finding("store.no_rights", detail + more, machine.as_root(mend))
     elif machine.user not in (0, owner):
@@ -73,7 +73,7 @@ def owners(node: Examined) -> Iterator[Finding]:
 
 @check(after=(configuration, owners))
 def secrets(node: Examined) -> Iterator[Finding]:
-    """Keys, tokens and passphrases are there, and nobody but their owner can read them."""
+    """Keys, tokens and passphrases exist, and only their owner can read them."""
     config = node.config
     named = [config.custodian.passphrase_file, config.login.client_secret]
     if config.s3.bucket:
@@ -93,14 +93,14 @@ def secrets(node: Examined) -> Iterator[Finding]:
 
 @check(after=(configuration,))
 def genesis(node: Examined) -> Iterator[Finding]:
-    """The node belongs to a network."""
+    """The node has a valid genesis file."""
     _ = node.genesis
     yield from ()
 
 
 @check(after=(configuration, genesis))
 def contradiction(node: Examined) -> Iterator[Finding]:
-    """The chain is the one that the network agreed on."""
+    """The node's chain matches the one that the network agreed on."""
     note = node.config.data_dir / CHAIN_FOLDER / CONTRADICTED_FILE
     if note.exists():
         mend = words(["consilium", "node", "resync", node.folder])
@@ -109,9 +109,9 @@ def contradiction(node: Examined) -> Iterator[Finding]:
 
 @check(after=(configuration, owners, secrets, genesis, contradiction))
 def start(node: Examined) -> Iterator[Finding]:
-    """A stopped node could start: all that it opens before it runs can be opened."""
+    """A stopped node can open all the files and stores that it needs to start."""
     if node.runs or node.machine.user != node.machine.user_of(node.config.key_path):
-        return  # another user would leave files that are not the node's
+        return  # running as another user would create files with the wrong owner
     try:
         with ExitStack() as stack:
             open_parts(node.config, open_stores, stack)
@@ -126,7 +126,7 @@ def _below(folder: Path) -> Iterator[Path]:
 
 
 def _is_shared(path: Path, user: int) -> bool:
-    """Whether a user may read and write a file that is another's: as a member of its group, or as anybody."""
+    """Return whether a user can read and write another user's file through its group or world permissions."""
     found = path.lstat()
     if stat.S_ISLNK(found.st_mode) or found.st_mode & 0o006 == 0o006:
         return True

@@ -1,7 +1,7 @@
-"""What to type where the node itself refuses to go on, by the code of the refusal.
+"""Suggest a command that fixes a node's start-up error, by error code.
 
-The catalogue says for people what to do. Here is the same for this very folder, as far as the refusal names enough: its
-file, line and key stand at the beginning of what it says.
+The catalogue gives general remedies. These are specific to the node's folder, and use the file, line and key at the
+start of the error's detail.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _VARIABLE: Final = re.compile(r"environment: (?P<variable>\w+): ")
 
 
 def found(node: Examined, refusal: Refused) -> Finding:
-    """A refusal as a finding."""
+    """Convert an error to a finding, with a suggested command if one is known."""
     mend = _BY_CODE.get(refusal.code)
     return Finding(refusal.code, refusal.detail, "" if mend is None else mend(node, refusal.detail))
 
@@ -41,7 +41,7 @@ def _private(node: Examined, detail: str) -> str:
 
 
 def _default(node: Examined, detail: str) -> str:
-    """Without the line or the variable, the default holds."""
+    """Suggest removing the invalid line or environment variable, so that the default applies."""
     if told := _VARIABLE.match(detail):
         return f"unset {told['variable']}"
     if told := _KEY.match(detail):
@@ -55,7 +55,7 @@ def _without_line(node: Examined, detail: str) -> str:
 
 
 def _mount(node: Examined, detail: str) -> str:
-    """The disk that the system's own table has for a folder that is empty."""
+    """Suggest mounting an empty folder's disk if fstab lists it."""
     told = _EMPTY.search(detail)
     listed = [line.split()[1:2] for line in node.machine.disks().splitlines() if not line.startswith("#")]
     if told and [told["folder"]] in listed:
@@ -64,8 +64,10 @@ def _mount(node: Examined, detail: str) -> str:
 
 
 def _resync(node: Examined, detail: str) -> str:
-    """Chain and promise can begin anew; nobody can be asked for the rest. What lies on a disk that is not mounted must
-    not."""
+    """Suggest a resync for a damaged chain or vote log.
+
+    Other stores cannot be rebuilt, and an unmounted disk must be mounted.
+    """
     if _EMPTY.search(detail):
         return _mount(node, detail)
     own = [str(node.config.data_dir / name) for name in (CHAIN_FOLDER, PROMISE_FOLDER)]
@@ -73,7 +75,7 @@ def _resync(node: Examined, detail: str) -> str:
 
 
 def _elsewhere(node: Examined, detail: str) -> str:
-    """One store of several is lost; or all are where the configuration does not look for them, in a folder beside."""
+    """Suggest a fix for a single lost store, or for stores that are in a different folder from the configured one."""
     if _EMPTY.search(detail) and (mend := _mount(node, detail)):
         return mend
     if {*FOLDERS} & {*names_in(node.config.data_dir)}:
@@ -99,7 +101,10 @@ def _missing(node: Examined, detail: str) -> str:
 
 
 def _as_owner(node: Examined, detail: str) -> str:
-    """To ask again as whom the files belong to. What lies in a closed folder cannot even be looked at."""
+    """Suggest rerunning the doctor as the files' owner.
+
+    If a file is inaccessible, use the owner of its nearest visible parent.
+    """
     path = Path(detail.partition(": ")[0])
     while path != path.parent:
         with suppress(OSError):

@@ -1,4 +1,4 @@
-"""Checks of the machine that a node runs on: disks, limits, clock, OpenSSL, ports."""
+"""Checks of the machine that a node runs on: disks, resource limits, clock, OpenSSL and ports."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ SYNC_SLOW_MS: Final = 100.0
 """A validator syncs several times for each block, and the others wait for it."""
 FILES_WISE: Final = 65_536
 FILES_BESIDE: Final = 40
-"""Logs, locks, sockets that listen, and what Python has open."""
+"""An allowance for logs, locks, listening sockets and the files that Python has open."""
 _PROCESS: Final = re.compile(r"\(process (\d+)\)$")
 
 
 @check(after=(configuration,))
 def room(node: Examined) -> Iterator[Finding]:
-    """The disks have room, and can be written to."""
+    """The disks have free space and are writable."""
     chain = Merging(node.config.data_dir / CHAIN_FOLDER, node.config.storage.write_buffer_bytes)
     for folder in node.disks:
         if warning := node.machine.space([folder], chain).warning:
@@ -43,12 +43,12 @@ def room(node: Examined) -> Iterator[Finding]:
             else:
                 aside = sorted(node.config.data_dir.glob(f"{CHAIN_FOLDER}.{OUTLIVED}-*"))
                 yield Finding("store.full", warning, words(["rm", "-r", *aside]) if aside else "")
-            return  # most often all of them lie on one disk
+            return  # the stores usually share one disk
 
 
 @check(after=(configuration, owners, room))
 def syncing(node: Examined) -> Iterator[Finding]:
-    """The disk makes a vote durable within 100 ms."""
+    """The disk syncs a vote within 100 ms."""
     if (
         node.config.data_dir.exists()
         and (took_ms := node.machine.sync_ms(node.config.data_dir)) > SYNC_SLOW_MS
@@ -58,7 +58,7 @@ def syncing(node: Examined) -> Iterator[Finding]:
 
 @check(after=(configuration,))
 def open_files(node: Examined) -> Iterator[Finding]:
-    """The node may have as many files and connections open as it needs."""
+    """The limit on open files and connections is high enough for the node."""
     config, (allowed, raisable) = node.config, node.machine.files_max(node.process)
     stores = OPEN_FILES_MAX + 2 * OPEN_FILES_MIN
     needed = config.rpc.connections_max + stores + 2 * len(config.p2p.peers) + FILES_BESIDE
@@ -70,12 +70,14 @@ def open_files(node: Examined) -> Iterator[Finding]:
         mend = mend if raisable >= wanted else node.machine.as_root(mend)
     else:
         mend = f"ulimit -n {wanted}" if raisable >= wanted or node.machine.user == 0 else ""
-    yield Finding("store.too_many_files", f"{allowed} files may be open, and it can come to {needed}", mend)
+    yield Finding(
+        "store.too_many_files", f"the limit is {allowed} open files, but the node may need {needed}", mend
+    )
 
 
 @check()
 def ed25519(node: Examined) -> Iterator[Finding]:
-    """OpenSSL lets nodes know each other by Ed25519 keys."""
+    """OpenSSL allows nodes to authenticate each other with Ed25519 keys."""
     if fault := node.machine.tls_fault():
         yield Finding("openssl.no_ed25519", fault, "export OPENSSL_CONF=/dev/null")
 
@@ -89,15 +91,15 @@ def twin(node: Examined) -> Iterator[Finding]:
         detail = f"the node in {folder} (process {pid}) has the same key"
         yield Finding("key.doubled", detail, words(["kill", pid]))
     answer = None if seen else node.own_answer
-    # Nobody lets in who has the same key; but who has shown it to say so, has it.
+    # A node rejects a peer with its own key, but only after it has proved that it holds that key.
     if answer is not None and answer.said.get("error") == SHUT_OUT:
-        detail = f"this node does not run, and at {answer.peer.address} one with its key answers"
+        detail = f"this node is stopped, but a node with its key responds at {answer.peer.address}"
         yield Finding("key.doubled", detail)
 
 
 @check(after=(configuration, twin))
 def ports(node: Examined) -> Iterator[Finding]:
-    """The ports that a stopped node is to listen at are free."""
+    """The ports that a stopped node will listen on are free."""
     if node.runs:
         return
     for section, refusal in port_faults(node.config):
@@ -116,7 +118,10 @@ def clock(node: Examined) -> Iterator[Finding]:
 
 
 def _twins(node: Examined) -> Iterator[tuple[int, Path]]:
-    """By their cards: other nodes' keys are nobody's to read."""
+    """Yield the local node processes with this node's key.
+
+    It compares descriptors, because other nodes' key files are private.
+    """
     for pid, folder in node_processes():
         with suppress(Refused):
             if (
@@ -127,8 +132,11 @@ def _twins(node: Examined) -> Iterator[tuple[int, Path]]:
 
 
 def _other_place(node: Examined, section: str, refusal: Refused) -> str:
-    """The RPC can move: only this institution's programs know its port. Other nodes know the port for nodes, so whoever
-    has that is to go, unless it is a node itself."""
+    """Suggest a fix for an unavailable port.
+
+    The RPC port can change, because only local clients know it. Peers know the p2p port, so the process that
+    occupies it should be stopped, unless it is another node.
+    """
     change = ["consilium", "node", "set", node.folder]
     if refusal.code != "config.port_taken":
         return words([*change, f"{section}.host={'::' if section == 'p2p' else 'localhost'}"])

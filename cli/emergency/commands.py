@@ -1,4 +1,4 @@
-"""`consilium emergency`: breaking the glass with two persons, and reviewing who did."""
+"""`consilium emergency`: two-person break-glass access and its review."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ GlassArgument = Annotated[
 
 
 class Reason(StrEnum):
-    """Why the glass is broken."""
+    """The reason for break-glass access."""
 
     cannot_be_asked = "cannot-be-asked"
     danger_to_life = "danger-to-life"
@@ -33,7 +33,7 @@ class Reason(StrEnum):
 
 
 class Outcome(StrEnum):
-    """What a review says."""
+    """The outcome of a break-glass review."""
 
     justified = "justified"
     unclear = "unclear"
@@ -58,24 +58,25 @@ async def declare(
         bytes | None,
         option(
             "--licence ID",
-            "The clinician's, bound to the wallet's key.",
+            "The clinician's licence, which must be bound to the wallet's key.",
             parser=identifier("a credential's id"),
-            show_default="the one that is",
+            show_default="the licence bound to that key",
         ),
     ] = None,
     second_licence: Annotated[
         bytes | None,
         option(
             "--second-licence ID",
-            "The second person's, bound likewise.",
+            "The second clinician's licence, which must be bound to their key.",
             parser=identifier("a credential's id"),
-            show_default="the one that is, with --second-wallet",
+            show_default="the licence bound to the key of --second-wallet",
         ),
     ] = None,
 ) -> Answer:
-    """Break the glass for one patient: two licensed persons sign, each with the key that the own licence is bound to.
+    """Declare break-glass access to one patient's records.
 
-    Then ask as always, for the purpose BTG. The patient is told, and another institution reviews.
+    Two licensed clinicians sign, each with the key that their licence is bound to. Then request the records as
+    usual, with the purpose BTG. The patient is notified, and another institution reviews the access.
     """
     if licence is None:
         licence = await credentials.licence_of(session, session.identity, session.wallet.signing.public)
@@ -98,7 +99,7 @@ async def declare(
 )
 @signed(by=anybody)
 async def close(session: Session, glass: GlassArgument) -> Answer:
-    """End an emergency before its time, as the clinician or the employer."""
+    """End break-glass access early, as the clinician or their employer."""
     done = await emergency.close(session, glass)
     return Answer({"emergency": glass.hex(), **committed(done)}, f"emergency {glass.hex()} has ended")
 
@@ -110,9 +111,9 @@ async def close(session: Session, glass: GlassArgument) -> Answer:
 async def review(
     session: Session,
     glass: GlassArgument,
-    outcome: Annotated[Outcome, option("--outcome", "What was found.")],
+    outcome: Annotated[Outcome, option("--outcome", "The outcome of the review.")],
 ) -> Answer:
-    """Review an emergency, as the node's institution: neither the clinician's nor the second person's."""
+    """Review break-glass access as the node's institution, which must employ neither of the two clinicians."""
     done = await emergency.review(session, glass, outcome.value)
     return Answer(
         {"emergency": glass.hex(), "outcome": outcome.value, **committed(done)},
@@ -123,18 +124,21 @@ async def review(
 @app.command("report", epilog=example("consilium emergency report 3a9c… --node demo/node-2"))
 @signed(by=anybody)
 async def report_(session: Session, glass: GlassArgument) -> Answer:
-    """Say on the chain that a review is overdue, as anybody. Nodes do it by themselves too."""
+    """Record on the chain that a review is overdue. Any identity may do so, and nodes also do it automatically."""
     done = await emergency.report_overdue(session, glass)
     return Answer(
         {"emergency": glass.hex(), **committed(done)},
-        f"it is told that the review of {glass.hex()} is overdue",
+        f"recorded that the review of {glass.hex()} is overdue",
     )
 
 
 @app.command("alarms", epilog=example("consilium emergency alarms --node demo/node-0"))
 @unsigned
 async def alarms_(session: Session) -> Answer:
-    """Show what is overdue: the network's reviews, this node's openings of summaries. Status 1: something is."""
+    """Show overdue break-glass reviews and this node's unreported openings of emergency summaries.
+
+    The exit status is 1 if anything is overdue or the log of openings is damaged.
+    """
     found = await alarms(session.rpc)
     value = {
         "time_ms": found.time_ms,
@@ -162,7 +166,7 @@ async def alarms_(session: Session) -> Answer:
         for one in owed.overdue
     ]
     waiting = sum(owed.open for owed in found.institutions)
-    title = f"{found.overdue} reviews overdue of {waiting} that wait; {found.unreported} openings unreported"
+    title = f"{found.overdue} reviews overdue of {waiting} pending; {found.unreported} openings unreported"
     is_fine = not (found.overdue or found.is_overdue or found.is_damaged)
     return Answer(
         value,

@@ -1,4 +1,4 @@
-"""`consilium emergency notices`: what a patient was told, in words, and what to name if they want to act on it."""
+"""`consilium emergency notices`: list a patient's notifications, with the ids needed to act on them."""
 
 from __future__ import annotations
 
@@ -25,24 +25,28 @@ WORDS: Final = {
     "emergency.review_overdue": "the review of an emergency is overdue",
     "emergency.reviewed": "an emergency was reviewed",
     "summary.opened": "an emergency summary was opened",
-    "writing.confirmed": "what came without a reason was confirmed",
-    "writing.hidden": "what came without a reason was hidden",
+    "writing.confirmed": "a record added without a reason was confirmed",
+    "writing.hidden": "a record added without a reason was hidden",
     "writing.unfounded": "something was recorded without a reason",
 }
 _TO_DO: Final = (
-    "What was recorded without a reason is not confirmed. The patient decides: consilium records confirm RECORD, or "
-    "consilium records hide RECORD"
+    "Records that were added without a reason are unconfirmed. The patient can run consilium records "
+    "confirm RECORD, or consilium records hide RECORD"
 )
 
 
 async def notices(session: Session, patient: options.Patient) -> Answer:
-    """Show what a patient (or clinician, or institution) was told: emergencies, what they opened, their reviews,
-    what somebody recorded without a reason, and corrections of records that they have or read."""
+    """Show the notifications of a patient, clinician or institution.
+
+    They cover emergency access and its review, records added without a reason, and corrections to records that the
+    recipient owns or has read.
+    """
     await require_known(session.rpc, patient)
     found = await emergency.notices_of(session.rpc, patient)
     first: dict[bytes, bytes] = {}
     if any(one.bundle for one in found):
-        # An author is told of the charts of many; a patient is to have what `records hide` takes.
+        # Give a patient a record id for `records hide`. An author's notices span many charts, and keep the bundle
+        # id.
         for line in await records_of(session.rpc, patient):
             first.setdefault(line.bundle, line.record)
     value = [_value(one, one.record if one.bundle is None else first.get(one.bundle)) for one in found]

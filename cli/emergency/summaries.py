@@ -1,4 +1,4 @@
-"""`consilium summaries`: sealed emergency summaries, for when no quorum answers."""
+"""`consilium summaries`: encrypted emergency summaries that can be opened while the network has no quorum."""
 
 from __future__ import annotations
 
@@ -33,12 +33,15 @@ app = group()
 _licence = identifier("a credential's id")
 
 InstitutionOption = Annotated[
-    bytes, option("--institution ID", "Who may open it in an emergency.", parser=identity_id)
+    bytes,
+    option(
+        "--institution ID", "The institution that may open the summary in an emergency.", parser=identity_id
+    ),
 ]
 
 
 class CopyFile(msgspec.Struct, frozen=True):
-    """The entry of the institution's log, as the two who opened keep it."""
+    """The signed entry of the institution's opening log, as the two clinicians who opened a summary keep it."""
 
     entry: bytes
     institution_key: Hex32
@@ -54,13 +57,18 @@ async def key(
     session: Session,
     report: Report,
     holders: Annotated[
-        list[bytes], option("--holder ID", "An employed practitioner; twice at least.", parser=identity_id)
+        list[bytes],
+        option(
+            "--holder ID",
+            "A practitioner of the institution who will hold a key share. Give at least two.",
+            parser=identity_id,
+        ),
     ],
-    folder: Annotated[Path, variant(options.OutFolder, "Where the shares go.")],
+    folder: Annotated[Path, variant(options.OutFolder, "The folder to write the key shares to.")],
 ) -> Answer:
-    """Make the emergency key of the node's institution: any two of the holders open summaries together.
+    """Create the institution's emergency key, with which any two holders can open summaries together.
 
-    Each holder gets a file of the folder, sealed to the holder's wallet: no other copy is kept.
+    Each holder's share is written to a file and encrypted to that holder's wallet. No other copy is kept.
     """
     with unless_refused(report, {"folder": str(folder)}) as written:
 
@@ -97,20 +105,26 @@ async def place(
     session: Session,
     payload: Annotated[bytes, Made(_payload)],
     institution: InstitutionOption,
-    at: Annotated[Target, option("--at DIR|URL", "That institution's node.", parser=target)],
+    at: Annotated[Target, option("--at DIR|URL", "The node of that institution.", parser=target)],
     patient: Annotated[
-        bytes | None, variant(options.Patient, "Whose, where another signs.", show_default="who signs")
+        bytes | None,
+        variant(
+            options.Patient,
+            "The patient, if a guardian or the managing organisation signs.",
+            show_default="the signer",
+        ),
     ] = None,
 ) -> Answer:
-    """Seal a summary to an institution's emergency key, place it on the chain, hand it to that institution's node.
+    """Encrypt a summary to an institution's emergency key and store it at that institution's node.
 
-    By the patient, a guardian or the manager. It replaces the one that was there.
+    The patient, a guardian or the managing organisation signs. The summary is registered on the chain and replaces
+    the previous one.
     """
     async with at.connect() as (vault, _):
         made, done = await summaries.place(session, institution, payload, vault, patient=patient)
     return Answer(
         {"institution": institution.hex(), "summary": made.hex(), **committed(done)},
-        f"summary {made.hex()} is with {institution.hex()}",
+        f"summary {made.hex()} is stored at {institution.hex()}",
     )
 
 
@@ -122,11 +136,14 @@ async def place(
 )
 @signed(by=anybody)
 async def withdraw(session: Session, patient: options.Patient, institution: InstitutionOption) -> Answer:
-    """End a summary, as who may place one, or as the institution: its node removes it."""
+    """Withdraw a summary, so that the institution's node deletes it.
+
+    The patient, a guardian, the managing organisation or the institution that stores it can sign.
+    """
     done = await summaries.withdraw(session, patient, institution)
     return Answer(
         {"patient": patient.hex(), **committed(done)},
-        f"there is no summary of {patient.hex()} at {institution.hex()} any more",
+        f"the summary of {patient.hex()} at {institution.hex()} is withdrawn",
     )
 
 
@@ -142,11 +159,13 @@ def _copy_beside(out: Path) -> Path:
 
 def _persons(
     wallet_file: options.Wallet,
-    share: Annotated[Path, option("--share FILE", "The first's share.")],
-    licence: Annotated[bytes, option("--licence ID", "The first's licence.", parser=_licence)],
-    second_wallet: Annotated[Path, variant(options.SecondWallet, "The second's.")],
-    second_share: Annotated[Path, option("--second-share FILE", "The second's.")],
-    second_licence: Annotated[bytes, option("--second-licence ID", "The second's.", parser=_licence)],
+    share: Annotated[Path, option("--share FILE", "The first clinician's key share.")],
+    licence: Annotated[bytes, option("--licence ID", "The first clinician's licence.", parser=_licence)],
+    second_wallet: Annotated[Path, variant(options.SecondWallet, "The second clinician's wallet.")],
+    second_share: Annotated[Path, option("--second-share FILE", "The second clinician's key share.")],
+    second_licence: Annotated[
+        bytes, option("--second-licence ID", "The second clinician's licence.", parser=_licence)
+    ],
     speaks_for: options.As = None,
     second_as: options.SecondAs = None,
     passphrase_file: options.PassphraseFile = None,
@@ -176,12 +195,13 @@ async def open_(
     patient: options.Patient,
     reason: Annotated[Reason, option("--reason", "Why.")],
     persons: Annotated[tuple[Person, Person], Made(_persons)],
-    out: Annotated[Path, variant(options.OutFile, "Where the summary goes.", parser=_free_for_two)],
+    out: Annotated[Path, variant(options.OutFile, "The file to write the summary to.", parser=_free_for_two)],
 ) -> Answer:
-    """Open a patient's summary while no quorum answers: two holders, at the institution's own node.
+    """Open a patient's emergency summary while the network has no quorum.
 
-    The node writes its log first, and reports it when blocks come again. A copy of the entry goes to FILE.opening:
-    keep it, either of the two can report it too.
+    Two key holders must do this at the institution's own node. The node logs the opening first, and reports it when
+    the network recovers. Keep the copy of the log entry in FILE.opening: either holder can use it to report the
+    opening too.
     """
     opened = await summaries.open_offline(
         session.rpc, session.chain_id, session.identity, patient, reason.value, persons, session.clock_ms
@@ -198,12 +218,12 @@ async def open_(
     write_new(out, opened.payload, SECRET_MODE)
     return Answer(
         {"file": str(out), "copy": str(copy), **told},
-        f"{out}; opening {entry.sequence} of the log, to be reported: {copy}",
+        f"written to {out}; opening {entry.sequence} must be reported, and its log entry is in {copy}",
     )
 
 
 def _copied(
-    copy: Annotated[Path, argument("OPENING", "The copy of the entry.")],
+    copy: Annotated[Path, argument("OPENING", "The copy of the log entry (FILE.opening).")],
 ) -> Given:
     given = read_json(copy, CopyFile)
     return Given(b"", summaries.entry_from(given.entry), bytes(given.institution_key), bytes(given.signature))
@@ -215,7 +235,10 @@ def _copied(
 )
 @signed(by=anybody)
 async def report_(session: Session, given: Annotated[Given, Made(_copied)]) -> Answer:
-    """Report an opening from the copy, as one of the two. The institution's node does it by itself."""
+    """Report the opening of a summary as one of its two key holders.
+
+    The institution's node also does this automatically.
+    """
     seen_ms = max(given.entry.opened_ms, await session.tip_ms())
     done = await summaries.report(session, given, seen_ms)
     return Answer(

@@ -1,4 +1,4 @@
-"""`consilium gateway clients`: the applications that may ask the FHIR endpoint."""
+"""`consilium gateway clients`: manage the client applications that are registered with the FHIR gateway."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from consilium.runtime.files import read_bounded
 
 app = group()
 
-IdArgument = Annotated[str, argument("ID", "What it calls itself (client_id).")]
+IdArgument = Annotated[str, argument("ID", "The application's OAuth client_id.")]
 
 
 def _clients(node: Path) -> Clients:
@@ -42,23 +42,23 @@ def _clients(node: Path) -> Clients:
 def add(
     identifier: IdArgument,
     node: options.NodeFolder,
-    name: Annotated[str, option("--name", "What people call it.")],
+    name: Annotated[str, option("--name", "The application's display name.")],
     redirect: Annotated[
-        list[str] | None, option("--redirect URL", "Where people come back to. May be repeated.")
+        list[str] | None, option("--redirect URL", "An allowed OAuth redirect URL. Repeatable.")
     ] = None,
-    launch: Annotated[str, option("--launch URL", "Where an EHR opens it.")] = "",
+    launch: Annotated[str, option("--launch URL", "The URL at which an EHR launches it.")] = "",
     keys: Annotated[
         str,
         option(
             "--keys FILE|URL",
-            "Its public keys, a JWK set. Without them it runs where it can keep no key, as in a browser.",
+            "Its public keys, as a JWK set. Omit this for a public client, such as a browser app.",
         ),
     ] = "",
     answers: Annotated[
         bytes | None,
         option(
             "--answers ID",
-            "Of a service that nobody sits at: the practitioner in whose name it reads.",
+            "For a backend service, the practitioner on whose behalf it reads.",
             parser=identity_id,
         ),
     ] = None,
@@ -66,7 +66,7 @@ def add(
         bytes | None,
         option(
             "--application ID",
-            "Its identity on the ledger, to be named in the access log.",
+            "Its identity on the ledger, which the access log records.",
             parser=identity_id,
         ),
     ] = None,
@@ -74,23 +74,21 @@ def add(
         str,
         option(
             "--scope",
-            "What it may ask for at most, in SMART's words. Without this: to read, and to draft consents.",
+            "The SMART scopes that it may request. By default, it may read and draft consents.",
         ),
     ] = "",
     purpose: Annotated[
         list[str] | None,
-        option(
-            "--purpose", "For what it reads, HL7's code; the first is the usual one. Without this: TREAT."
-        ),
+        option("--purpose", "An allowed HL7 purpose of use; the first is its default. If omitted, TREAT."),
     ] = None,
     opens: Annotated[
-        bool, option("--opens", "It may open other applications for a patient, as an EHR does.")
+        bool, option("--opens", "Allow it to launch other applications for a patient, as an EHR does.")
     ] = False,
     checks: Annotated[
-        bool, option("--checks", "It may ask what anybody's token is good for, as a proxy does.")
+        bool, option("--checks", "Allow it to introspect any access token, as a proxy does.")
     ] = False,
 ) -> Answer:
-    """Register an application at a node's FHIR endpoint. A running endpoint knows it at once."""
+    """Register a client application with a node's FHIR gateway. The change takes effect without a restart."""
     is_address = keys.startswith(("http://", "https://"))
     client = Client(
         id=identifier,
@@ -107,29 +105,29 @@ def add(
         checks=checks,
     )
     _clients(node).add(client)
-    return Answer(_told(client), f"{client.name} may ask, as {client.id}")
+    return Answer(_told(client), f"{client.name} is registered as {client.id}")
 
 
 @app.command("list", epilog=example("consilium gateway clients list --node demo/node-1"))
 @reported_lookup
 def list_(node: options.NodeFolder) -> Answer:
-    """List the applications that may ask a node's FHIR endpoint."""
+    """List the client applications that are registered with a node's FHIR gateway."""
     found = sorted(_clients(node).all().values(), key=lambda one: one.id)
     rows = [(one.id, one.name, _kind(one), one.scope) for one in found]
-    shown = table(f"{len(found)} applications", ("id", "name", "kind", "may ask for"), rows)
+    shown = table(f"{len(found)} applications", ("id", "name", "kind", "allowed scopes"), rows)
     return Answer([_told(one) for one in found], shown)
 
 
 @app.command("remove", epilog=example("consilium gateway clients remove growth --node demo/node-1"))
 @reported
 def remove(identifier: IdArgument, node: options.NodeFolder) -> Answer:
-    """Take an application out. Its tokens are worth nothing from then on."""
+    """Remove a client application. Its tokens become invalid immediately."""
     _clients(node).remove(identifier)
-    return Answer({"id": identifier}, f"{identifier} may ask no more")
+    return Answer({"id": identifier}, f"{identifier} is no longer registered")
 
 
 def _public_keys(path: Path) -> dict[str, Any]:
-    """Raises Refused `config.*`, `smart.bad_keys`."""
+    """Read and validate a JWK set. Raises `Refused` (`config.*`, `smart.bad_keys`)."""
     try:
         found = msgspec.json.decode(read_bounded(path, JSON_BYTES_MAX), type=dict[str, Any])
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:

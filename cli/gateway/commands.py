@@ -1,4 +1,4 @@
-"""`consilium gateway`: the FHIR endpoint beside a node."""
+"""`consilium gateway`: run and configure a node's FHIR gateway."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import ceremony
 
 app = group()
-app.add_typer(clients.app, name="clients", help="The applications that may ask: add, list, remove.")
-app.add_typer(staff.app, name="staff", help="Which practitioners log in: add, list, remove.")
+app.add_typer(clients.app, name="clients", help="Add, list and remove client applications.")
+app.add_typer(staff.app, name="staff", help="Map logins to practitioners.")
 app.command("follow", epilog=connector.EPILOG)(connector.follow)
 
 
@@ -38,26 +38,29 @@ def start(
         bytes | None,
         option(
             "--try ID",
-            "Let whoever has the token that is printed ask as this employee, on this machine alone.",
+            "For testing, print a token that acts as this practitioner. It works only on this machine.",
             parser=identity_id,
         ),
     ] = None,
     custodian: options.Custodian = None,
     stop_on_eof: Annotated[
-        bool, option("--stop-on-eof", "End when standard input ends: for programs that own the endpoint.")
+        bool, option("--stop-on-eof", "Stop when standard input closes. For supervising programs.")
     ] = False,
 ) -> None:
-    """Run the FHIR endpoint of a node until it is asked to stop (SIGTERM, Ctrl-C). It logs to standard error.
+    """Run a node's FHIR gateway until SIGTERM or Ctrl-C. It logs to standard error.
 
-    The hospital's own systems and SMART apps then read over HTTP what their users may read. `[gateway]` in the node's
-    configuration says where it listens.
+    The hospital's systems and SMART apps can then read, over HTTP, the records that their users may access.
+    `[gateway]` in the node's configuration sets the listening address.
     """
     from consilium.gateway.app.endpoint_process import run_in_foreground
     from consilium.gateway.app.sidecar import Beside
 
     chosen = target(str(node))
     if chosen.config is None:
-        raise Refused("cli.bad_value", f"{node}: give the node's folder: it has the institution's wallet")
+        raise Refused(
+            "cli.bad_value",
+            f"{node}: give the node's folder instead, because this command needs the institution's wallet",
+        )
     beside = Beside(
         chosen.config,
         ceremony.read_genesis(chosen.config.genesis_path),

@@ -1,4 +1,4 @@
-"""`consilium gateway follow`: the hospital's own FHIR server feeds the network."""
+"""`consilium gateway follow`: the FHIR connector, which imports changes from the hospital's FHIR server."""
 
 from __future__ import annotations
 
@@ -33,29 +33,39 @@ EPILOG: Final = example(
 
 def follow(
     node: options.NodeFolder,
-    url: Annotated[str, argument("[URL]", "The server's address.", show_default="`url` in `[follow]`")] = "",
-    client_id: Annotated[str, option("--client-id ID", "What we are called there.")] = "",
-    key: Annotated[Path | None, option("--key FILE", "Our private key there, as JWK or PEM.")] = None,
-    group: Annotated[str, option("--group Group/ID", "Take in this Group's patients alone.")] = "",
+    url: Annotated[
+        str, argument("[URL]", "The FHIR server's base URL.", show_default="`url` in `[follow]`")
+    ] = "",
+    client_id: Annotated[str, option("--client-id ID", "The connector's client id at that server.")] = "",
+    key: Annotated[Path | None, option("--key FILE", "The connector's private key, as JWK or PEM.")] = None,
+    group: Annotated[str, option("--group Group/ID", "Import only the patients in this Group.")] = "",
     opted_out: Annotated[
         list[str] | None,
-        option("--opted-out Group/ID", "A Group or List of patients who stay out. May be repeated."),
+        option("--opted-out Group/ID", "A Group or List of patients to exclude. Repeatable."),
     ] = None,
     custodian: options.Custodian = None,
-    once: Annotated[bool, option("--once", "End when what is there now is recorded.")] = False,
+    once: Annotated[bool, option("--once", "Exit after importing the server's current contents.")] = False,
     confirm_gone: Annotated[
-        bool, option("--confirm-gone", "What the server lacks was deleted, however much it is.")
+        bool,
+        option(
+            "--confirm-gone",
+            "Confirm that resources missing from the server were deleted, however many there are.",
+        ),
     ] = False,
-    status: Annotated[bool, option("--status", "Show how it goes, and end.")] = False,
+    status: Annotated[bool, option("--status", "Show the connector's status and exit.")] = False,
     new_key: Annotated[
         Path | None,
-        option("--new-key FILE", "Make a key in a new file, show what the server is to know of it, and end."),
+        option(
+            "--new-key FILE",
+            "Write a new private key to this file, print the public key to register at the server, and exit.",
+        ),
     ] = None,
     as_json: options.Json = False,
 ) -> None:
-    """Take what is recorded, corrected and deleted on the hospital's own FHIR server into the network, for ever.
+    """Continuously import new, corrected and deleted resources from the hospital's FHIR server.
 
-    It goes on where it was, and takes nothing twice. `[follow]` in the node's configuration has the same and more.
+    The connector resumes from where it stopped and never imports a change twice. `[follow]` in the node's
+    configuration has these settings and more.
     """
     with reporting(as_json, is_look_up=status) as report:
         if new_key is not None:
@@ -81,7 +91,7 @@ def follow(
         changed = connector_process.follow(beside, source, tls=tls, is_once=once, is_confirmed=confirm_gone)
         if once:
             report.answer(
-                Answer({"url": source.base, "changed": changed}, f"changed since the last time: {changed}")
+                Answer({"url": source.base, "changed": changed}, f"changes since the last run: {changed}")
             )
 
 
@@ -108,7 +118,9 @@ def _source(
                 )
         section = FollowSection()
     if not (url or section.url):
-        raise Refused("following.bad_source", "give the server's address, or name it as `url` in `[follow]`")
+        raise Refused(
+            "following.bad_source", "give the server's URL as an argument, or set `url` in `[follow]`"
+        )
     key_path = key or (config.folder / section.key_file if section.key_file else None)
     source = Source(
         url=section.url or url,
@@ -139,7 +151,7 @@ def _made(path: Path) -> Answer:
         told = keys.public_set(keys.make(path))
     except FileExistsError:
         raise Refused(
-            "following.bad_source", f"{path} is there already: a key is never overwritten"
+            "following.bad_source", f"{path} already exists: a key file is never overwritten"
         ) from None
     except OSError as error:
         raise Refused("following.bad_source", f"{path}: {error.strerror}") from None
@@ -147,25 +159,25 @@ def _made(path: Path) -> Answer:
 
 
 def _status(config: Config) -> Answer:
-    """How it goes with each server that was ever followed from here."""
+    """Return the connector's status for every server that this node has imported from."""
     from consilium.gateway.connector.status import statuses
 
     found = statuses(config.data_dir)
     rows = [(name, value) for one in found for name, value in _lines(one)]
-    return Answer(found, table(f"FHIR servers that are followed: {len(found)}", ("what", ""), rows))
+    return Answer(found, table(f"FHIR connectors: {len(found)}", ("what", ""), rows))
 
 
 def _lines(one: dict[str, Any]) -> Iterator[tuple[str, str]]:
     resources, trouble = one["resources"], one.get("trouble")
     yield "server", one.get("url", "")
     yield "follows", "yes" if one["runs"] else "no: start `consilium gateway follow`"
-    yield "read to the end", when(one["round_ms"]) if one.get("round_ms") else "not yet"
+    yield "last full sync", when(one["round_ms"]) if one.get("round_ms") else "not yet"
     if trouble:
-        again = f"; again at {when(trouble['again_ms'])}" if one["runs"] else ""
+        again = f"; next attempt at {when(trouble['again_ms'])}" if one["runs"] else ""
         yield "waits", f"{trouble['code']}: {trouble['detail']}, since {when(trouble['since_ms'])}{again}"
     yield "resources", ", ".join(f"{fate} {count}" for fate, count in resources.items()) or "none"
     for what in ("types_left_out", "left_out"):
         for name, why in one.get(what, {}).items():
             yield "left out", f"{name}: {why}"
     for old, kept in one.get("merged", {}).items():
-        yield "merged", f"{old} is {kept} by now"
+        yield "merged", f"{old} was merged into {kept}"

@@ -1,4 +1,4 @@
-"""`consilium gateway staff`: which practitioner somebody is whom the hospital's login names."""
+"""`consilium gateway staff`: map users of the hospital's login system to practitioners on the ledger."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from consilium.runtime.clock import wall_ms
 
 app = group()
 
-SubjectArgument = Annotated[str, argument("SUBJECT", "What the hospital's login calls them.")]
+SubjectArgument = Annotated[str, argument("SUBJECT", "The user's subject id in the hospital's login system.")]
 
 
 def _folder(node: Path) -> Path:
@@ -40,17 +40,20 @@ async def add(
     chosen: Node,
     subject: SubjectArgument,
     practitioner: Annotated[
-        bytes, argument("ID", "The practitioner, whom the institution enrolled.", parser=identity_id)
+        bytes, argument("ID", "A practitioner that this institution enrolled.", parser=identity_id)
     ],
-    name: Annotated[str, option("--name", "What people call them.")] = "",
+    name: Annotated[str, option("--name", "The practitioner's display name.")] = "",
 ) -> Answer:
-    """Say which practitioner somebody is who logs in at the FHIR endpoint. What was said before no longer holds."""
+    """Map a login at the FHIR gateway to a practitioner, replacing any earlier mapping."""
     known = await session.identity_of(practitioner)
     if known.kind != identity.PRACTITIONER or known.sponsor != session.identity:
         raise Refused("identity.not_the_sponsor", practitioner.hex())
     folder = folder_of(chosen)
     if folder is None:
-        raise Refused("cli.bad_value", "give the node's folder: the endpoint's staff is named there")
+        raise Refused(
+            "cli.bad_value",
+            "give the node's folder instead of its address, because the gateway's logins are stored there",
+        )
 
     def put() -> None:
         with closing(Store(_folder(folder), wall_ms)) as store:
@@ -67,7 +70,7 @@ async def add(
 @app.command("list", epilog=example("consilium gateway staff list --node demo/node-1"))
 @reported_lookup
 def list_(node: options.NodeFolder) -> Answer:
-    """List who logs in at a node's FHIR endpoint, and which practitioners they are."""
+    """List the logins of a node's FHIR gateway and their practitioners."""
     folder, people = _folder(node), []
     if (folder / STORE_FILE).exists():
         with closing(Store(folder, wall_ms)) as store:
@@ -82,8 +85,8 @@ def list_(node: options.NodeFolder) -> Answer:
 @app.command("remove", epilog=example("consilium gateway staff remove grace --node demo/node-1"))
 @reported
 def remove(subject: SubjectArgument, node: options.NodeFolder) -> Answer:
-    """Let somebody log in no more, and end their tokens. `consilium staff suspend` stops them everywhere."""
+    """Remove a login and revoke its tokens. To block the practitioner everywhere, use `consilium staff suspend`."""
     with closing(Store(_folder(node), wall_ms)) as store:
         if not store.forget_person(subject):
-            raise Refused("smart.unknown_person", f"the endpoint knows nobody called {subject}")
-    return Answer({"subject": subject}, f"{subject} logs in no more")
+            raise Refused("smart.unknown_person", f"the gateway has no login named {subject}")
+    return Answer({"subject": subject}, f"{subject} can no longer log in")

@@ -1,4 +1,4 @@
-"""`consilium attestation`: second signatures, on another computer than the sender's."""
+"""`consilium attestation`: co-sign an operation on a different computer from the sender's."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def _value(draft: Draft) -> dict[str, Any]:
 @app.command("show", epilog=example("consilium attestation show mandate.draft"))
 @reported
 def show(draft_file: DraftArgument) -> Answer:
-    """Show in words what a draft would do, who sends it and who signed beside. Needs no node."""
+    """Describe a draft operation, its sender and its co-signer. No node is needed."""
     value = _value(_read(draft_file))
     return Answer(value, "\n".join(value["words"]))
 
@@ -59,7 +59,7 @@ def sign(
     speaks_for: options.As = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> Answer:
-    """Put the second signature into a draft, as a witness, second person or countersigner. Read it first: `show`."""
+    """Co-sign a draft as a witness, second clinician or countersigner. Read it with `show` first."""
     raw = _raw(draft_file)
     draft = attestation.draft_from_json(raw)
     signed = attestation.sign_draft(draft, open_wallet(wallet_file, passphrase_file), speaks_for)
@@ -71,7 +71,7 @@ def sign(
 @app.command("submit", epilog=example("consilium attestation submit mandate.draft --node demo/node-3"))
 @signed(by=anybody)
 async def submit(session: Session, draft: Annotated[Draft, Made(_read)]) -> Answer:
-    """Submit a draft that was signed beside, as its sender."""
+    """Submit a co-signed draft as its sender."""
     done = await attestation.submit_draft(session, draft)
     return Answer(
         {**committed(done), "operation": draft.operation},

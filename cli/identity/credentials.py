@@ -1,4 +1,4 @@
-"""`consilium credentials`: what accredited institutions say about others, and take back."""
+"""`consilium credentials`: issue, show and revoke the credentials that accredited institutions grant."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ CredentialArgument = Annotated[
 ]
 
 
-SubjectOption = Annotated[bytes, option("--subject ID", "Of whom it speaks.", parser=identity_id)]
+SubjectOption = Annotated[bytes, option("--subject ID", "The credential's subject.", parser=identity_id)]
 
 
 class Kind(StrEnum):
-    """What a credential says."""
+    """The kinds of credential."""
 
     licence = "licence"
     part2 = "part2"
@@ -43,7 +43,7 @@ class Kind(StrEnum):
 
 
 class ProofFile(msgspec.Struct, frozen=True):
-    """What a holder signed, as a file."""
+    """The file with a holder's proof of possession of the key that a credential will be bound to."""
 
     credential: Hex16
     issuer: Hex16
@@ -53,7 +53,9 @@ class ProofFile(msgspec.Struct, frozen=True):
 
 
 class Bound(NamedTuple):
-    """To whose key a credential is bound: somebody here, or who signed for it elsewhere, and as which credential."""
+    """The key to bind a credential to: a local wallet, or a proof signed elsewhere with the credential id that it
+    names.
+    """
 
     holder: Wallet | Holder
     credential: bytes | None = None
@@ -65,18 +67,18 @@ def _bound(
         Path | None,
         option(
             "--holder-wallet FILE",
-            "Bind it to this wallet's key: the person is here, and types the passphrase.",
+            "Bind it to this wallet's key. The holder must be present to type the passphrase.",
         ),
     ] = None,
     proof_file: Annotated[
         Path | None, option("--proof FILE", "Bind it to the key that signed this file.")
     ] = None,
     holder_passphrase_file: Annotated[
-        Path | None, option("--holder-passphrase-file FILE", "As --passphrase-file.")
+        Path | None, option("--holder-passphrase-file FILE", "A file with the holder's passphrase.")
     ] = None,
 ) -> Bound | None:
     if holder_wallet is not None and proof_file is not None:
-        raise typer.BadParameter("give --holder-wallet or --proof")
+        raise typer.BadParameter("give either --holder-wallet or --proof, not both")
     if holder_wallet is not None:
         return Bound(open_wallet(holder_wallet, holder_passphrase_file))
     if proof_file is None:
@@ -100,11 +102,12 @@ async def issue(
     subject: SubjectOption,
     until: options.Until,
     bound: Annotated[Bound | None, Made(_bound)],
-    kind: Annotated[Kind, option("--kind", "What it says.")] = Kind.licence,
+    kind: Annotated[Kind, option("--kind", "The kind of credential.")] = Kind.licence,
 ) -> Answer:
-    """Issue a credential, as the node's institution, which must be an issuer and not the subject's employer.
+    """Issue a credential as the node's institution, which must be an issuer and not the subject's employer.
 
-    A licence that is to break a glass must be bound to a key in the person's own hand: check who stands before you.
+    For break-glass access, a licence must be bound to a key that only its holder controls. Verify the holder's
+    identity first.
     """
     holder, known_as = (None, None) if bound is None else bound
     credential, done = await credentialing.issue(
@@ -131,10 +134,12 @@ async def issue(
 @signed(by=person)
 async def prove(
     session: Session,
-    issuer: Annotated[bytes, option("--issuer ID", "Who is to issue it.", parser=identity_id)],
+    issuer: Annotated[
+        bytes, option("--issuer ID", "The institution that will issue it.", parser=identity_id)
+    ],
     out: Annotated[Path, variant(options.OutFile, parser=None)],
 ) -> Answer:
-    """Sign for a credential to come, with the key that it is to be bound to, and hand the file to its issuer."""
+    """Write a proof of key possession, which an issuer needs to bind a new credential to your key."""
     credential, subject = new_id(), session.identity
     made = credentialing.prove_holder(session.chain_id, issuer, credential, session.wallet, subject)
     proof = {
@@ -145,13 +150,13 @@ async def prove(
         "proof": made.proof.hex(),
     }
     write_json(out, proof)
-    return Answer({"file": str(out), **proof}, f"{out}: hand it to {issuer.hex()}")
+    return Answer({"file": str(out), **proof}, f"{out}: send this file to {issuer.hex()}")
 
 
 @app.command("revoke", epilog=example("consilium credentials revoke 5b0c… --node demo/node-3"))
 @signed(by=institution)
 async def revoke(session: Session, credential: CredentialArgument) -> Answer:
-    """Take a credential back, as the node's institution, which issued it: from then on it is worth nothing."""
+    """Revoke a credential that the node's institution issued. It becomes invalid immediately."""
     done = await credentialing.revoke(session, credential)
     return Answer(
         {"credential": credential.hex(), **committed(done)},
@@ -162,7 +167,7 @@ async def revoke(session: Session, credential: CredentialArgument) -> Answer:
 @app.command("show", epilog=example("consilium credentials show 5b0c… --node demo/node-0"))
 @unsigned
 async def show(session: Session, credential: CredentialArgument) -> Answer:
-    """Show a credential: who issued it to whom, until when, to which key it is bound, whether it was revoked."""
+    """Show a credential's issuer, subject, expiry, bound key and revocation status."""
     found = await session.state(CREDENTIALS, credential)
     if found is None:
         raise Refused("credential.unknown", credential.hex())

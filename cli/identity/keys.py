@@ -1,4 +1,4 @@
-"""`consilium keys`: wallets, enrolling their owners, and keys that change while the identity stays."""
+"""`consilium keys`: create and restore wallets, enrol their owners, and rotate an identity's keys."""
 
 from __future__ import annotations
 
@@ -61,13 +61,16 @@ class Role(StrEnum):
 @reported
 def create(
     out: Annotated[Path, variant(options.OutFile, "The new wallet's file.", parser=None)],
-    role: Annotated[Role, option("--role", "What it is used for.")] = Role.patient,
+    role: Annotated[Role, option("--role", "The role of the wallet's owner.")] = Role.patient,
     label: Annotated[
-        str, option("--label", "What its owner calls it; it stays inside.", show_default="the role")
+        str, option("--label", "A private label, stored only in the wallet.", show_default="the role")
     ] = "",
     passphrase_file: options.PassphraseFile = None,
 ) -> Answer:
-    """Make a wallet: an identity's keys, encrypted under a passphrase (Argon2id). Nothing is overwritten."""
+    """Create a wallet with a new identity's keys, encrypted with a passphrase (Argon2id).
+
+    It never overwrites a file.
+    """
     if out.exists():
         raise Refused("wallet.exists", f"{out} exists")
     secret = passphrase(passphrase_file, f"the new wallet {out}", confirm=True)
@@ -85,7 +88,7 @@ def create(
 def show(
     file: Annotated[Path, argument("FILE", "The wallet.")], passphrase_file: options.PassphraseFile = None
 ) -> Answer:
-    """Show a wallet's public side: its identity, its did:key, its public keys."""
+    """Show a wallet's identity, did:key and public keys."""
     wallet = open_wallet(file, passphrase_file)
     value = {"file": str(file), "label": wallet.label, "role": wallet.role, **_public(wallet)}
     value["compartments"] = [
@@ -109,16 +112,19 @@ async def enrol(
     newcomer: Annotated[Wallet, Made(_newcomer)],
     role: Annotated[Role, option("--role", "patient, practitioner or application.")],
     name: Annotated[
-        str, option("--name NAME", "What patients read of a practitioner, as by `consilium staff name`.")
+        str, option("--name NAME", "The practitioner's name as patients see it (see `consilium staff name`).")
     ] = "",
     *,
     chosen: Node,
 ) -> Answer:
-    """Enrol the owner of a wallet on the ledger, as the node's institution. Doing it again is no error."""
+    """Enrol a wallet's owner on the ledger, as the node's institution. It is safe to repeat."""
     if name and role is not Role.practitioner:
-        raise Refused("cli.bad_value", "--name is for practitioners: nobody else has a name here")
+        raise Refused("cli.bad_value", "--name applies only to practitioners")
     if role is Role.institution:
-        raise Refused("contract.founding_only", "institutions are founded by the genesis")
+        raise Refused(
+            "contract.founding_only",
+            "institutions cannot be enrolled with this command: they are created in the genesis",
+        )
     who = (await records.enrol(session, role.value, newcomer)).hex()  # type: ignore[arg-type]
     if name:
         await asyncio.to_thread(note_name, chosen, newcomer.identity, name)
@@ -141,13 +147,13 @@ def deliver(
     speaks_for: options.As = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> Answer:
-    """Hand custodians their shares of a patient's compartments, from the patient's wallet. Again is no error."""
+    """Send the key shares of a patient's compartments from the wallet to their custodians. It is safe to repeat."""
     chosen = target(node)
     targets = custodian_targets(custodian)
     patient = open_wallet(wallet_file, passphrase_file)
     whose = speaks_for or patient.identity
     served = asyncio.run(_deliver(report, chosen, targets, patient, whose))
-    said = f"{len(served)} custodians have the shares that are theirs"
+    said = f"{len(served)} custodians have their key shares"
     return Answer(_served(whose, served), said)
 
 
@@ -180,7 +186,7 @@ def _asked(
         str | None, option("--did DID", "did:consilium:…, or the did:key of a signing key.")
     ] = None,
     wallet_file: Annotated[
-        Path | None, variant(options.Wallet, "In place of --did: whose wallet it is.")
+        Path | None, variant(options.Wallet, "Use this wallet's DID instead of --did.")
     ] = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> str:
@@ -194,7 +200,7 @@ def _asked(
 @app.command("resolve", epilog=example("consilium keys resolve --node demo/node-0 --wallet ada.wallet"))
 @unsigned
 async def resolve(session: Session, did: Annotated[str, Made(_asked)]) -> Answer:
-    """Show the DID document of an identity: its keys in force, and what each is for."""
+    """Show an identity's DID document, with its active keys and their uses."""
     value = await session.rpc.resolve(did)
     return Answer(value, JSON.from_data(value))
 
@@ -206,7 +212,7 @@ def _owner(node: Node, wallet_file: options.Wallet, passphrase_file: options.Pas
 @app.command("classes", epilog=example("consilium keys classes --node demo/node-0 --wallet ada.wallet"))
 @signed(by=_owner)
 async def classes(session: Session) -> Answer:
-    """Show a patient's compartments by class: what only the patient's wallet tells."""
+    """Show the sensitivity category of each of a patient's compartments. This needs the patient's wallet."""
     known = await records.class_map_from(session, session.wallet)
     entries = sorted(known.entries, key=lambda one: one.class_code)
     value = [{"class": NAMES[one.class_code], "compartment": one.compartment.hex()} for one in entries]
@@ -219,7 +225,7 @@ async def classes(session: Session) -> Answer:
 def words(
     file: Annotated[Path, argument("FILE", "The wallet.")], passphrase_file: options.PassphraseFile = None
 ) -> Answer:
-    """Print a wallet's 24 recovery words, for paper. Whoever has them is the owner."""
+    """Print a wallet's 24 recovery words to write down. Anyone who has them controls the identity."""
     said = words_of(open_wallet(file, passphrase_file))
     return Answer({"words": said}, said)
 
@@ -233,12 +239,16 @@ def restore(
     node: options.Node,
     out: Annotated[Path, variant(options.OutFile, "The new wallet's file.", parser=None)],
     words_file: Annotated[
-        Path | None, option("--words-file FILE", "The words, in a file of mode 0600. Else you are asked.")
+        Path | None,
+        option(
+            "--words-file FILE",
+            "A file (mode 0600) with the recovery words. Without it, the command prompts.",
+        ),
     ] = None,
-    label: Annotated[str, option("--label", "What its owner calls it.")] = "",
+    label: Annotated[str, option("--label", "A private label for the wallet.")] = "",
     passphrase_file: options.PassphraseFile = None,
 ) -> Answer:
-    """Make a wallet anew from its recovery words and the chain. Nothing is overwritten."""
+    """Restore a wallet from its recovery words and the chain. It never overwrites a file."""
     if out.exists():
         raise Refused("wallet.exists", f"{out} exists")
     said = secret_words(words_file)
@@ -273,19 +283,19 @@ async def _restore(chosen: Target, said: str, label: str) -> tuple[Restored, lis
 def as_pseudonym(
     node: options.Node,
     wallet_file: options.Wallet,
-    out: Annotated[Path, variant(options.OutFile, "The pseudonym's file.", parser=None)],
+    out: Annotated[Path, variant(options.OutFile, "The file for the pseudonym's wallet.", parser=None)],
     where: Annotated[
         bytes | None,
         option(
             "--institution ID",
-            "At which institution it is used.",
+            "The institution at which the pseudonym is used.",
             parser=identity_id,
             show_default="the node's",
         ),
     ] = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> Answer:
-    """Derive the wallet of the same person at one institution: an identity that nobody else can link to the others."""
+    """Derive a pseudonymous wallet for use at one institution. Only you can link it to your other identities."""
     if out.exists():
         raise Refused("wallet.exists", f"{out} exists")
     chosen = target(node)
@@ -303,9 +313,9 @@ async def _chain_id(chosen: Target) -> bytes:
 
 
 def _added(
-    new_wallet: Annotated[Path, option("--new-wallet FILE", "Whose key is added.")],
+    new_wallet: Annotated[Path, option("--new-wallet FILE", "The wallet whose key to add.")],
     new_passphrase_file: Annotated[
-        Path | None, option("--new-passphrase-file FILE", "Of the new wallet.")
+        Path | None, option("--new-passphrase-file FILE", "A file with the new wallet's passphrase.")
     ] = None,
 ) -> Wallet:
     return open_wallet(new_wallet, new_passphrase_file)
@@ -317,10 +327,10 @@ def _added(
 )
 @signed(by=anybody)
 async def add(session: Session, newcomer: Annotated[Wallet, Made(_added)]) -> Answer:
-    """Let another wallet's key speak for the signer's identity too. Commands then take `--wallet NEW --as ID`."""
+    """Authorise another wallet's key to sign for your identity. To use it, pass `--wallet NEW --as ID`."""
     done = await identity.add_key(session, newcomer)
     key, who = newcomer.signing.public.hex(), session.identity.hex()
-    return Answer({"key": key, "identity": who, **committed(done)}, f"key {key} speaks for {who}")
+    return Answer({"key": key, "identity": who, **committed(done)}, f"key {key} can now sign for {who}")
 
 
 @app.command("revoke", epilog=example("consilium keys revoke 3a… --node demo/node-0 --wallet lee.wallet"))
@@ -329,9 +339,9 @@ async def revoke(
     session: Session,
     key: Annotated[bytes, argument("KEY", "One of the signer's keys.", parser=digits(KEY_BYTES, "a key"))],
 ) -> Answer:
-    """End one of the signer's own keys, for ever. The last one stays."""
+    """Permanently revoke one of the signer's own keys. The last key cannot be revoked."""
     done = await identity.revoke_key(session, key)
-    return Answer({"key": key.hex(), **committed(done)}, f"key {key.hex()} speaks no more")
+    return Answer({"key": key.hex(), **committed(done)}, f"key {key.hex()} is revoked")
 
 
 @app.command(
@@ -348,10 +358,10 @@ def renew(
     speaks_for: options.As = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> Answer:
-    """Begin a compartment's next epoch, with a fresh secret that the wallet keeps: after a compromise.
+    """Rotate a compartment's key after a compromise, by starting a new epoch with a new secret in the wallet.
 
-    What was sealed before stays with its custodians. Those that are named get their new shares at once, the others by
-    `consilium keys deliver`.
+    Existing records stay with their custodians under the old key. The custodians that you name receive their new
+    shares immediately; use `consilium keys deliver` for the others.
     """
     chosen, which = target(node), identifier("a compartment's id")(compartment)
     targets = custodian_targets(custodian)
@@ -375,7 +385,7 @@ def renew(
             try:
                 renewed, done = await epochs.begin_epoch(session, patient, which, save)
             except RefusedByLedger:
-                # Another wallet may begin this epoch yet: this one must not hold a secret that is not the epoch's.
+                # Another wallet may still start this epoch, so remove the rejected secret from this one.
                 await asyncio.to_thread(save, patient)
                 raise
             value = {"compartment": which.hex(), **committed(done)}
@@ -392,13 +402,17 @@ def renew(
 @app.command("replace", epilog=example("consilium keys replace --node demo/node-0"))
 @reported
 def replace(node: options.Node) -> Answer:
-    """Give the institution another signing key, while its node runs: after a theft, or once a year.
+    """Rotate the institution's signing key while its node runs, for example after a theft or once a year.
 
-    The node takes the new key by itself, and the old one is revoked. If the command is stopped half-way, run it again.
+    The node loads the new key automatically, and the old key is revoked. If the command is interrupted, run it
+    again.
     """
     chosen = target(node)
     if chosen.config is None:
-        raise Refused("cli.bad_value", f"{node}: give the node's folder: it has the institution's wallet")
+        raise Refused(
+            "cli.bad_value",
+            f"{node}: give the node's folder instead, because this command needs the institution's wallet",
+        )
     path, secret = wallet_path(chosen.config), wallet_passphrase(chosen.config)
     wallet = wallets.HeldWallet(wallets.load(path, secret))
 
@@ -411,7 +425,7 @@ def replace(node: options.Node) -> Answer:
 
     old, new = asyncio.run(run())
     value = {"identity": wallet.identity.hex(), "revoked": old.hex(), "key": new.hex()}
-    words = f"{new.hex()} signs for the institution, and {old.hex()} no more: back up {path}"
+    words = f"{new.hex()} now signs for the institution, and {old.hex()} is revoked: back up {path}"
     return Answer(value, words)
 
 
@@ -419,31 +433,39 @@ def replace(node: options.Node) -> Answer:
 @reported
 def change_passphrase(
     place: Annotated[
-        Path, argument("FILE|DIR", "The wallet, or the folder of a node: its institution's wallet.")
+        Path, argument("FILE|DIR", "A wallet, or a node's folder for its institution's wallet.")
     ],
     passphrase_file: options.PassphraseFile = None,
     new_passphrase_file: Annotated[
         Path | None,
         option(
             "--new-passphrase-file FILE",
-            f"The new one, in a file of mode 0600. Else {NEW_VARIABLE}, else you are asked.",
+            f"A file (mode 0600) with the new passphrase. Without it, the command reads {NEW_VARIABLE} or "
+            "prompts.",
         ),
     ] = None,
 ) -> Answer:
-    """Change the passphrase of a wallet. A running node goes on, and where its configuration names a file with the
-    passphrase, that is changed too. If the command is stopped half-way, run it again."""
+    """Change a wallet's passphrase.
+
+    A running node is not interrupted. If its configuration names a passphrase file, that file is updated too. If
+    the command is interrupted, run it again.
+    """
     config = node_config(place) if place.is_dir() else None
     path = place if config is None else wallet_path(config)
     old = passphrase(passphrase_file, str(path)) if config is None else wallet_passphrase(config)
-    new = passphrase(new_passphrase_file, f"{path}, the new one", confirm=True, variable=NEW_VARIABLE)
+    new = passphrase(new_passphrase_file, f"{path} (new passphrase)", confirm=True, variable=NEW_VARIABLE)
     file = "" if config is None else config.custodian.passphrase_file
     if file and not (new.isascii() and new.isprintable() and new == new.strip()):
-        raise Refused("wallet.weak_passphrase", "in a node's file it has ASCII characters alone")
+        raise Refused(
+            "wallet.weak_passphrase",
+            "a passphrase in a node's passphrase file must be printable ASCII without leading or trailing "
+            "spaces",
+        )
     wallets.change_passphrase(path, old, new)
     if config is not None and file:
         write_atomically(config.folder / file, f"{new}\n".encode(), SECRET_MODE)
     value = {"file": str(path), "passphrase_file": str(config.folder / file) if config and file else None}
-    return Answer(value, f"{path} has another passphrase")
+    return Answer(value, f"the passphrase of {path} is changed")
 
 
 def _public(wallet: Wallet) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""`consilium names`: whom this computer's user calls what, and whom a node knows by name."""
+"""`consilium names`: manage the user's address book, and list the names that a node knows."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ async def _get_to_know(chosen: Target, wallet: Wallet) -> None:
 
 
 def _whom(text: str) -> bytes:
-    """An identity, or that of a founding card, whose signatures are verified."""
+    """Parse an identity, or read it from a validator descriptor (card) after verifying its signatures."""
     path = Path(text)
     return ceremony.read_card(path).institution if path.suffix == ".json" else identity_id(text)
 
@@ -41,20 +41,21 @@ def _whom(text: str) -> bytes:
 @reported
 def list_(
     node: Annotated[
-        str | None, variant(options.Node, "Also whom this node knows: its folder, or its RPC's address.")
+        str | None,
+        variant(options.Node, "Also list the names that this node knows: its folder or its RPC address."),
     ] = None,
     wallet_file: options.Onlooker = None,
     passphrase_file: options.PassphraseFile = None,
     long: options.Long = False,
 ) -> Answer:
-    """List who can be named in place of an id, and who vouches for the name. Anybody may call themselves anything.
+    """List the names that you can use instead of ids, and who vouches for each. Names are self-declared.
 
-    With a patient's wallet also who asked for the patient's records.
+    With a patient's wallet, the list includes everyone who requested that patient's records.
     """
     called = naming.current()
     if wallet_file is not None:
         if node is None:
-            raise Refused("cli.bad_value", "give --node with --wallet: it asks who read the records")
+            raise Refused("cli.bad_value", "--wallet needs --node to look up who requested the records")
         asyncio.run(_get_to_know(target(node), open_wallet(wallet_file, passphrase_file)))
     found = called.names.named()
     value = [
@@ -73,12 +74,12 @@ def list_(
 )
 @reported
 def add(
-    name: Annotated[str, argument("NAME", "What you call them.")],
-    whom: Annotated[bytes, argument("ID|CARD", "Their id, or their founding card.", parser=_whom)],
+    name: Annotated[str, argument("NAME", "The name to assign.")],
+    whom: Annotated[bytes, argument("ID|CARD", "An id, or an institution's card.json.", parser=_whom)],
 ) -> Answer:
-    """Call somebody by a name of your own, in place of an earlier one. It stays in your address book on this computer.
+    """Assign a name to an identity in your local address book, replacing any earlier name.
 
-    Compare the id with them first: from then on the name means it, and no command asks whether it is the right one.
+    Verify the id with its owner first, because commands will use this name without asking for confirmation.
     """
     book = AddressBook(book_path())
     book.call(whom, name)
@@ -89,6 +90,6 @@ def add(
 @app.command("remove", epilog=example("consilium names remove 'Dr Lee'"))
 @reported_lookup
 def remove(whom: Annotated[bytes, argument("NAME|ID", "Whom.", parser=identity_id)]) -> Answer:
-    """Take a name out of your address book."""
+    """Remove a name from your address book."""
     AddressBook(book_path()).forget(whom)
-    return Answer({"id": whom.hex()}, Text(f"{whom.hex()} has no name of yours"))
+    return Answer({"id": whom.hex()}, Text(f"{whom.hex()} no longer has a name in your address book"))

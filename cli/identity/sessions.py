@@ -1,4 +1,4 @@
-"""`consilium sessions`: a practitioner's shift, opened by the employer."""
+"""`consilium sessions`: session keys that an employer issues for a practitioner's shift."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ from consilium.ledger.errors import Refused
 
 app = group()
 
-PractitionerOption = Annotated[bytes, option("--practitioner ID", "Who works.", parser=identity_id)]
+PractitionerOption = Annotated[bytes, option("--practitioner ID", "The practitioner.", parser=identity_id)]
 
 
 class Shift(NamedTuple):
-    """A fresh wallet, and the file that it will be kept in, under which passphrase."""
+    """A new session wallet, with the path and passphrase to save it under."""
 
     wallet: Wallet
     file: Path
@@ -58,9 +58,9 @@ async def begin(
     until: options.Until,
     shift: Annotated[Shift, Made(_new_shift)],
 ) -> Answer:
-    """Log a practitioner in, as the node's institution: a fresh wallet speaks for the practitioner, at most 12 hours.
+    """Create a session key for a practitioner's shift of up to 12 hours, as the node's institution.
 
-    Commands then take `--wallet shift.wallet --as ID`. It breaks no glass and changes no keys.
+    To use it, pass `--wallet shift.wallet --as ID`. A session key cannot declare break-glass access or change keys.
     """
     with unless_refused(report, {"file": str(shift.file)}) as written:
         await asyncio.to_thread(wallets.save, shift.wallet, shift.file, shift.passphrase)
@@ -74,7 +74,7 @@ async def begin(
             "not_after_ms": until,
             **committed(done),
         },
-        f"{shift.file} speaks for {practitioner.hex()} until {when(until)}",
+        f"{shift.file} can sign for {practitioner.hex()} until {when(until)}",
     )
 
 
@@ -85,6 +85,6 @@ async def end(
     key: Annotated[bytes, argument("KEY", "The shift's key.", parser=digits(KEY_BYTES, "a key"))],
     practitioner: PractitionerOption,
 ) -> Answer:
-    """End a session key before its time, as the employer or the practitioner."""
+    """Revoke a session key early, as the employer or the practitioner."""
     done = await sessions.end(session, practitioner, key)
-    return Answer({"key": key.hex(), **committed(done)}, f"key {key.hex()} speaks no more")
+    return Answer({"key": key.hex(), **committed(done)}, f"key {key.hex()} is revoked")

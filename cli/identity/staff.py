@@ -1,4 +1,4 @@
-"""`consilium staff`: what an institution calls those whom it enrolled; stopping them, and letting them act again."""
+"""`consilium staff`: name, suspend and reinstate an institution's practitioners and applications."""
 
 from __future__ import annotations
 
@@ -29,11 +29,11 @@ async def name(
     session: Session,
     chosen: Node,
     who: WhoArgument,
-    text: Annotated[str, argument("NAME", "What patients read; left out, it is taken back.")] = "",
+    text: Annotated[str, argument("NAME", "The name that patients see. Omit it to remove the name.")] = "",
 ) -> Answer:
-    """Say what a practitioner of the node's institution is called: to patients whose records they asked for.
+    """Set the name that a practitioner is shown under to patients whose records they requested.
 
-    The name stays in the node's folder, in staff.txt, and never reaches the chain.
+    The name is stored in staff.txt in the node's folder, and never on the chain.
     """
     known = await session.identity_of(who)
     if known.kind != identities.PRACTITIONER or known.sponsor != session.identity:
@@ -46,11 +46,17 @@ async def name(
 
 
 def note_name(chosen: Node, who: bytes, text: str) -> str:
-    """Write somebody into the institution's list, or out of it where there is no text. Returns what they are called.
-    Raises Refused `cli.*`."""
+    """Set a name in the institution's staff list, or remove it if `text` is empty, and return the cleaned name.
+
+    Raises:
+        Refused: `cli.*`.
+    """
     folder = folder_of(chosen)
     if folder is None:
-        raise Refused("cli.bad_value", "give the node's folder: the institution's staff is named there")
+        raise Refused(
+            "cli.bad_value",
+            "give the node's folder instead of its address, because the staff list is stored there",
+        )
     book = book_of(folder)
     if text:
         book.call(who, text)
@@ -62,7 +68,7 @@ def note_name(chosen: Node, who: bytes, text: str) -> str:
 @app.command("suspend", epilog=example("consilium staff suspend 9f3e… --node demo/node-1"))
 @signed(by=institution)
 async def suspend(session: Session, who: WhoArgument) -> Answer:
-    """Stop a practitioner or application of the node's institution: it may not act from that block on."""
+    """Suspend a practitioner or application of the node's institution, with effect from that block."""
     done = await identity.suspend(session, who)
     return Answer({"identity": who.hex(), **committed(done)}, f"{who.hex()} is suspended")
 
@@ -70,6 +76,6 @@ async def suspend(session: Session, who: WhoArgument) -> Answer:
 @app.command("reinstate", epilog=example("consilium staff reinstate 9f3e… --node demo/node-1"))
 @signed(by=institution)
 async def reinstate(session: Session, who: WhoArgument) -> Answer:
-    """Let a suspended practitioner or application of the node's institution act again."""
+    """Reinstate a suspended practitioner or application of the node's institution."""
     done = await identity.reinstate(session, who)
     return Answer({"identity": who.hex(), **committed(done)}, f"{who.hex()} may act again")

@@ -1,4 +1,4 @@
-"""`consilium teams`: teams of practitioners, to which a consent can speak."""
+"""`consilium teams`: teams of practitioners that a consent can name as its grantee."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ MemberOption = Annotated[bytes, option("--member ID", "A practitioner.", parser=
 
 
 class Kind(StrEnum):
-    """What a team is."""
+    """The kinds of team."""
 
     role = "role"
     care_team = "care-team"
@@ -31,9 +31,12 @@ class Kind(StrEnum):
 @signed(by=institution)
 async def form(
     session: Session,
-    kind: Annotated[Kind, option("--kind", "A role of own staff, or a care team with guests.")],
+    kind: Annotated[
+        Kind,
+        option("--kind", "A role (own staff only), or a care team (may include other institutions' staff)."),
+    ],
 ) -> Answer:
-    """Form a team of the node's institution. What it is for stays off the chain."""
+    """Create a team at the node's institution. Its purpose is not recorded on the chain."""
     team, done = await teams.form(session, kind.value)
     return Answer({"team": team.hex(), "kind": kind.value, **committed(done)}, f"{kind.value} {team.hex()}")
 
@@ -41,7 +44,7 @@ async def form(
 @app.command("admit", epilog=example("consilium teams admit 5b0c… --node demo/node-1 --member 9f3e…"))
 @signed(by=institution)
 async def admit(session: Session, team: TeamArgument, member: MemberOption) -> Answer:
-    """Admit a practitioner to a team of the node's institution: own staff at once, others once they join."""
+    """Admit a practitioner to a team of the node's institution. Staff of other institutions must then run `join`."""
     done = await teams.admit(session, team, member)
     return Answer(
         {"team": team.hex(), "member": member.hex(), **committed(done)},
@@ -52,7 +55,7 @@ async def admit(session: Session, team: TeamArgument, member: MemberOption) -> A
 @app.command("join", epilog=example("consilium teams join 5b0c… --node demo/node-0 --wallet lee.wallet"))
 @signed(by=anybody)
 async def join(session: Session, team: TeamArgument) -> Answer:
-    """Join a team that admitted this practitioner, who works for another institution."""
+    """Join another institution's team that has admitted you."""
     done = await teams.join(session, team)
     member = session.identity.hex()
     return Answer({"team": team.hex(), "member": member, **committed(done)}, f"{member} is in {team.hex()}")
@@ -61,18 +64,18 @@ async def join(session: Session, team: TeamArgument) -> Answer:
 @app.command("remove", epilog=example("consilium teams remove 5b0c… --node demo/node-1 --member 9f3e…"))
 @signed(by=anybody)
 async def remove(session: Session, team: TeamArgument, member: MemberOption) -> Answer:
-    """Remove a member, as the institution that formed the team, or leave: no consent to the team counts any more."""
+    """Remove a member as the team's institution, or leave a team. Consents to the team no longer cover that member."""
     done = await teams.remove(session, team, member)
     return Answer(
         {"team": team.hex(), "member": member.hex(), **committed(done)},
-        f"{member.hex()} is not in {team.hex()} any more",
+        f"{member.hex()} is no longer in {team.hex()}",
     )
 
 
 @app.command("list", epilog=example("consilium teams list --node demo/node-0 --member 9f3e…"))
 @signed(by=institution)
 async def list_(session: Session, member: MemberOption) -> Answer:
-    """List the teams that a practitioner is a member of. Asked with the folder of a node."""
+    """List the teams that a practitioner belongs to. --node must be a node's folder."""
     await require_known(session.rpc, member)
     found = [one.hex() for one in await teams.members_teams(session, member)]
     return Answer(found, table(f"{len(found)} teams", ("team",), [(one,) for one in found]))

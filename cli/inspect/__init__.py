@@ -1,9 +1,9 @@
-"""What `consilium inspect` shows: any file of ours as JSON, read a second time.
+"""`consilium inspect`: decode any Consilium file to JSON with an independent second decoder.
 
-Nothing here decodes by the program's own types. MessagePack is read by a package of its own (`msgpack`), and its fields
-get their names from a table (`shapes.json`), so that a fault of one reader shows against the other. `scripts/docs`
-writes the table from the types, and a test holds both readers against each other over every recorded byte.
+This package does not use the program's own types. It decodes with the `msgpack` package and takes field names from
+`shapes.json`, so that a bug in either decoder shows up as a difference. `scripts/docs` generates that table from
+the types, and a test compares both decoders on all recorded data.
 
-`shapes` has the table, `reading` gives bytes their names, and `identifiers` says what the network calls them. `files`
-knows what a file begins with, `documents` reads those that are JSON, `blocks` takes a block out of a node.
+`shapes` loads the table, `reading` names the decoded fields, and `identifiers` computes ids. `files` detects file
+formats, `documents` reads JSON files, and `blocks` fetches a block from a node.
 """

@@ -1,4 +1,4 @@
-"""A block out of a node: from its store while it is stopped, and from the node itself while it runs."""
+"""Fetch a block for inspection: from the store of a stopped node, or over RPC from a running one."""
 
 from __future__ import annotations
 
@@ -17,12 +17,18 @@ from consilium.storage import schema
 from consilium.storage.leveldb import LevelKV
 
 VERDICTS_MAX: Final = 256
-"""Asked for one by one, of a running node; of further transactions their ids are shown."""
+"""The most transaction results to fetch from a running node, one request each.
+
+Further transactions show only their ids.
+"""
 
 
 def stored(config: Config, height: int | None) -> dict[str, Any]:
-    """The block at a height, or the newest, with its batches, verdicts and events. Raises Refused `store.*`,
-    `chain.unknown_height`."""
+    """Read the block at a height (by default, the latest) from the store, with its batches, results and events.
+
+    Raises:
+        Refused: `store.*` or `chain.unknown_height`.
+    """
     _require_own(config)
     store = LevelKV(config.data_dir / CHAIN_FOLDER)
     try:
@@ -57,22 +63,26 @@ def stored(config: Config, height: int | None) -> dict[str, Any]:
 
 
 def _require_own(config: Config) -> None:
-    """LevelDB writes when it opens a store. Files that root leaves there would keep the node from starting. Raises
-    Refused `store.no_rights`."""
+    """Check that the current user owns the node. Raises `Refused` (`store.no_rights`) otherwise.
+
+    LevelDB writes files when it opens a store, and files owned by root would stop the node from starting.
+    """
     with suppress(FileNotFoundError):
         if config.key_path.stat().st_uid != os.geteuid():
-            raise Refused("store.no_rights", f"{config.folder}: its stores are opened by its own user alone")
+            raise Refused(
+                "store.no_rights", f"{config.folder}: only the user who owns this node may open its stores"
+            )
 
 
 def _verdict(leaf: bytes, transactions: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
-    """Genesis has a verdict, and no transaction."""
+    """Decode a transaction result. The genesis block has a result but no transaction."""
     said = reading.named("ReceiptLeaf", leaf)
     transaction = transactions.get(said["transaction"])
     return said if transaction is None else reading.verdict(leaf, transaction)
 
 
 async def answered(rpc: RpcClient, height: int | None) -> dict[str, Any]:
-    """The same from a running node, which gives out verdicts but no batches. Raises Refused `chain.*`, `rpc.*`."""
+    """Fetch a block from a running node, with results but without batches. Raises `Refused` (`chain.*`, `rpc.*`)."""
     if height is None:
         height = int((await rpc.status())["height"])
     found = await rpc.block(height)

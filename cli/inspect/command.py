@@ -1,4 +1,4 @@
-"""`consilium inspect`: any file of ours, or a node's block, as readable JSON."""
+"""`consilium inspect`: show a Consilium file or a node's block as readable JSON."""
 
 from __future__ import annotations
 
@@ -26,18 +26,17 @@ def inspect(
     report: Report,
     what: Annotated[
         str,
-        argument(
-            "FILE|-|NODE", "A file, `-` for standard input, or a node: its folder, or its RPC's address."
-        ),
+        argument("FILE|-|NODE", "A file, `-` for standard input, or a node's folder or RPC address."),
     ],
     height: Annotated[
-        int | None, option("--height", "Of a node: which block.", min=0, show_default="the newest")
+        int | None,
+        option("--height", "For a node, the height of the block.", min=0, show_default="the newest"),
     ] = None,
 ) -> None:
     """Show a block, batch, transaction, receipt, card, genesis, backup, invite, wallet or other file as JSON.
 
-    Bytes are hexadecimal, long ones base64; a time has its date beside it. Nothing is decrypted, and nothing is
-    verified: `consilium receipt verify` and `consilium node check` do that.
+    Bytes appear as hexadecimal, or base64 if they are long, and each timestamp also appears as a date. Nothing is
+    decrypted or verified: use `consilium receipt verify` or `consilium node check` to verify.
     """
     value = _of_file(what) if _is_file(what) and height is None else _of_node(what, height)
     report.result(value, lambda console: _show(value))
@@ -91,6 +90,6 @@ def _of_node(what: str, height: int | None) -> dict[str, Any]:
 
 
 def _show(value: dict[str, Any]) -> None:
-    """As with `--json`; but what would change a terminal is escaped."""
+    """Print the value as JSON, escaping terminal control characters."""
     text = json.dumps(value, ensure_ascii=False, indent=2)
     typer.echo(_FOREIGN.sub(lambda one: one[0] if one[0].isprintable() else json.dumps(one[0])[1:-1], text))

@@ -1,5 +1,4 @@
-"""Files that are JSON already: cards, genesis, invitations, drafts. What stands in them as bytes is read, and what is
-secret left out."""
+"""Inspect JSON files such as cards, genesis files, invitations and drafts: decode embedded bytes and redact secrets."""
 
 from __future__ import annotations
 
@@ -14,25 +13,28 @@ from consilium.cli.inspect.reading import SECRET_SAID, Unfit
 from consilium.ledger.errors import Refused
 
 NAME: Final = b"consilium-"
-"""In the `format` of every document."""
+"""The prefix of every document's `format` field."""
 SECRET: Final = frozenset({"passcode", "passphrase", "secret", "seed", "token", "view"})
-"""Members that let whoever reads them do something: an invitation's seed, what opens a prescription."""
+"""The JSON keys whose values grant access, such as an invitation's seed or a prescription's passcode."""
 _FORMAT: Final = re.compile(r"consilium-([a-z-]{1,40})(?:/([0-9]{1,9}))?")
 
 
 def read(text: bytes) -> tuple[str, int, dict[str, Any]]:
-    """What the document is, in which version, and what it says. Raises Refused `cli.not_ours`, `cli.cut_off`."""
+    """Return a JSON document's kind, version and redacted content.
+
+    Raises `Refused` (`cli.not_ours`, `cli.cut_off`).
+    """
     if NAME not in text:
-        raise Refused("cli.not_ours", "it begins like JSON, and nothing in it names this program")
+        raise Refused("cli.not_ours", "it looks like JSON, but is not a Consilium document")
     try:
         document = json.loads(text)
         named = _FORMAT.fullmatch(str(document.get("format", "")))
         said = _object(document)
     except (ValueError, RecursionError) as error:
         place = f": line {error.lineno}: {error.msg}" if isinstance(error, json.JSONDecodeError) else ""
-        raise Refused("cli.cut_off", f"it begins like JSON, and is none{place}") from None
+        raise Refused("cli.cut_off", f"it starts like JSON, but is not valid JSON{place}") from None
     if named is None:
-        raise Refused("cli.not_ours", "it is JSON without a `format` of this program")
+        raise Refused("cli.not_ours", "it is JSON, but has no Consilium `format` field")
     version = named[2] or document.get("version")
     return named[1], int(version) if isinstance(version, int | str) and str(version).isdigit() else 1, said
 
@@ -56,7 +58,7 @@ def _value(value: Any) -> Any:
 
 
 def _body(operation: str, text: str) -> Any:
-    """An operation's body, which stands there as hexadecimal or base64. What is none stays as it is."""
+    """Decode an operation's body from hexadecimal or base64, or return the text unchanged if that fails."""
     for decode in (bytes.fromhex, lambda said: base64.b64decode(said, validate=True)):
         try:
             body = reading.structure("Operation", (operation, decode(text)))["body"]

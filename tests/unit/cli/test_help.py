@@ -3,6 +3,7 @@ docs/guides/users/cli.md."""
 
 from __future__ import annotations
 
+import re
 import shlex
 import subprocess
 import sys
@@ -15,6 +16,7 @@ import typer
 from typer.testing import CliRunner
 
 import consilium
+from consilium.appkit import plugins
 from consilium.cli.main import app
 from tests.tables import for_each
 
@@ -123,3 +125,14 @@ def test_the_version_needs_no_command() -> None:
     assert CliRunner().invoke(app, ["--version"]).stdout == f"consilium {consilium.__version__}\n"
     module = subprocess.run([sys.executable, "-m", "consilium", "--version"], capture_output=True, check=True)
     assert module.stdout.decode() == f"consilium {consilium.__version__}\n"
+
+
+def test_the_applications_are_listed_under_their_own_heading() -> None:
+    shown = CliRunner().invoke(app, ["--help"])
+    listed = {
+        heading: re.findall(r"^  (\S+)", rows, re.MULTILINE)
+        for heading, _, rows in (part.partition("\n") for part in shown.stdout.split("\n\n"))
+    }
+    assert plugins.names()
+    assert listed.pop("Applications") == list(plugins.names())
+    assert not set(plugins.names()) & {name for names in listed.values() for name in names}
