@@ -130,8 +130,8 @@ AREAS: Final = {
         ),
         "peer.other_program": CatalogueEntry(
             "A peer runs software with different protocol or contract versions from this node.",
-            "Install the same version on all nodes. Those that differ go on together until rules are switched "
-            "(docs/guides/operators/upgrading.md).",
+            "Install the same release on all nodes. Different releases work together until a new protocol "
+            "version is activated (docs/guides/operators/upgrading.md).",
         ),
         "peer.shut_out": CatalogueEntry(
             "A peer rejects connections from this node because it does not know this node's key.",
@@ -153,9 +153,9 @@ AREAS: Final = {
         "following.stopped": CatalogueEntry(
             "A hospital FHIR server is configured, but its connector is not running, so changes made there "
             "do not reach the network.",
-            "Start `consilium gateway follow`, best as a service (docs/guides/integrators/fhir-connector.md), or "
-            "read why it waits: `consilium "
-            "gateway follow --status`.",
+            "Start `consilium gateway follow`, preferably as a service "
+            "(docs/guides/integrators/fhir-connector.md). To see why it is waiting, run "
+            "`consilium gateway follow --status`.",
         ),
     },
 }

@@ -1,7 +1,7 @@
-"""`consilium`: a group of commands per subject. Commands parse, call and print; `client` and `node` do the work.
+"""The `consilium` entry point. Commands parse input and print results; `client` and `node` do the work.
 
-A group is imported when one of its commands is run: none waits for what only others need. An installed package does not
-even do that for help and completion (`help_index`).
+A command group is imported only when one of its commands runs. An installed package serves help and completion
+without importing any (`help_index`).
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 
 class Consilium(Commands):
-    """The commands of this module, those that stand alone, and all groups."""
+    """The root group, with the top-level commands, the built-in groups and the installed applications."""
 
     def __init__(self, *, commands: Mapping[str, Any], **settings: Any) -> None:
         applications = {name: plugins.summary(name) for name in plugins.names()}
@@ -52,7 +52,7 @@ class Consilium(Commands):
 
 
 def _subject(name: str) -> typer.Typer:
-    """The commands of a group: as they are described, where nobody wants to run one."""
+    """Load a group's commands, from the help index if only help or completion is requested."""
     if _only_told is not None:
         app = help_index.subject("" if name == ABOUT else name, _only_told, _run_imported)
         if app is not None:
@@ -66,7 +66,7 @@ def _subject(name: str) -> typer.Typer:
 
 
 _only_told: list[str] | None = None
-"""The words of a command line that asks for help or completion alone."""
+"""The words of the command line if it only asks for help or completion, and otherwise None."""
 
 
 def _run_imported() -> None:
@@ -77,7 +77,7 @@ def _run_imported() -> None:
 
 
 def _node(text: str) -> Node:
-    """What `--node` means to all commands. A help page does not wait for it."""
+    """Resolve `--node` for any command. The import is deferred so that help pages load quickly."""
     from consilium.appkit.cli import lazy_imports
 
     with lazy_imports.quickly():
@@ -91,7 +91,7 @@ app = typer.Typer(
     cls=Consilium,
     **PLAIN,
     context_settings={"help_option_names": ["-h", "--help"], "obj": _node},
-    help="Hospitals share patients' records, and the patient decides who reads them.",
+    help="Share patient records between hospitals, with the patient in control of who reads them.",
     epilog=example("consilium demo", "consilium cluster create demo && consilium cluster start demo"),
 )
 
@@ -113,19 +113,19 @@ def _root(
 
 
 def run() -> None:
-    """The console script. Every command may hold a wallet's secrets."""
+    """Run the console script. The process is hardened first, because any command may hold wallet secrets."""
     global _only_told
     occupy_standard_streams()
     try:
         keep_secrets_in()
-        for stream in (sys.stdout, sys.stderr):  # a name that this terminal cannot show ends no command
+        for stream in (sys.stdout, sys.stderr):  # do not fail on characters that the terminal cannot encode
             if isinstance(stream, TextIOWrapper):
                 stream.reconfigure(errors="replace")
         if help_index.is_installed():
             _only_told = help_index.typed(sys.argv[1:], os.environ)
             Commands.only_tells = _only_told is not None
         app()
-    except Refused as refusal:  # before any command: commands say for themselves what they refuse
+    except Refused as refusal:  # a start-up error; commands report their own errors
         sys.exit(f"error: {refusal}\nwhat to do: {refusal.entry.remedy}")
 
 

@@ -1,5 +1,4 @@
-"""Which command does each of the ledger's operations: the table that docs/guides/integrators/sdk.md shows and a
-test holds."""
+"""The command for each ledger operation. docs/guides/integrators/sdk.md shows this table, and a test checks it."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""Commands that stand alone: `consilium demo`, `doctor`, `error`, `inspect`, `portal`, `support`,
-`top` and `version`."""
+"""The top-level commands: `consilium demo`, `doctor`, `error`, `inspect`, `portal`, `support`, `top` and `version`."""
 
 from __future__ import annotations
 
@@ -33,10 +32,11 @@ app.command("portal", epilog=portal.EPILOG)(portal.portal)
 @reported
 def explain_error(
     code: Annotated[
-        str | None, argument("CODE", "The code; without it all are listed.", autocompletion=complete_code)
+        str | None,
+        argument("CODE", "The error code. Omit it to list all codes.", autocompletion=complete_code),
     ] = None,
 ) -> Answer:
-    """Say what an error code means and what to do."""
+    """Explain an error code and what to do about it."""
     catalogue = load_all()
     if code is not None and code not in catalogue:
         near = difflib.get_close_matches(code, catalogue, 3)

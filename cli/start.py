@@ -1,5 +1,6 @@
-"""The console script. Ctrl-C while the commands are imported ends it at once: there is nothing to tidy up yet, and
-nobody wants to read which import it was."""
+"""The console script. During imports, Ctrl-C exits immediately without a traceback, because there is nothing to clean
+up.
+"""
 
 from __future__ import annotations
 
@@ -9,11 +10,11 @@ from consilium.appkit.cli import start_time
 
 
 def run() -> None:
-    """`consilium`, from its arguments."""
+    """Run `consilium` with the process's arguments."""
     start_time.begin()
     raises = (
         signal.getsignal(signal.SIGINT) is signal.default_int_handler
-    )  # in the background it may be ignored
+    )  # a background process may ignore SIGINT
     if raises:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
     from consilium.cli import main

@@ -1,4 +1,4 @@
-"""Where a node of this computer answers, by its files."""
+"""Find the RPC address of a local node from its files."""
 
 from __future__ import annotations
 
@@ -15,14 +15,17 @@ from consilium.runtime.net.ports import LOOPBACK
 ALL_INTERFACES: Final = listener.ANY_ADDRESS
 THIS_MACHINE: Final = listener.LOOPBACK
 HOST_RPC_PORT: Final = 7200
-"""Where a node's RPC listens that has a computer or container to itself."""
+"""The default RPC port of a node that has its own computer or container."""
 GENESIS_FILE: Final = "genesis.json"
-"""Of a cluster's folder."""
+"""The genesis file's name in a cluster folder."""
 
 
 def own_tls(config: Config) -> ssl.SSLContext | None:
-    """For calls to `rpc_url`. The certificate is for the name by which others call the node, and may be about to be
-    renewed: this machine speaks to itself, as it does over plain HTTP."""
+    """Return a TLS context for local calls to `rpc_url`, or None if the node does not use TLS.
+
+    It does not verify the certificate, which is issued for the node's public name and may be due for renewal. The
+    connection stays on this machine, as it does with plain HTTP.
+    """
     if not config.rpc.tls_certificate:
         return None
     unchecked = ssl.create_default_context()
@@ -32,8 +35,11 @@ def own_tls(config: Config) -> ssl.SSLContext | None:
 
 
 def rpc_url(config: Config) -> str:
-    """Where a started node's RPC is, as its `ports.json` says. Raises Refused `rpc.unreachable` where it does not run,
-    `config.*`."""
+    """Return a running node's RPC URL from its `ports.json`.
+
+    Raises:
+        Refused: `rpc.unreachable` if the node is not running, or `config.*`.
+    """
     try:
         port = read_ports(config.ports_path)["rpc"]
     except Refused as refusal:
@@ -46,8 +52,8 @@ def rpc_url(config: Config) -> str:
 
 
 def _why_silent(config: Config) -> str:
-    """Why a node has no ports: with a large chain, it takes minutes to start."""
+    """Explain why a node has no ports file: it is stopped, or starting, which can take minutes."""
     for pid, folder in node_processes():
         if folder.resolve() == config.folder:
-            return f"the node starts (process {pid}), and does not answer yet"
+            return f"the node is starting (process {pid}), and does not respond yet"
     return f"the node is not running: start it with `consilium node start {shlex.quote(str(config.folder))}`"

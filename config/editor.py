@@ -1,7 +1,7 @@
-"""Changing single keys of a configuration file, and nothing else in it: comments and order are people's.
+"""Change individual keys of a configuration file, preserving its comments and order.
 
-A line is exchanged where the key has one, and put where the file shows the key's default otherwise. What came of it is
-read again before it takes the file's place: a value that runs over several lines, say, is left to an editor.
+A key's existing line is replaced, or else the comment that shows its default. The result is parsed again before it
+replaces the file. Forms that this cannot handle, such as multi-line values, must be edited by hand.
 """
 
 from __future__ import annotations
@@ -29,10 +29,12 @@ _HEADER: Final = re.compile(r"\s*\[{1,2}\s*([^\[\]]+?)\s*\]")
 def change_config(
     path: Path, changes: Mapping[str, str], environment: Mapping[str, str] = os.environ
 ) -> None:
-    """Give keys such as `rpc.port` a value, or with an empty text their default.
+    """Set keys such as `rpc.port`. An empty value restores the default.
 
-    Raises Refused `config.*` where a value does not fit, and leaves the file as it is; but a mistake that it had before
-    keeps nobody from putting another one right.
+    An existing error elsewhere in the file does not prevent the change.
+
+    Raises:
+        Refused: `config.*` if a value is invalid. The file is then unchanged.
     """
     with alone(path.parent):
         text = read_edited(path, CONFIG_BYTES_MAX).decode("utf-8", errors="surrogateescape")
@@ -77,19 +79,19 @@ def _changed(path: Path, text: str, key: str, value: str) -> str:
     lines = _exchanged(text.split("\n"), section, name, f"{name} = {toml_of(wanted)}" if value else None)
     made = "\n".join(lines)
     with suppress(tomllib.TOMLDecodeError):
-        before = tomllib.loads(text)  # one that is broken elsewhere has nothing to compare with
+        before = tomllib.loads(text)  # if the file was already invalid, there is nothing to compare
         if _parsed(made).get(section, {}).get(name) != wanted or _others(before, section, name) != _others(
             _parsed(made), section, name
         ):
             raise Refused(
                 "config.malformed",
-                f"{path}: [{section}] {name} stands there in a form that only an editor can change",
+                f"{path}: [{section}] {name} is written in a form that must be changed in a text editor",
             )
     return made
 
 
 def _exchanged(lines: list[str], section: str, name: str, line: str | None) -> list[str]:
-    """The lines with this one in the key's place; None takes the key out."""
+    """Return the lines with the key's line replaced by `line`, or commented out if `line` is None."""
     own = re.compile(rf"\s*{name}\s*=")
     shown = re.compile(rf"#\s*{name}\s*=")
     here, header, default = "", None, None
@@ -118,6 +120,6 @@ def _parsed(text: str) -> dict[str, Any]:
 
 
 def _others(document: Mapping[str, Any], section: str, name: str) -> dict[str, Any]:
-    """All but this key. An empty section is none."""
+    """Return the document without this key and without empty sections."""
     rest = {key: value for key, value in document.get(section, {}).items() if key != name}
     return {key: value for key, value in {**document, section: rest}.items() if value != {}}

@@ -7,26 +7,28 @@ from consilium.ledger.catalogue import CatalogueEntry, declare_areas
 AREAS: Final = {
     "Commands and configuration": {
         "config.port_taken": CatalogueEntry(
-            "Another program listens at a port that the configuration gives to this node.",
-            "Stop that program, or change `port` in the section that the message names: 0 takes any free one. Other "
-            "nodes know the port in `[p2p]`: tell them, too.",
+            "Another program is using a port that is configured for this node.",
+            "Stop that program, or change `port` in the section that the message names (0 picks a free "
+            "port). If you change the `[p2p]` port, tell the other institutions.",
         ),
         "config.unknown_key": CatalogueEntry(
-            "The configuration file or the environment has a key that does not exist.",
-            "Check the spelling: the message lists the keys that exist there. If a newer program knows the key, "
-            "install that one, or take the line out.",
+            "The configuration file or the environment contains an unknown setting.",
+            "Check the spelling against the valid keys in the message. If the setting belongs to a newer "
+            "release, install that release or remove the setting.",
         ),
     },
     "Founding a network": {
         "clock.real_network": CatalogueEntry(
-            "A node was told to follow the clock of a test network, but it listens or has peers beyond this machine.",
-            "Remove CONSILIUM_TEST_CLOCK from the node's environment. Time can be passed on clusters that are on "
-            "loopback alone.",
+            "The node is set to use a test clock, but it listens on, or has peers at, a non-loopback "
+            "address.",
+            "Remove CONSILIUM_TEST_CLOCK from the node's environment. A test clock works only for clusters "
+            "that run entirely on loopback.",
         ),
     },
     "Talking to a node": {
         "portal.no_name": CatalogueEntry(
-            "Browsers let a page work with keys by HTTPS alone, under a name, unless it comes from their own computer.",
+            "The portal needs HTTPS and a host name, because browsers allow cryptography only on secure "
+            "pages or on localhost.",
             "Set `tls_certificate` and `tls_key` in [rpc], name the host in `hosts`, and restart the node.",
         ),
     },

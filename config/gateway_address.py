@@ -1,4 +1,4 @@
-"""Where the FHIR endpoint beside a node answers: it leaves word in the node's `data`, for the node's own pages."""
+"""The file in a node's data folder in which the FHIR gateway publishes its address for the node's portal."""
 
 from __future__ import annotations
 
@@ -15,24 +15,24 @@ BYTES_MAX: Final = 4_096
 
 
 class Word(msgspec.Struct, frozen=True):
-    """Its port on this computer, and the address by which browsers call it, which ends in `/fhir`."""
+    """The gateway's local port, and its public URL, which ends in `/fhir`."""
 
     port: int
     url: str = ""
 
 
 def leave(folder: Path, word: Word) -> None:
-    """Say where it answers."""
+    """Publish the gateway's address."""
     write_atomically(folder / FILE, msgspec.json.encode(word) + b"\n")
 
 
 def take_back(folder: Path) -> None:
-    """It answers no more."""
+    """Remove the published address when the gateway stops."""
     (folder / FILE).unlink(missing_ok=True)
 
 
 def read(folder: Path) -> str:
-    """Its address; empty where none runs. What is no such file says nothing."""
+    """Return the gateway's URL, or an empty string if the file is missing or invalid."""
     try:
         return msgspec.json.decode(read_bounded(folder / FILE, BYTES_MAX), type=Word).url
     except (OSError, Refused, msgspec.DecodeError):

@@ -1,8 +1,7 @@
-"""The institution's wallet, as a process holds it that runs for months: it looks at the file, and goes on with the
-signing key that it finds there. Whoever signs for the institution has this one object, and asks it for the key each
-time.
+"""The institution's wallet for long-running processes, reloaded automatically when its file changes.
 
-A file that does not open is left alone: the process goes on with what it has, and says that its next start would fail.
+All code that signs for the institution shares this object and gets the current key from it each time. If the
+changed file cannot be opened, the process keeps its current key and reports that its next start would fail.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ _log = structlog.get_logger("consilium.node")
 
 
 class InstitutionWallet(HeldWallet):
-    """See the module."""
+    """An institution's wallet that reloads itself when its files change."""
 
     __slots__ = ("_config", "_left", "_taken", "problem")
 
@@ -37,30 +36,39 @@ class InstitutionWallet(HeldWallet):
         self._config = config
         self._taken = taken
         self._left: list[Mark] | None = None
-        """Files that were opened in vain: to open a wallet takes a second of a processor."""
+        """The file versions that failed to open.
+
+        They are not retried, because each attempt takes a second of CPU time.
+        """
         self.problem = ""
-        """Why the file as it stands now is not what this process signs with; empty where it is."""
+        """Why the current file could not be loaded, or empty if it is in use."""
 
     @classmethod
     def of(cls, config: Config, opens: Callable[[Config], Wallet] | None = None) -> InstitutionWallet:
-        """The wallet that a node's configuration names; `opens` may ask somebody for its passphrase. Raises Refused
-        `config.*`, `wallet.*`."""
+        """Open the wallet in a node's configuration. `opens` may prompt for the passphrase.
+
+        Raises:
+            Refused: `config.*` or `wallet.*`.
+        """
         taken = _marks(config)
         return cls(config, (opens or open_wallet)(config), taken)
 
     def status(self) -> dict[str, Any]:
-        """For `NodeApi.status`: which key signs, and `problem`."""
+        """Return the current signing key and any load problem, for `NodeApi.status`."""
         return {"key": self.signing.public.hex(), "problem": self.problem}
 
     async def run(self) -> None:
-        """Look at the files for ever, in a thread: a disk that hangs holds up nobody else."""
+        """Poll the files until cancelled.
+
+        The check runs in a thread, so that a hung disk does not block the event loop.
+        """
         while True:
             await asyncio.sleep(LOOK_EVERY_S)
-            with contextlib.suppress(OSError):  # too much waits for threads: the next look is soon
+            with contextlib.suppress(OSError):  # the thread queue is full; the next poll follows soon
                 await asyncio.to_thread(self.look)
 
     def look(self) -> None:
-        """Take the wallet if its files have changed."""
+        """Reload the wallet if its files have changed."""
         marks = _marks(self._config)
         if marks == self._taken:
             self.problem = ""
@@ -83,7 +91,7 @@ class InstitutionWallet(HeldWallet):
 
 
 def open_wallet(config: Config) -> Wallet:
-    """The wallet of a node's institution, without asking anybody. Raises Refused `config.*`, `wallet.*`."""
+    """Open the wallet of a node's institution without prompting. Raises `Refused` (`config.*`, `wallet.*`)."""
     section = config.custodian
     if section.passphrase_file:
         passphrase = read_secret(config.folder / section.passphrase_file)
@@ -92,13 +100,13 @@ def open_wallet(config: Config) -> Wallet:
         if not passphrase:
             raise Refused(
                 "config.missing",
-                f"[custodian] names a wallet, but neither a file nor {INSTITUTION_VARIABLE}",
+                f"[custodian] names a wallet, but neither a passphrase file nor {INSTITUTION_VARIABLE} is set",
             )
     return load(wallet_path(config), passphrase)
 
 
 def _marks(config: Config) -> list[Mark]:
-    """Of the wallet, and of the file with its passphrase, if there is one. What is missing has none."""
+    """Return the change markers of the wallet and its passphrase file, skipping missing files."""
     found, kept = [], config.custodian.passphrase_file
     for path in (wallet_path(config), *([config.folder / kept] if kept else [])):
         with contextlib.suppress(OSError):

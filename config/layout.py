@@ -1,4 +1,4 @@
-"""A node's folder, as a command is given it."""
+"""The file names in a node's folder, and validation of a folder that a command is given."""
 
 from __future__ import annotations
 
@@ -17,8 +17,12 @@ LOG_FILE: Final = "node.log"
 
 
 def node_config(folder: Path) -> Config:
-    """Its configuration. Raises Refused `config.*`, `cli.bad_value` for a file and for the folder of a cluster."""
-    with suppress(PermissionError):  # whoever reads the configuration says so
+    """Load the configuration in a node's folder.
+
+    Raises:
+        Refused: `config.*`, or `cli.bad_value` if the path is a file or a cluster's folder.
+    """
+    with suppress(PermissionError):  # `load_config` reports this error
         if folder.is_file():
             raise Refused("cli.bad_value", f"{folder} is a file; name the node's folder")
         if (folder / "node-0").is_dir() and not (folder / CONFIG_FILE).exists():
@@ -29,13 +33,17 @@ def node_config(folder: Path) -> Config:
 
 
 def wallet_path(config: Config) -> Path:
-    """Where the wallet of a node's institution is."""
+    """Return the path of the wallet of a node's institution."""
     return config.folder / (config.custodian.wallet_file or WALLET_FILE)
 
 
 def require_node(folder: Path) -> None:
-    """Raises Refused `cli.bad_value`, `config.missing` for what is no node's folder; one with a broken configuration,
-    or without any, is a node's all the same."""
+    """Check that a folder is a node's. A broken configuration is accepted, as is a missing one if the folder has a
+    card.
+
+    Raises:
+        Refused: `cli.bad_value` or `config.missing`.
+    """
     try:
         node_config(folder)
     except Refused as refusal:

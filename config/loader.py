@@ -1,9 +1,11 @@
-"""What a node is told before it starts: one TOML file, single values overridden by the environment, one frozen Config.
+"""Load a node's configuration from a TOML file and environment overrides into a frozen `Config`.
 
-Each key's bounds and its sentence stand once, in the section's Struct: reading checks them, `write_config` prints
-them into the file that `node init` makes. A key that nobody knows is refused rather than ignored: a misspelt limit
-would be no limit. `CONSILIUM_<SECTION>_<KEY>` overrides a key (lists with commas); relative paths start at the file's
-own folder. A port of 0 is asked from the system, and the node writes what it got to `ports.json`.
+Each key's limits and description are declared once, in its section's Struct. Loading validates them, and
+`write_config` prints them in the file that `node init` creates. Unknown keys are rejected, because a misspelt limit
+would otherwise have no effect.
+
+`CONSILIUM_<SECTION>_<KEY>` overrides a key; lists are comma-separated. Relative paths start at the file's folder.
+Port 0 picks a free port, which the node writes to `ports.json`.
 
 Source: TOML 1.0, toml.io.
 """
@@ -49,7 +51,10 @@ class _PeersFile(Section, frozen=True):
 
 
 def load_config(path: Path, environment: Mapping[str, str] = os.environ) -> Config:
-    """Read the file, then the environment. Raises Refused `config.*`: file, key and what was expected."""
+    """Load the file and apply environment overrides.
+
+    Raises `Refused` (`config.*`) with the file, key and expected value.
+    """
     file = read_toml(path, CONFIG_BYTES_MAX)
     document = file.document
     unknown = sorted(document.keys() - SECTIONS.keys())
@@ -78,13 +83,13 @@ def load_config(path: Path, environment: Mapping[str, str] = os.environ) -> Conf
 
 
 def read_peers(path: Path) -> list[Peer]:
-    """The peers of a peers file. Raises Refused `config.*`."""
+    """Return the peers in a peers file. Raises `Refused` (`config.*`)."""
     file = read_toml(path, CONFIG_BYTES_MAX)
     return _convert(file.place, "", file.document, _PeersFile).peers
 
 
 def write_peers(path: Path, peers: Sequence[Peer]) -> None:
-    """Write a peers file in one step: a reader sees the old one or the new one."""
+    """Write a peers file atomically."""
     lines = [
         "# The other nodes of the network. Written by consilium; edits are kept until it is written again."
     ]
@@ -94,9 +99,12 @@ def write_peers(path: Path, peers: Sequence[Peer]) -> None:
 
 
 def write_config(path: Path, given: Mapping[str, Mapping[str, Any]], peers: Sequence[Peer] = ()) -> None:
-    """Write a commented file: the given values as they are, every other key as a comment with its default.
+    """Write a new, commented configuration file with the given values. Other keys appear as comments with their
+    defaults.
 
-    Raises Refused `config.*` where the values would not load, and FileExistsError where there is a file already.
+    Raises:
+        Refused: `config.*` if the values are invalid.
+        FileExistsError: If the file exists.
     """
     if path.exists():
         raise FileExistsError(f"{path} exists")
@@ -109,7 +117,7 @@ def write_config(path: Path, given: Mapping[str, Mapping[str, Any]], peers: Sequ
         f"# {ENVIRONMENT_PREFIX}<SECTION>_<KEY> in the environment overrides a key.",
     ]
     for name, kind in SECTIONS.items():
-        lines += ["", f"# {(kind.__doc__ or '').strip()}", f"[{name}]"]
+        lines += ["", f"# {' '.join((kind.__doc__ or '').split())}", f"[{name}]"]
         lines += _section_lines(kind, given.get(name, {}))
     for peer in peers:
         lines += ["", "[[p2p.peers]]", *_peer_lines(peer)]
@@ -117,18 +125,18 @@ def write_config(path: Path, given: Mapping[str, Mapping[str, Any]], peers: Sequ
 
 
 def write_ports(config: Config, ports: Mapping[str, int]) -> None:
-    """Tell other programs of this machine which ports the node got, e.g. `{"p2p": 40123, "rpc": 40124}`."""
+    """Publish the node's actual ports for other local programs, such as `{"p2p": 40123, "rpc": 40124}`."""
     write_atomically(config.ports_path, json.dumps(dict(ports)).encode() + b"\n")
 
 
 def with_ports(config: Config, p2p: int, rpc: int) -> Config:
-    """The configuration of a node that is to listen where it did before."""
+    """Return the configuration with fixed ports, so that a restarted node listens where it did before."""
     replace = msgspec.structs.replace
     return replace(config, p2p=replace(config.p2p, port=p2p), rpc=replace(config.rpc, port=rpc))
 
 
 def read_ports(path: Path) -> dict[str, int]:
-    """The ports that a node wrote. Raises Refused `config.missing` while it has not started yet."""
+    """Return the ports that a node published. Raises `Refused` (`config.missing`) if it has not started yet."""
     raw = read_bounded(path, CONFIG_BYTES_MAX)
     try:
         return msgspec.json.decode(raw, type=dict[str, Port])
@@ -138,14 +146,19 @@ def read_ports(path: Path) -> dict[str, int]:
 
 @cache
 def fields_of(kind: type[Section]) -> tuple[msgspec.structs.FieldInfo, ...]:
-    """A section's keys. To find them takes milliseconds, and one command may read many configurations."""
+    """Return a section's fields.
+
+    The result is cached, because it takes milliseconds and a command may load many files.
+    """
     return msgspec.structs.fields(kind)
 
 
 def _section(
     file: TomlFile, name: str, kind: type[Section], given: dict[str, Any], environment: Mapping[str, str]
 ) -> Any:
-    """One section: the file's values checked first, so that an error names where it stands."""
+    """Build one section. The file's values are validated before the overrides, so that an error names the right
+    source.
+    """
     _convert(file.place, name, given, kind)
     for field in fields_of(kind):
         variable = variable_of(name, field.name)
@@ -159,14 +172,14 @@ def _section(
 
 
 def value_of(field: msgspec.structs.FieldInfo, text: str) -> Any:
-    """A key's value from plain text; a list has commas. Raises msgspec.ValidationError."""
+    """Parse a key's value from text, with commas between list items. Raises msgspec.ValidationError."""
     is_list = isinstance(field.default_factory, type) and issubclass(field.default_factory, list)
     value: Any = [item.strip() for item in text.split(",") if item.strip()] if is_list else text
     return msgspec.convert(value, field.type, strict=False)
 
 
 def _convert(place: Callable[[str], str], section: str, given: dict[str, Any], kind: type[_T]) -> _T:
-    """`place` says where a key stands, by its whole path."""
+    """Validate a table as a section. `place` maps a key's full path to its location, for error messages."""
     known = set(kind.__struct_fields__)
     prefix = f"[{section}] " if section else ""
     for key in given:
@@ -195,12 +208,12 @@ def _sentence(error: msgspec.ValidationError) -> str:
 
 
 def variable_of(section: str, key: str) -> str:
-    """What overrides a key in the environment."""
+    """Return the name of the environment variable that overrides a key."""
     return f"{ENVIRONMENT_PREFIX}{section}_{key}".upper()
 
 
 def _refuse_strays(environment: Mapping[str, str]) -> None:
-    """A variable that names a section but none of its keys is a misspelling."""
+    """Reject environment variables that start with a section's prefix but match none of its keys."""
     known = {
         variable_of(name, field)
         for name, kind in SECTIONS.items()
@@ -214,7 +227,7 @@ def _refuse_strays(environment: Mapping[str, str]) -> None:
 
 
 def _check_whole(file: TomlFile, config: Config) -> None:
-    """What concerns several keys."""
+    """Validate the constraints that involve several keys."""
     if config.consensus.view_timeout_max_ms < config.consensus.view_timeout_ms:
         raise Refused(
             "config.invalid_value",
@@ -229,7 +242,7 @@ def _check_whole(file: TomlFile, config: Config) -> None:
 
 
 def _without_repetition(path: Path, peers: list[Peer]) -> list[Peer]:
-    """One entry per key, PEERS_MAX in all; two that contradict each other are refused."""
+    """Deduplicate peers by key. Rejects conflicting addresses and more than PEERS_MAX peers."""
     by_key: dict[bytes, Peer] = {}
     for peer in peers:
         known = by_key.setdefault(peer.key, peer)
@@ -267,7 +280,7 @@ def _section_lines(kind: type[Section], given: Mapping[str, Any]) -> list[str]:
 
 
 def _description(hint: Any) -> str:
-    """The key's sentence and bounds, from all its annotations."""
+    """Return a key's description and limits from its annotations."""
     sentence, low, high = "", None, None
     for meta in getattr(hint, "__metadata__", ()):
         sentence = meta.description or sentence
@@ -279,7 +292,7 @@ def _description(hint: Any) -> str:
 
 
 def toml_of(value: Any) -> str:
-    """A value as it stands in a file."""
+    """Format a value as TOML."""
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, int):

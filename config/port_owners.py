@@ -1,7 +1,7 @@
-"""Who has a port of this machine, as far as the system tells its user: for a message, never to act on.
+"""Identify the local process that holds a port. The result is best-effort, and is only for messages.
 
-Linux lists the sockets that listen, and the open files of each process of the same user. A node hides its own
-(`hardening`), but its arguments name its folder, and that says which ports it got. Elsewhere `lsof` is asked, if there.
+On Linux, /proc lists listening sockets and the open files of the user's own processes. A node hides its open files
+(`hardening`), but its arguments name its folder, which has its ports. Other systems use `lsof` if it is installed.
 
 Sources: proc(5), /proc/net/tcp, /proc/pid/fd; lsof(8), -F.
 """
@@ -27,29 +27,32 @@ LSOF_TIMEOUT_S: Final = 3.0
 
 
 def require_free_ports(config: Config) -> None:
-    """Raises Refused where a node could not listen: the first of `port_faults`."""
+    """Check that the node can listen on its ports, and raise the first error of `port_faults` otherwise."""
     for _, refusal in port_faults(config):
         raise refusal
 
 
 def port_faults(config: Config) -> Iterator[tuple[str, Refused]]:
-    """Where a node could not listen, by the section that says so: `config.port_taken`, with who has it where that can
-    be seen, or `config.invalid_value` for a host that is not this machine."""
+    """Yield the section name and error for each address that the node cannot listen on.
+
+    The error is `config.port_taken`, naming the process if known, or `config.invalid_value` if the host is not
+    local.
+    """
     for name, what, section in (("p2p", "for nodes", config.p2p), ("rpc", "of the RPC", config.rpc)):
         if not is_here(section.host):
-            detail = f"[{name}] host: {section.host} is no address of this machine, and no name of one"
+            detail = f"[{name}] host: {section.host} is not an address or host name of this machine"
             yield name, Refused("config.invalid_value", detail)
         elif section.port and not is_free(section.host, section.port):
             yield name, Refused("config.port_taken", taken(section.port, what))
 
 
 def taken(port: int, what: str) -> str:
-    """That a port is taken, in words."""
+    """Describe a port conflict, naming the process that holds the port if it is known."""
     return f"port {port} {what} is taken by {holder_of(port) or 'another program'}"
 
 
 def holder_of(port: int) -> str | None:
-    """Who listens at a port, as `the node in demo/node-0 (process 712)` or `nginx (process 80)`; None: nobody knows."""
+    """Describe the process that listens on a port, such as `nginx (process 80)`, or return None if it is unknown."""
     if not (PROC / "net" / "tcp").exists():
         return _by_lsof(port)
     sockets = {f"socket:[{inode}]" for inode in _inodes(port)}
@@ -63,7 +66,7 @@ def holder_of(port: int) -> str | None:
 
 
 def node_processes() -> Iterator[tuple[int, Path]]:
-    """Nodes that run on this machine, as far as its processes can be seen: their numbers and folders."""
+    """Yield the process id and folder of each visible node on this machine."""
     for pid in _processes():
         if (folder := _node_folder(pid)) is not None:
             yield pid, folder
@@ -92,7 +95,7 @@ def _read(pid: int, name: str) -> str:
 
 
 def _node_folder(pid: int) -> Path | None:
-    """The folder of a node's process, by its arguments: `… node start DIR …`."""
+    """Return the folder in a process's `… node start DIR …` arguments, or None if it is not a node."""
     arguments = _read(pid, "cmdline").split("\0")
     for place in range(1, len(arguments) - 2):
         if arguments[place : place + 2] == ["node", "start"] and "consilium" in " ".join(arguments[:place]):
@@ -102,7 +105,7 @@ def _node_folder(pid: int) -> Path | None:
 
 
 def _where(pid: int) -> Path:
-    """A process's own folder, where its user may see it: arguments may be relative to it."""
+    """Return a process's working directory, if it is visible, for resolving its relative arguments."""
     with contextlib.suppress(OSError):
         return Path(os.readlink(PROC / str(pid) / "cwd"))
     return Path()
@@ -118,7 +121,7 @@ def _has_open(pid: int, names: set[str]) -> bool:
     files = PROC / str(pid) / "fd"
     with contextlib.suppress(OSError):
         for name in os.listdir(files):
-            with contextlib.suppress(OSError):  # closed meanwhile
+            with contextlib.suppress(OSError):  # the file was closed during the scan
                 if os.readlink(files / name) in names:
                     return True
     return False

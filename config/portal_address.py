@@ -1,5 +1,7 @@
-"""Where browsers find a node's portal. They have no cryptography and no passkeys but on this computer, or by HTTPS
-under a name (W3C Secure Contexts): any other address would show a page that cannot work.
+"""Determine the URL of a node's portal.
+
+Browsers offer cryptography and passkeys only on localhost or over HTTPS with a host name (W3C Secure Contexts), so
+the portal cannot work at any other address.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ HTTPS_PORT: Final = 443
 
 
 async def address(config: Config) -> str:
-    """The portal of a node of this computer. Raises Refused `rpc.unreachable`, `portal.no_name`, `portal.missing`."""
+    """Return a local node's portal URL. Raises `Refused` (`rpc.unreachable`, `portal.no_name`, `portal.missing`)."""
     own = rpc_url(config)
     port = read_ports(config.ports_path)["rpc"]
     if config.rpc.tls_certificate:
@@ -34,7 +36,7 @@ async def address(config: Config) -> str:
 
 
 def addresses(config: Config) -> tuple[str, ...]:
-    """All by which browsers may come, as logins send people back to them. What stands behind a proxy is there too."""
+    """Return every URL at which browsers may reach the portal, even through a proxy, for login redirects."""
     port = read_ports(config.ports_path)["rpc"]
     names = [one for one in config.rpc.hosts if _is_name(one)]
     named = [url for one in names for url in dict.fromkeys((f"https://{one}/", f"https://{one}:{port}/"))]
@@ -45,7 +47,7 @@ def addresses(config: Config) -> tuple[str, ...]:
 
 
 def is_here(host: str) -> bool:
-    """Whether a node that listens there is reached under `localhost`."""
+    """Return whether a node that listens on this host is reachable as `localhost`."""
     try:
         found = ipaddress.ip_address(host)
     except ValueError:
@@ -54,7 +56,7 @@ def is_here(host: str) -> bool:
 
 
 async def require_pages(url: str, tls: ssl.SSLContext | None = None) -> None:
-    """Raises Refused `portal.missing` where a node has none, `rpc.unreachable`."""
+    """Check that a node serves the portal. Raises `Refused` (`portal.missing`, `rpc.unreachable`)."""
     limit = aiohttp.ClientTimeout(total=TIMEOUT_S)
     try:
         async with (
@@ -71,9 +73,9 @@ def _named(hosts: list[str], port: int) -> str:
     for host in hosts:
         if _is_name(host):
             return f"https://{host}/" if port == HTTPS_PORT else f"https://{host}:{port}/"
-    raise Refused("portal.no_name", "`hosts` in [rpc] names none")
+    raise Refused("portal.no_name", "`hosts` in [rpc] contains no host name")
 
 
 def _is_name(host: str) -> bool:
-    """Rather than an address: passkeys and certificates belong to names."""
+    """Return whether the host is a name and not an IP address. Passkeys and certificates need a name."""
     return host != "*" and not host.replace(".", "").isdigit() and ":" not in host

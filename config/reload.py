@@ -1,6 +1,7 @@
-"""What running processes take from their configuration when they are asked to read it again: a node, where its peers
-are, what they are called, how it logs, and how its RPC answers; the FHIR endpoint, its certificate and how it logs.
-Everything else waits for the next start, and is named.
+"""Reload the configuration of a running process.
+
+A node applies changes to its peers, logging and RPC settings. The FHIR gateway applies changes to its certificate
+and logging. Other changes are logged and take effect at the next start.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from consilium.runtime.logging.setup import configure_logging
 
 @dataclass(frozen=True, slots=True)
 class Reader:
-    """A process that reads a configuration: which sections concern it, and which keys it takes while it runs."""
+    """The configuration sections that a process uses, and the keys that it can apply without a restart."""
 
     sections: Collection[str]
     taken: Collection[str]
@@ -41,7 +42,7 @@ _log = structlog.get_logger("consilium.node")
 
 
 class Reloads:
-    """`wanted` is set whenever somebody asks for it. `config` is what was read last."""
+    """Reloads the configuration whenever `wanted` is set. `config` is the last one that was loaded."""
 
     def __init__(self, config: Config, reader: Reader = NODE) -> None:
         self.wanted = asyncio.Event()
@@ -49,7 +50,10 @@ class Reloads:
         self._reader = reader
 
     async def run(self, take: Callable[[Config], Awaitable[object]]) -> None:
-        """Hand each configuration to `take`, until cancelled. One with a mistake changes nothing."""
+        """Pass each reloaded configuration to `take`, until cancelled.
+
+        An invalid file is logged and changes nothing.
+        """
         while True:
             await self.wanted.wait()
             self.wanted.clear()
@@ -71,7 +75,7 @@ class Reloads:
 
 
 def differing(before: Config, after: Config, sections: Collection[str] = tuple(SECTIONS)) -> list[str]:
-    """The keys whose values differ, as `section.key`, in the order of the file."""
+    """Return the keys whose values differ, as `section.key`, in file order."""
     return [
         f"{name}.{key}"
         for name, kind in SECTIONS.items()

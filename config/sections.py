@@ -1,7 +1,6 @@
-"""The sections of a node's configuration: every key with its type, its bounds, its default and its sentence.
+"""The sections of a node's configuration, with each key's type, limits, default and description.
 
-`config.py` reads files into these and refuses what does not fit; the file that `node init` writes is printed from
-them.
+`loader` validates files against these types, and generates the file that `node init` writes from them.
 """
 
 from __future__ import annotations
@@ -30,15 +29,15 @@ Host = Annotated[str, Meta(min_length=1, max_length=253)]
 
 
 class Section(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """A table of the file."""
+    """The base class of a table in the configuration file."""
 
 
 class Peer(Section, frozen=True):
-    """Another node: its public key, and where it listens."""
+    """Another node's public key and address."""
 
     key: Annotated[Hex32, Meta(description="The node's public key, 64 hexadecimal digits.")]
     address: Annotated[str, Meta(max_length=300, description='"host:port", or "[IPv6]:port".')]
-    name: Annotated[str, Meta(max_length=64, description="A name for people.")] = ""
+    name: Annotated[str, Meta(max_length=64, description="A display name.")] = ""
 
     def __post_init__(self) -> None:
         host_and_port(self.address)
@@ -55,54 +54,66 @@ class Peer(Section, frozen=True):
 
 
 class NodeSection(Section, frozen=True):
-    """Who this node is, and where its files are."""
+    """The node's name, role and file locations."""
 
     name: Annotated[
-        str, Meta(min_length=1, max_length=64, description="A name for people: logs, status.")
+        str, Meta(min_length=1, max_length=64, description="The display name in logs and status output.")
     ] = "node"
     role: Annotated[
         Literal["validator", "observer"],
-        Meta(description="A validator votes; an observer follows and serves."),
+        Meta(description="A validator votes. An observer follows the chain and serves requests."),
     ] = "validator"
-    data_dir: Annotated[Text, Meta(description="Chain, promise, vault and ports.json.")] = "data"
+    data_dir: Annotated[
+        Text, Meta(description="The folder for the chain, vote log, vault and ports.json.")
+    ] = "data"
     key_file: Annotated[Text, Meta(description="The node's Ed25519 seed in hexadecimal; mode 0600.")] = (
         "node.key"
     )
     genesis_file: Annotated[Text, Meta(description="The network's genesis document.")] = "genesis.json"
     checking_processes: Annotated[
-        int, Meta(ge=0, le=64, description="Processes that check clients' signatures. 0: threads do it.")
+        int,
+        Meta(
+            ge=0,
+            le=64,
+            description="The number of processes that verify client signatures. 0 uses threads instead.",
+        ),
     ] = 1
 
 
 class P2pSection(Section, frozen=True):
-    """How nodes reach this one, and whom it dials."""
+    """The peer-to-peer listener and the peers that this node connects to."""
 
     host: Annotated[
         Host,
         Meta(
-            description='The address to listen on for nodes. "::" is all, of IPv4 and IPv6; "0.0.0.0" all of IPv4.'
+            description='The address to listen on for peers. "::" means all IPv4 and IPv6 addresses, and "0.0.0.0" '
+            "all IPv4 addresses."
         ),
     ] = "localhost"
     port: Annotated[Port, Meta(description="0 asks the system for a free port.")] = 0
-    peers_file: Annotated[Text, Meta(description="More peers, as [[peers]]; it may be missing.")] = (
-        "peers.toml"
-    )
+    peers_file: Annotated[
+        Text, Meta(description="An optional file with more peers, as [[peers]] tables.")
+    ] = "peers.toml"
     peers: Annotated[list[Peer], Meta(max_length=PEERS_MAX, description="The other nodes.")] = []
 
 
 class RpcSection(Section, frozen=True):
-    """JSON-RPC, for the institution's own programs."""
+    """The JSON-RPC server for the institution's own programs."""
 
     host: Annotated[
         Host,
-        Meta(description="The address to listen on, as for nodes. Beyond localhost, set tls_certificate."),
+        Meta(
+            description="The address to listen on, as in [p2p]. Set tls_certificate unless it is localhost."
+        ),
     ] = "localhost"
     port: Annotated[Port, Meta(description="0 asks the system for a free port.")] = 0
-    token_file: Annotated[Text, Meta(description="The bearer token of privileged methods; mode 0600.")] = (
-        "rpc.token"
-    )
-    tls_certificate: Annotated[str, Meta(max_length=1_024, description="PEM chain; empty: plain HTTP.")] = ""
-    tls_key: Annotated[str, Meta(max_length=1_024, description="PEM key of the certificate.")] = ""
+    token_file: Annotated[
+        Text, Meta(description="The file with the bearer token for privileged methods; mode 0600.")
+    ] = "rpc.token"
+    tls_certificate: Annotated[
+        str, Meta(max_length=1_024, description="The PEM certificate chain. Empty: plain HTTP.")
+    ] = ""
+    tls_key: Annotated[str, Meta(max_length=1_024, description="The certificate's PEM private key.")] = ""
     hosts: Annotated[
         list[Host],
         Meta(
@@ -117,30 +128,48 @@ class RpcSection(Section, frozen=True):
             description='Web origins whose pages may call this node, such as "https://portal.example".',
         ),
     ] = []
-    connections_max: Annotated[int, Meta(ge=1, le=65_536, description="Connections open at a time.")] = 512
+    connections_max: Annotated[int, Meta(ge=1, le=65_536, description="The most concurrent connections.")] = (
+        512
+    )
     in_flight_max: Annotated[
-        int, Meta(ge=1, le=65_536, description="Calls running at a time, of all connections.")
+        int, Meta(ge=1, le=65_536, description="The most concurrent calls across all connections.")
     ] = 1_024
     connection_in_flight_max: Annotated[
-        int, Meta(ge=1, le=4_096, description="Unanswered requests of one WebSocket.")
+        int, Meta(ge=1, le=4_096, description="The most pending requests per WebSocket.")
     ] = 64
-    batch_requests_max: Annotated[int, Meta(ge=1, le=1_000, description="Requests in one batch.")] = 50
+    batch_requests_max: Annotated[
+        int, Meta(ge=1, le=1_000, description="The most requests in one batch.")
+    ] = 50
     body_bytes_max: Annotated[
-        int, Meta(ge=1_024, le=256 * 1024 * 1024, description="Bytes of one body or WebSocket message.")
+        int,
+        Meta(
+            ge=1_024,
+            le=256 * 1024 * 1024,
+            description="The largest request body or WebSocket message, in bytes.",
+        ),
     ] = 16 * 1024 * 1024
-    subscriptions_max: Annotated[int, Meta(ge=1, le=256, description="Subscriptions of one WebSocket.")] = 16
+    subscriptions_max: Annotated[
+        int, Meta(ge=1, le=256, description="The most subscriptions per WebSocket.")
+    ] = 16
     slow_subscriber_timeout_ms: Annotated[
-        int, Meta(ge=10, le=600_000, description="A subscriber to whom a write takes longer is dropped.")
+        int,
+        Meta(
+            ge=10,
+            le=600_000,
+            description="A subscriber is disconnected if a write to it takes longer than this.",
+        ),
     ] = 10_000
 
 
 class ConsensusSection(Section, frozen=True):
-    """Timers of agreement. They may differ between nodes; safety never depends on them."""
+    """Consensus timeouts. They may differ between nodes, and safety never depends on them."""
 
     view_timeout_ms: Annotated[
         int,
         Meta(
-            ge=20, le=60_000, description="How long a primary may take before this node demands another view."
+            ge=20,
+            le=60_000,
+            description="How long this node waits for the primary before requesting a view change.",
         ),
     ] = 600
     view_timeout_max_ms: Annotated[
@@ -148,39 +177,45 @@ class ConsensusSection(Section, frozen=True):
         Meta(
             ge=20,
             le=600_000,
-            description="The most that this timer grows to: how slow a sound network may be.",
+            description="The limit to which the view timeout can grow on a slow network.",
         ),
     ] = 10_000
     clock_skew_max_ms: Annotated[
         int,
         Meta(
-            ge=10, le=600_000, description="How far the time of a new proposal may be off this node's clock."
+            ge=10,
+            le=600_000,
+            description="How far a block proposal's time may differ from this node's clock.",
         ),
     ] = 2_000
 
 
 class StorageSection(Section, frozen=True):
-    """What is kept on disk, and the memory that serves it."""
+    """Data retention and storage caches."""
 
-    keep_blocks: Annotated[int, Meta(ge=0, description="How many blocks are kept below the tip. 0: all.")] = 0
+    keep_blocks: Annotated[int, Meta(ge=0, description="How many recent blocks to keep. 0 keeps all.")] = 0
     snapshot_every_s: Annotated[
         int,
         Meta(
             ge=0,
             le=86_400,
-            description="How often, by block time, a snapshot is kept for newcomers. 0: never.",
+            description="How often, in block time, to save a snapshot for joining nodes. 0: never.",
         ),
     ] = 600
     unanchored_grace_s: Annotated[
-        int, Meta(ge=60, description="How long an envelope may wait for its anchor before it is forgotten.")
+        int,
+        Meta(
+            ge=60,
+            description="How long an encrypted record is kept without an anchor on the chain before it is deleted.",
+        ),
     ] = 86_400
     write_buffer_bytes: Annotated[
         int,
         Meta(
             ge=64 * 1024,
             le=2**30,
-            description="LevelDB's write buffer; a node takes 75 to 100 % of it. "
-            "The larger, the less it merges; two may be in memory.",
+            description="LevelDB's write buffer, of which a node uses 75 to 100%. A larger buffer means less "
+            "compaction; two may be in memory.",
         ),
     ] = 256 * 1024 * 1024
     cache_bytes: Annotated[int, Meta(ge=64 * 1024, le=2**34, description="LevelDB's block cache.")] = (
@@ -191,70 +226,76 @@ class StorageSection(Section, frozen=True):
         Meta(
             ge=1024 * 1024,
             le=2**40,
-            description="For the state trie's nodes. What does not fit is read from the disk.",
+            description="The cache for state trie nodes. Other nodes of the trie are read from disk.",
         ),
     ] = 512 * 1024 * 1024
 
 
 class SyncSection(Section, frozen=True):
-    """How a node that is far behind catches up: by every block, or with a snapshot of the state
-    (docs/internals/snapshots.md)."""
+    """How a node catches up: block by block, or from a state snapshot (docs/internals/snapshots.md)."""
 
     mode: Annotated[
         Literal["auto", "blocks"],
-        Meta(description="auto: begin with a snapshot where the chain is long or pruned. blocks: never."),
+        Meta(
+            description="auto: start from a snapshot if the chain is long or pruned. blocks: always replay every block."
+        ),
     ] = "auto"
     snapshot_gap: Annotated[
-        int, Meta(ge=0, description="A node without blocks takes a snapshot if it is more heights behind.")
+        int,
+        Meta(ge=0, description="An empty node uses a snapshot if it is more than this many blocks behind."),
     ] = 10_000
     trusted_header: Annotated[
         str,
         Meta(
             pattern="^([0-9a-f]{64})?$",
-            description="Hash of a header that a snapshot's chain must contain. Empty: genesis is enough.",
+            description="The hash of a header that a snapshot's chain must contain. Empty: trust only the genesis.",
         ),
     ] = ""
 
 
 class S3Section(Section, frozen=True):
-    """An S3-compatible bucket for the envelopes, in place of this node's disk. It should keep no versions."""
+    """An S3-compatible bucket that stores encrypted records instead of the local disk. Disable its versioning."""
 
-    bucket: Annotated[str, Meta(max_length=255, description="Its name. Empty: envelopes are on disk.")] = ""
+    bucket: Annotated[
+        str, Meta(max_length=255, description="The bucket's name. Empty: records are stored on disk.")
+    ] = ""
     endpoint: Annotated[
         str,
         Meta(
             max_length=1_024,
-            description="The store's URL. Empty: Amazon's.",
+            description="The object store's URL. Empty: Amazon S3.",
         ),
     ] = ""
     region: Annotated[
         str,
         Meta(
             max_length=64,
-            description="Its region. Stores of one's own often have a name of their own for it.",
+            description="The bucket's region. Self-hosted stores often use a custom name.",
         ),
     ] = "us-east-1"
     addressing: Annotated[
         Literal["path", "virtual"],
-        Meta(description="Where the bucket's name stands: in the path of a URL, or before its host."),
+        Meta(description="Whether URLs have the bucket's name in the path or in the host name."),
     ] = "path"
     ca_file: Annotated[
         str,
         Meta(
             max_length=1_024,
-            description="PEM certificates of who signs the store's, such as the hospital's own authority. "
-            "Empty: the public ones.",
+            description="A PEM file of CA certificates for the object store, such as the hospital's own CA. Empty: "
+            "the public CAs.",
         ),
     ] = ""
     prefix: Annotated[
         str,
         Meta(
             max_length=255,
-            description='Put before the name of every object, such as "clinic/"; each node needs its own.',
+            description='The prefix of all object names, such as "clinic/". Each node needs its own.',
         ),
     ] = ""
     access_key_id: Annotated[str, Meta(max_length=255, description="This node's access key id.")] = ""
-    secret_file: Annotated[Text, Meta(description="The secret access key; mode 0600.")] = "s3.secret"
+    secret_file: Annotated[Text, Meta(description="The file with the secret access key; mode 0600.")] = (
+        "s3.secret"
+    )
 
     def __post_init__(self) -> None:
         if self.endpoint and not _URL.fullmatch(self.endpoint):
@@ -262,48 +303,57 @@ class S3Section(Section, frozen=True):
 
 
 class MempoolSection(Section, frozen=True):
-    """The transactions that wait for a block at this node."""
+    """The pool of pending transactions at this node."""
 
-    transactions_max: Annotated[int, Meta(ge=1, le=1_000_000, description="How many may wait.")] = 4_096
+    transactions_max: Annotated[
+        int, Meta(ge=1, le=1_000_000, description="The most pending transactions.")
+    ] = 4_096
     bytes_max: Annotated[
-        int, Meta(ge=1024 * 1024, le=2**32, description="How many bytes they may have together.")
+        int,
+        Meta(
+            ge=1024 * 1024, le=2**32, description="The largest total size of pending transactions, in bytes."
+        ),
     ] = 64 * 1024 * 1024
     batch_delay_ms: Annotated[
         int,
         Meta(
             ge=0,
             le=10_000,
-            description="How long, after a batch, the next one waits to fill up; longer under load.",
+            description="How long a batch waits to fill after the previous one. The delay grows under load.",
         ),
     ] = 5
 
 
 class CustodianSection(Section, frozen=True):
-    """The institution's wallet, with which this node keeps shares and obeys decisions. Empty: it keeps none."""
+    """The institution's wallet, with which the node holds key shares and releases records. Empty: it holds none."""
 
     wallet_file: Annotated[str, Meta(max_length=1_024, description="The institution's wallet.")] = ""
     passphrase_file: Annotated[
         str,
-        Meta(max_length=1_024, description="Its passphrase; mode 0600. Empty: CONSILIUM_WALLET_PASSPHRASE."),
+        Meta(
+            max_length=1_024,
+            description="The file with its passphrase; mode 0600. Empty: CONSILIUM_WALLET_PASSPHRASE.",
+        ),
     ] = ""
     release_staleness_max_ms: Annotated[
         int,
         Meta(
             ge=1_000,
             le=3_600_000,
-            description="How long a release may rest on a quorum's word that this node has every block.",
+            description="The node releases records only for this long after a quorum last confirmed that it has "
+            "every block.",
         ),
     ] = 60_000
 
 
 class PatientsSection(Section, frozen=True):
-    """Finding patients by official numbers (docs/adr/0050)."""
+    """Patient discovery by national identifier (docs/adr/0050)."""
 
     institutions: Annotated[
         list[Host],
         Meta(
             max_length=64,
-            description="RPC addresses of institutions to ask directly. Empty: all are asked through this node.",
+            description="The RPC addresses of institutions to query directly. Empty: query all through this node.",
         ),
     ] = []
     questions_per_day: Annotated[
@@ -311,53 +361,69 @@ class PatientsSection(Section, frozen=True):
         Meta(
             ge=0,
             le=10_000_000,
-            description="How many questions of a kind this node answers an institution within a day.",
+            description="The most queries of each kind that this node answers per institution per day.",
         ),
     ] = 1_000
 
 
 class CarryingSection(Section, frozen=True):
-    """What people sign at home, such as the booking of a visit, and this node hands in (docs/adr/0075)."""
+    """The relaying of operations that people sign at home, such as visit bookings (docs/adr/0075)."""
 
     hands_in: Annotated[
         bool,
-        Meta(description="Whether it does so, in the institution's name. It takes the institution's wallet."),
+        Meta(
+            description="Whether the node submits relayed operations in the institution's name. This needs the "
+            "institution's wallet."
+        ),
     ] = True
     acts_per_minute: Annotated[
         int,
-        Meta(ge=1, le=1_000_000, description="How many acts it hands in within a minute, of all together."),
+        Meta(
+            ge=1, le=1_000_000, description="The most relayed operations that it submits per minute in total."
+        ),
     ] = 600
     key_acts_per_minute: Annotated[
-        int, Meta(ge=8, le=1_000_000, description="How many acts of one key it looks at within a minute.")
+        int,
+        Meta(
+            ge=8,
+            le=1_000_000,
+            description="The most relayed operations that it considers per key per minute.",
+        ),
     ] = 60
 
 
 class RoomsSection(Section, frozen=True):
-    """Where patients and clinicians find each other before they talk, and TURN servers that help them
-    (docs/reference/rpc.md)."""
+    """WebRTC signaling and TURN servers for calls between patients and clinicians (docs/reference/rpc.md)."""
 
     relay_urls: Annotated[
         list[Text],
         Meta(
             max_length=8,
-            description="TURN servers of the institution for browsers that cannot reach each other, such as "
+            description="The institution's TURN servers, for browsers that cannot connect directly, such as "
             '"turn:turn.clinic.example:3478". Empty: none.',
         ),
     ] = []
     relay_secret_file: Annotated[
         Text,
         Meta(
-            description="The secret that they share with this node, coturn's static-auth-secret; mode 0600."
+            description="The file with the secret shared with the TURN servers (coturn's static-auth-secret); mode "
+            "0600."
         ),
     ] = "relay.secret"
     relay_only: Annotated[
         bool,
         Meta(
-            description="Whether people talk by these servers alone. Then neither side learns the other's address."
+            description="Whether calls must go through the TURN servers, which hides each side's IP address from "
+            "the other."
         ),
     ] = False
     rooms_max: Annotated[
-        int, Meta(ge=1, le=100_000, description="Rooms in use at a time. Each takes some 80 KiB at most.")
+        int,
+        Meta(
+            ge=1,
+            le=100_000,
+            description="The most concurrent signaling channels. Each uses up to about 80 KiB.",
+        ),
     ] = 1_000
 
     def __post_init__(self) -> None:
@@ -369,21 +435,22 @@ class RoomsSection(Section, frozen=True):
 
 
 class IntakeSection(Section, frozen=True):
-    """The institution's files of patients, and how `consilium records import` takes them in."""
+    """How the institution's patient records are imported."""
 
     record_number_systems: Annotated[
         list[Text],
         Meta(
             max_length=64,
-            description="Systems of the identifiers that are the institution's record numbers, such as "
-            '"https://hospital.example/mrn". Empty: an identifier counts if its type says that it is one.',
+            description="The identifier systems of the institution's medical record numbers, such as "
+            '"https://hospital.example/mrn". Empty: use identifiers whose type is a medical record '
+            "number.",
         ),
     ] = []
     classification_file: Annotated[
         str,
         Meta(
             max_length=1_024,
-            description="The institution's additions to the table by which records are classified, JSON "
+            description="A JSON file with the institution's additions to the classification table "
             "(docs/concepts/classification.md). Empty: none.",
         ),
     ] = ""
@@ -391,8 +458,8 @@ class IntakeSection(Section, frozen=True):
         str,
         Meta(
             max_length=1_024,
-            description="Wallets of patients whose records come in by themselves, as with `records import --patients`; "
-            "its passphrase is in the file `passphrase` there. Empty: nobody new is taken in.",
+            description="The folder of managed wallets for automatic imports, as with `records import --patients`. "
+            "Its passphrase is in the file `passphrase` there. Empty: no new patients are accepted.",
         ),
     ] = "patients"
     waiting_bytes: Annotated[
@@ -400,29 +467,32 @@ class IntakeSection(Section, frozen=True):
         Meta(
             ge=1024 * 1024,
             le=2**40,
-            description="What was accepted over FHIR or HL7 v2, and waits to be recorded, may take on disk.",
+            description="The most disk space for data that was accepted over FHIR or HL7 v2 and is waiting to be "
+            "recorded.",
         ),
     ] = 4 * 1024 * 1024 * 1024
 
 
 class GatewaySection(Section, frozen=True):
-    """The FHIR endpoint beside this node, `consilium gateway start` (docs/guides/integrators/endpoint.md)."""
+    """The node's FHIR gateway, `consilium gateway start` (docs/guides/integrators/endpoint.md)."""
 
     host: Annotated[
         Host,
-        Meta(description="The address to listen on. Beyond localhost, set tls_certificate."),
+        Meta(description="The address to listen on. Set tls_certificate unless it is localhost."),
     ] = "localhost"
     port: Annotated[Port, Meta(description="0 asks the system for a free port.")] = 0
     url: Annotated[
         str,
         Meta(
             max_length=1_024,
-            description='The address by which apps call it, such as "https://fhir.st-anna.example/fhir". Empty: that '
-            "of each request.",
+            description='The gateway\'s public URL, such as "https://fhir.st-anna.example/fhir". Empty: derived from '
+            "each request.",
         ),
     ] = ""
-    tls_certificate: Annotated[str, Meta(max_length=1_024, description="PEM chain; empty: plain HTTP.")] = ""
-    tls_key: Annotated[str, Meta(max_length=1_024, description="PEM key of the certificate.")] = ""
+    tls_certificate: Annotated[
+        str, Meta(max_length=1_024, description="The PEM certificate chain. Empty: plain HTTP.")
+    ] = ""
+    tls_key: Annotated[str, Meta(max_length=1_024, description="The certificate's PEM private key.")] = ""
     origins: Annotated[
         list[Host],
         Meta(
@@ -433,8 +503,8 @@ class GatewaySection(Section, frozen=True):
         list[Host],
         Meta(
             max_length=64,
-            description="Networks of the institution to which subscriptions may send news, such as "
-            '"10.20.0.0/16". Without it, to the internet alone.',
+            description='Internal networks that subscription webhooks may be sent to, such as "10.20.0.0/16". '
+            "Empty: only public addresses.",
         ),
     ] = []
     memory_bytes: Annotated[
@@ -442,7 +512,7 @@ class GatewaySection(Section, frozen=True):
         Meta(
             ge=16 * 1024 * 1024,
             le=2**40,
-            description="What open charts may take together. The one that was not used for longest is closed first.",
+            description="The most memory for open charts. The least recently used chart is closed first.",
         ),
     ] = 512 * 1024 * 1024
     mllp_host: Annotated[
@@ -452,70 +522,74 @@ class GatewaySection(Section, frozen=True):
     mllp_port: Annotated[
         Port,
         Meta(
-            description="The port for HL7 v2 messages over MLLP, often 2575; with TLS where tls_certificate is set. 0: "
-            "none."
+            description="The port for HL7 v2 messages over MLLP, often 2575. It uses TLS if tls_certificate is set. "
+            "0: disabled."
         ),
     ] = 0
     mllp_senders: Annotated[
         list[Host],
         Meta(
             max_length=1_024,
-            description='Addresses and networks that may send messages, such as "10.2.0.0/24": MLLP has no login. '
-            "Needed beyond localhost, or mllp_clients.",
+            description='The addresses and networks that may send messages, such as "10.2.0.0/24". MLLP has no '
+            "login, so this or mllp_clients is required unless the host is localhost.",
         ),
     ] = []
     mllp_clients: Annotated[
         str,
         Meta(
             max_length=1_024,
-            description="PEM file of certificates: only senders that show one of them, or one that they signed, are "
-            "let in. Empty: no certificate is asked for.",
+            description="A PEM file of certificates. Senders must present one of them, or a certificate signed by "
+            "one. Empty: no client certificate is required.",
         ),
     ] = ""
 
 
 class FollowSection(Section, frozen=True):
-    """The hospital's own FHIR server, which `consilium gateway follow` follows
-    (docs/guides/integrators/fhir-connector.md)."""
+    """The FHIR connector, `consilium gateway follow` (docs/guides/integrators/fhir-connector.md)."""
 
     url: Annotated[
         str,
         Meta(
             max_length=1_024,
-            description='Its address, such as "https://ehr.st-anna.example/fhir". Empty: none is followed.',
+            description='The server\'s base URL, such as "https://ehr.st-anna.example/fhir". Empty: no server is '
+            "configured.",
         ),
     ] = ""
     client_id: Annotated[
-        str, Meta(max_length=255, description="What we are called there. Empty: nobody logs in.")
+        str,
+        Meta(
+            max_length=255, description="The connector's client id at the server. Empty: no authentication."
+        ),
     ] = ""
     key_file: Annotated[
         str,
         Meta(
             max_length=1_024,
-            description="Our private key there, as JWK or PEM; mode 0600. `--new-key` makes one.",
+            description="The connector's private key, as JWK or PEM; mode 0600. `--new-key` creates one.",
         ),
     ] = ""
     token_url: Annotated[
-        str, Meta(max_length=1_024, description="Where tokens are had. Empty: the server says it.")
+        str,
+        Meta(max_length=1_024, description="The OAuth token endpoint. Empty: discovered from the server."),
     ] = ""
-    scope: Annotated[Text, Meta(description="What we ask to read there, in SMART's words.")] = "system/*.rs"
+    scope: Annotated[Text, Meta(description="The SMART scopes to request.")] = "system/*.rs"
     hosts: Annotated[
         list[Host],
         Meta(
             max_length=64,
-            description="Other hosts to which the server may send us, over HTTPS: for tokens, or files of an export.",
+            description="Other HTTPS hosts that the server may refer the connector to, for tokens or export files.",
         ),
     ] = []
     ca_file: Annotated[
         str,
         Meta(
             max_length=1_024,
-            description="PEM certificates of who signs the server's, such as the hospital's own authority. Empty: the "
-            "public ones.",
+            description="A PEM file of CA certificates for the server, such as the hospital's own CA. Empty: the "
+            "public CAs.",
         ),
     ] = ""
     group: Annotated[
-        str, Meta(max_length=255, description='Only patients of this Group are taken in, such as "Group/7".')
+        str, Meta(max_length=255, description='Import only the patients in this Group, such as "Group/7".')
     ] = ""
     opted_out: Annotated[
         list[Text],
@@ -526,45 +600,46 @@ class FollowSection(Section, frozen=True):
     ] = []
     types: Annotated[
         list[Text],
-        Meta(max_length=256, description="Types of resources to take in. Empty: all about patients."),
+        Meta(max_length=256, description="The resource types to import. Empty: all patient-related types."),
     ] = []
     by: Annotated[
         Literal["auto", "export", "search"],
         Meta(
-            description="How changes are asked for. auto: by `$export` where the server has it, else by searches."
+            description="How to fetch changes. auto: `$export` if the server supports it, and searches otherwise."
         ),
     ] = "auto"
-    every_s: Annotated[
-        int, Meta(ge=1, le=86_400, description="How long to wait after a round before the next one.")
-    ] = 60
+    every_s: Annotated[int, Meta(ge=1, le=86_400, description="How long to wait between polls.")] = 60
 
 
 class LoginSection(Section, frozen=True):
-    """Who logs in at the FHIR endpoint (docs/guides/integrators/smart-logins.md)."""
+    """User login at the FHIR gateway (docs/guides/integrators/smart-logins.md)."""
 
     issuer: Annotated[
         str,
         Meta(
             max_length=1_024,
-            description="The hospital's OpenID Connect provider, an https address. Empty: nobody logs in, only "
-            "registered services do.",
+            description="The HTTPS URL of the hospital's OpenID Connect provider. Empty: only registered backend "
+            "services have access.",
         ),
     ] = ""
-    client_id: Annotated[str, Meta(max_length=255, description="What the endpoint is called there.")] = (
-        "consilium"
-    )
+    client_id: Annotated[
+        str, Meta(max_length=255, description="The gateway's client id at the provider.")
+    ] = "consilium"
     client_secret: Annotated[
-        str, Meta(max_length=1_024, description="The file with its secret; mode 0600. Empty: it has none.")
+        str,
+        Meta(max_length=1_024, description="The file with the client secret; mode 0600. Empty: no secret."),
     ] = ""
     person_claim: Annotated[
-        str, Meta(max_length=64, description="The claim of an id token that names a person.")
+        str, Meta(max_length=64, description="The ID token claim that identifies the user.")
     ] = "sub"
     enrols_staff: Annotated[
-        bool, Meta(description="Whether somebody unknown is enrolled as a practitioner at their first login.")
+        bool, Meta(description="Whether an unknown user is enrolled as a practitioner at first login.")
     ] = False
     demo: Annotated[
         bool,
-        Meta(description="A page without a password takes the provider's place. On this machine alone."),
+        Meta(
+            description="Use a demo login page without passwords instead of the provider. It works only on this machine."
+        ),
     ] = False
 
 
@@ -577,14 +652,14 @@ class LogSection(Section, frozen=True):
     format: Annotated[
         Literal["auto", "json", "console"],
         Meta(
-            description="One JSON object a line, or lines for people. `auto`: for people on a terminal, JSON in a "
-            "pipe or file."
+            description="json: one JSON object per line. console: readable text. auto: console on a terminal, and "
+            "json otherwise."
         ),
     ] = "auto"
 
 
 class Config(Section, frozen=True):
-    """Everything. Made by `load_config` alone, which also resolves the paths."""
+    """A node's complete configuration. Create it with `load_config`, which also resolves its paths."""
 
     folder: Path
     node: NodeSection
@@ -607,12 +682,12 @@ class Config(Section, frozen=True):
 
     @property
     def data_dir(self) -> Path:
-        """Where the node keeps what it may not lose."""
+        """The folder of the node's persistent data."""
         return self.folder / self.node.data_dir
 
     @property
     def key_path(self) -> Path:
-        """The seed file."""
+        """The node's private key file."""
         return self.folder / self.node.key_file
 
     @property
@@ -627,12 +702,12 @@ class Config(Section, frozen=True):
 
     @property
     def peers_path(self) -> Path:
-        """The file of further peers."""
+        """The file with additional peers."""
         return self.folder / self.p2p.peers_file
 
     @property
     def ports_path(self) -> Path:
-        """Where the actual ports are written."""
+        """The file in which the node publishes its actual ports."""
         return self.data_dir / PORTS_FILE
 
 
@@ -658,7 +733,7 @@ SECTIONS: Final[dict[str, type[Section]]] = {
 
 
 def host_and_port(address: str) -> tuple[str, int]:
-    """Split `host:port` or `[IPv6]:port`. Raises ValueError with a sentence."""
+    """Split `host:port` or `[IPv6]:port`. Raises ValueError if the address is invalid."""
     match = _ADDRESS.fullmatch(address)
     if match is None or int(match[3]) > 65_535:
         raise ValueError("Expected an address, `host:port` or `[IPv6]:port`")
@@ -677,4 +752,4 @@ RPC_RELOADABLE_KEYS: Final = (
     "subscriptions_max",
     "slow_subscriber_timeout_ms",
 )
-"""The keys of its section that a running server takes."""
+"""The `[rpc]` keys that a running server can apply without a restart."""

@@ -1,7 +1,6 @@
-"""Who follows the clock of a test network (`runtime.clock`), and how such a network comes to be at a later time.
+"""Decide which nodes may use a test network's clock (`runtime.clock`), and advance block time to match it.
 
-The clock is a file in the cluster's folder. Whoever starts the nodes names it to those that are on loopback, and to
-nobody else.
+The clock is a file in the cluster's folder. It is passed only to nodes that run on loopback.
 """
 
 from __future__ import annotations
@@ -28,13 +27,16 @@ from consilium.runtime.retry import Retry
 
 CLOCK_FILE: Final = "clock.json"
 TIP_POLL: Final = Retry(first_s=0.05)
-"""Nodes are other processes: how far they are can only be asked."""
+"""The nodes are separate processes, so their progress must be polled."""
 
 
 def node_clock(
     config: Config, chain_id: bytes, environment: Mapping[str, str] = os.environ
 ) -> ForwardClock | None:
-    """The clock that a node was told to follow, if it was. Raises Refused `clock.*` where it must not."""
+    """Return the test clock that the environment selects, or None.
+
+    Raises `Refused` (`clock.*`) if the node must not use it.
+    """
     clock = named_clock(chain_id, environment)
     if clock is None:
         return None
@@ -44,7 +46,7 @@ def node_clock(
 
 
 def on_loopback(config: Config) -> bool:
-    """Whether a node and all peers that it knows are on this machine alone."""
+    """Return whether a node and all its configured peers use loopback addresses."""
     hosts = [config.p2p.host, *(host_and_port(peer.address)[0] for peer in config.p2p.peers)]
     return all(is_loopback(host) for host in hosts)
 
@@ -52,16 +54,16 @@ def on_loopback(config: Config) -> bool:
 def clock_environment(
     folder: Path, config: Config, environment: Mapping[str, str] = os.environ
 ) -> dict[str, str]:
-    """The environment for a node of the cluster in `folder`: with its clock, or with none."""
+    """Return the environment for a cluster's node, with the test clock only if the node is on loopback."""
     others = {name: value for name, value in environment.items() if name != CLOCK_VARIABLE}
     return others | {CLOCK_VARIABLE: str((folder / CLOCK_FILE).resolve())} if on_loopback(config) else others
 
 
 async def reach(sessions: Sequence[Session], time_ms: int) -> None:
-    """Wait until each of these nodes has a block of this time or later; the caller says how long.
+    """Wait until every node has a block at or after this time. The caller must set a timeout.
 
-    An idle network makes its next block at its next heartbeat. A transaction that has expired by then brings the block
-    at once, and does nothing in it.
+    An idle network makes a block only at its next heartbeat. To trigger one immediately, this submits a transaction
+    that will have expired by then and so has no effect.
     """
     told_ms = -1
     async for _ in TIP_POLL.schedule():
@@ -70,7 +72,7 @@ async def reach(sessions: Sequence[Session], time_ms: int) -> None:
             return
         if time_ms > tips[0] > told_ms:
             told_ms = tips[0]
-            with contextlib.suppress(Refused):  # the next block is there already: look again
+            with contextlib.suppress(Refused):  # the next block already exists, so poll again
                 await _knock(sessions[0], told_ms)
 
 

@@ -1,7 +1,7 @@
-"""The institution's own list of what its people are called: `staff.txt` in the node's folder.
+"""The institution's list of staff names: `staff.txt` in the node's folder.
 
-A line is a practitioner's id and, behind a space, their name, as in an address book. People edit it, or
-`consilium staff name` does. Who is not in it has no name for anybody.
+Each line has a practitioner's id, a space and a name, as in an address book. Edit it by hand or with `consilium
+staff name`. A practitioner who is not listed is shown by id.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ _log = structlog.get_logger("consilium.staff")
 
 
 def book_of(folder: Path) -> AddressBook:
-    """The list of the node in this folder, to be changed."""
+    """Return the staff list in a node's folder as an editable address book."""
     return AddressBook(folder / STAFF_FILE)
 
 
 def note_login(folder: Path, who: bytes, name: str) -> None:
-    """Add what the hospital's login calls somebody. One who has no name that can be shown stays an id."""
+    """Save the name from a practitioner's hospital login, unless it cannot be displayed."""
     if cleaned(name):
         try:
             book_of(folder).call(who, name)
@@ -35,7 +35,7 @@ def note_login(folder: Path, who: bytes, name: str) -> None:
 
 
 class StaffNames:
-    """The list as it is now: the file is read again when it has changed."""
+    """A view of the staff list that reloads when the file changes."""
 
     def __init__(self, folder: Path) -> None:
         self._book = book_of(folder)
@@ -43,8 +43,7 @@ class StaffNames:
         self._names: dict[bytes, str] = {}
 
     def all(self) -> dict[bytes, str]:
-        """Names by practitioner, as they can be shown. Where the file cannot be read nobody has a name,
-        and the log says why."""
+        """Return the display names by practitioner id. If the file is unreadable, log that and return none."""
         try:
             found = self._book.path.stat()
         except OSError:

@@ -1,7 +1,7 @@
-"""Calls of many people that go into a thread together: what comes while a round is on its way waits for the next.
+"""Run concurrent calls in a worker thread in batches. Calls that arrive during a batch wait for the next one.
 
-To hand a call to a thread and back costs more than most calls do, and a synced write costs the same for one letter as
-for a hundred. Nobody waits at an idle node; the busier it is, the more calls share a round.
+A thread hand-off costs more than most calls, and one synced write costs the same for one item as for a hundred. An
+idle node adds no delay, and batches grow with the load.
 """
 
 from __future__ import annotations
@@ -14,16 +14,18 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.threads import OWN_WAITING_MAX, Bulkhead
 
 ROUND_MAX: Final = 64
-"""Calls of one round: the first of them waits for the last."""
+"""The largest batch. The first call in a batch waits for the last."""
 
 _In = TypeVar("_In")
 _Out = TypeVar("_Out")
 
 
 class Rounds(Generic[_In, _Out]):
-    """`work` is given what was asked, and returns an answer to each, in order, or why it is refused. It runs in threads
-    of a part (`runtime.threads`), in at most `at_once` rounds. Whoever finds too many waiting is refused with
-    `code`."""
+    """Batches concurrent requests to `work`, which returns one result or `Refused` per request, in order.
+
+    At most `at_once` batches run at a time, in the thread pool named `part` (`runtime.threads`). If too many
+    requests are waiting, new ones are rejected with `code`.
+    """
 
     def __init__(
         self,
@@ -43,10 +45,14 @@ class Rounds(Generic[_In, _Out]):
         self._under_way = 0
 
     async def ask(self, question: _In) -> _Out:
-        """The answer. Raises Refused as the work says, and with the code where there is no room; whatever else the work
-        raises, all of its round are told."""
+        """Submit a request and return its result.
+
+        Raises:
+            Refused: The error that `work` returned for it, or the configured code if the queue is full. If `work`
+                raises an exception, every request in that batch receives it.
+        """
         if len(self._waiting) >= OWN_WAITING_MAX:
-            raise Refused(self._code, f"{OWN_WAITING_MAX} requests wait for the {self._part} already")
+            raise Refused(self._code, f"{OWN_WAITING_MAX} requests are already waiting for the {self._part}")
         answer: asyncio.Future[_Out] = asyncio.get_running_loop().create_future()
         self._waiting.append((question, answer))
         if self._under_way < self._at_once:
@@ -60,13 +66,14 @@ class Rounds(Generic[_In, _Out]):
         try:
             await self._rounds()
         finally:
-            self._under_way -= 1  # here and not once the task is done: who asks meanwhile would wait for ever
+            # not in a done callback: a request that arrived before it ran would wait for ever
+            self._under_way -= 1
 
     async def _rounds(self) -> None:
         while self._waiting:
             taken, self._waiting = self._waiting[:ROUND_MAX], self._waiting[ROUND_MAX:]
             asked = [(question, answer) for question, answer in taken if not answer.done()]
-            if not asked:  # nobody waits any more
+            if not asked:  # all callers have cancelled
                 continue
             try:
                 answers = await self._threads.run(self._work, [question for question, _ in asked])
@@ -85,7 +92,7 @@ class Rounds(Generic[_In, _Out]):
 
 
 def each(questions: Sequence[Callable[[], _Out]]) -> list[_Out | Refused]:
-    """Work for `Rounds` that is given calls: what each returns, or refuses."""
+    """A `work` function for `Rounds` that runs each callable and returns its result or its `Refused`."""
     answers: list[_Out | Refused] = []
     for question in questions:
         try:

@@ -32,7 +32,7 @@ from consilium.runtime.files import alone, read_bounded, write_atomically
 CLOCK_VARIABLE: Final = "CONSILIUM_TEST_CLOCK"
 CLOCK_BYTES_MAX: Final = 1_024
 AHEAD_MS_MAX: Final = 100 * 365 * 86_400_000
-"""A hundred years; and so far behind this machine's clock may a network begin."""
+"""The largest offset from this machine's clock in either direction: a hundred years."""
 
 
 def wall_ns() -> int:
@@ -78,18 +78,17 @@ def thread_cpu_s() -> float:
 
 
 class _Ahead(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What the file says."""
+    """The contents of the test clock file."""
 
     chain_id: str
     ahead_ms: Annotated[int, msgspec.Meta(ge=-AHEAD_MS_MAX, le=AHEAD_MS_MAX)]
 
 
 class ForwardClock:
-    """The clock of a test network: called, it tells the milliseconds since 1970. While there is no file, no time has
-    been passed. `chain_id` is None for whoever does not know yet with which network it will speak.
+    """A test network's clock. Calling it returns Unix milliseconds; without a file, the offset is zero.
 
-    To make one, and every look at the time, raises Refused `clock.malformed`, `clock.other_network` or
-    `config.unreadable` where the file is no good.
+    Pass None as `chain_id` if the network is not known yet. Creating or reading the clock raises `Refused`
+    (`clock.malformed`, `clock.other_network`, `config.unreadable`) if its file is invalid.
     """
 
     def __init__(self, path: Path, chain_id: bytes | None) -> None:
@@ -106,14 +105,14 @@ class ForwardClock:
 
     @property
     def ahead_ms(self) -> int:
-        """How far the network is ahead of this machine's clock; negative where it is behind."""
+        """The network's offset from this machine's clock. It is negative if the network is behind."""
         self._look()
         return self._ahead_ms
 
     def forward(self, ms: int) -> int:
-        """Put the network's clock forward, and tell what time it is then. Raises Refused `clock.bad_step`."""
+        """Advance the network's clock and return the new time. Raises `Refused` (`clock.bad_step`)."""
         if self._chain_id is None:
-            raise ValueError("whose clock it is must be known before it can be put forward")
+            raise ValueError("the clock needs a chain id before it can be advanced")
         with alone(self._path.parent):  # two programs may do this at the same time
             ahead_ms = self.ahead_ms + ms
             if ms < 0 or ahead_ms > AHEAD_MS_MAX:
@@ -122,7 +121,7 @@ class ForwardClock:
         return self()
 
     def _look(self) -> None:
-        """Whether it is another file than before takes microseconds to see; it is read only then."""
+        """Reload the file if it has changed. The check itself takes microseconds."""
         try:
             found = self._path.stat()
         except FileNotFoundError:
@@ -144,8 +143,7 @@ class ForwardClock:
 
 
 def begin_clock(path: Path, chain_id: bytes, time_ms: int) -> None:
-    """Let it be `time_ms` for a network that was founded at that time, and whose nodes have not run yet. Raises Refused
-    `clock.bad_step`."""
+    """Set the initial time of a test network whose nodes have not run yet. Raises `Refused` (`clock.bad_step`)."""
     ahead_ms = time_ms - wall_ms()
     if time_ms < 0 or abs(ahead_ms) > AHEAD_MS_MAX:
         raise Refused("clock.bad_step", f"{time_ms} ms since 1970: expected a time within a hundred years")
@@ -157,8 +155,7 @@ def _write(path: Path, said: _Ahead) -> None:
 
 
 class NodeClock:
-    """What time it is for a node (ms since 1970): by its host's clock, `host_ms`, until `follow` names what knows it
-    better."""
+    """A node's clock in Unix milliseconds. It uses the host's clock until `follow` supplies a better source."""
 
     def __init__(self, host_ms: Callable[[], int]) -> None:
         self.host_ms = host_ms
@@ -168,17 +165,19 @@ class NodeClock:
         return self._now_ms()
 
     def follow(self, now_ms: Callable[[], int]) -> None:
-        """From now on, this is the time."""
+        """Use this time source from now on."""
         self._now_ms = now_ms
 
     def apart_ms(self, said_ms: int) -> int:
-        """How far a moment that somebody signed is from now. Who signs on a host whose clock is wrong agrees with that,
-        and everybody else with the network's."""
+        """Return the distance of a signed timestamp from the node's time or the host's time, whichever is nearer.
+
+        A signer on this host uses the host's clock, even if it is wrong, while others agree with the network's.
+        """
         return min(abs(self() - said_ms), abs(self.host_ms() - said_ms))
 
 
 def named_clock(chain_id: bytes | None, environment: Mapping[str, str] = os.environ) -> ForwardClock | None:
-    """The clock that the environment names, if it names one."""
+    """Return the test clock that CONSILIUM_TEST_CLOCK selects, or None."""
     path = environment.get(CLOCK_VARIABLE)
     return ForwardClock(Path(path), chain_id) if path else None
 

@@ -1,8 +1,8 @@
-"""What the system answers when a disk does not do as it is told, in the catalogue's words.
+"""Map the operating system's disk errors to catalogue error codes.
 
-A disk that is full, read-only or out of reach says nothing about what lies on it. Whoever took that for damage would
-advise a sound institution to throw its data away, so each cause has a code of its own, and `store.corrupt` is left for
-bytes that are not what was written.
+A full, read-only or unreachable disk does not mean that its data is damaged, and treating it so could lead an
+operator to discard good data. Each cause therefore has its own code, and `store.corrupt` is reserved for data that
+has changed.
 """
 
 from __future__ import annotations
@@ -33,21 +33,21 @@ CODES: Final = {
     errno.ENOTCONN: "store.io_error",
     errno.ETIMEDOUT: "store.io_error",
 }
-"""By what the system says. The last three are said by disks on a network."""
+"""The error code for each errno. The last three come from network file systems."""
 OF_ANYTHING: Final = frozenset(
     (errno.EACCES, errno.EPERM, errno.ENOMEM, errno.ENXIO, errno.ENODEV, errno.ENOTCONN, errno.ETIMEDOUT)
 )
-"""Said of sockets and processes too: of a disk only where a file is named."""
+"""Errors that sockets and processes also produce. They count as disk errors only if a file is named."""
 _SAID: Final = {os.strerror(number): code for number, code in CODES.items()}
 
 
 def code_in(text: str) -> str | None:
-    """The code for what a library says in place of an error's number: its text ends with the system's words."""
+    """Return the error code for a library message that ends with the system's error text, or None."""
     return next((code for said, code in _SAID.items() if text.rstrip().endswith(said)), None)
 
 
 def refusal_of(error: BaseException, place: Path | None = None) -> Refused | None:
-    """An error of the system as a refusal, where it is a disk's; None for every other."""
+    """Convert a disk-related OSError to `Refused`. Return None for any other error."""
     if not isinstance(error, OSError) or error.errno not in CODES:
         return None
     named = place if error.filename is None else error.filename
@@ -59,7 +59,7 @@ def refusal_of(error: BaseException, place: Path | None = None) -> Refused | Non
 
 @contextmanager
 def told(place: Path) -> Iterator[None]:
-    """Let what a disk refuses within be a refusal that names it."""
+    """Convert disk errors in the block to `Refused`, naming `place` if the error has no file name."""
     try:
         yield
     except OSError as error:
@@ -70,14 +70,16 @@ def told(place: Path) -> Iterator[None]:
 
 
 def failed(place: Path, doing: str, error: OSError) -> InvariantBroken:
-    """What ends a running node whose disk fails while it writes or reads at `place`."""
+    """Return the fatal error for a running node whose disk failed while it was reading or writing `place`."""
     refusal = refusal_of(error, place)
     said = f"{place}: failed while {doing}: {error.strerror or error}"
     return InvariantBroken(said) if refusal is None else StoreFailed(refusal.code, said)
 
 
 def damage(broken: InvariantBroken) -> Refused:
-    """Why a store cannot be opened that broke while it was looked at: damage, unless its disk has said otherwise."""
+    """Convert a failure while opening a store to `Refused`: the disk's error code if there is one, or else
+    `store.corrupt`.
+    """
     return Refused(broken.code if isinstance(broken, StoreFailed) else "store.corrupt", str(broken))
 
 

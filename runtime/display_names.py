@@ -1,10 +1,8 @@
-"""Who is meant by a name or by the first digits of an id, among those that are known here, and nobody else.
+"""Resolve names and id prefixes among locally known identities, with protection against impersonation.
 
-A name is somebody's own text. Anybody may call themselves what another is called, in letters that look the same. So a
-name is cleaned before it is shown, names are compared by what they look like, and where two fit, nobody is chosen.
-
-Digits of an id are no safer by themselves: keys can be made until an id begins as somebody else's does. They are looked
-up among what is known here, never on the ledger.
+Names are self-declared, and an attacker can imitate one with lookalike characters. Names are therefore sanitised
+before display and compared by appearance, and an ambiguous name resolves to nothing. An attacker can also generate
+keys until an id has a chosen prefix, so prefixes are resolved only against local entries, never against the ledger.
 """
 
 from __future__ import annotations
@@ -20,23 +18,23 @@ from typing import Final
 
 NAME_CHARS_MAX: Final = 64
 RAW_NAME_CHARS_MAX: Final = 1_024
-"""More of a name is not even looked at."""
+"""Characters beyond this length are ignored."""
 MARKS_MAX: Final = 2
-"""Accents on one letter: more of them reach into other lines."""
+"""The most combining marks per letter. More would overlap other lines."""
 TYPED_DIGITS_MIN: Final = 4
 TYPED_BYTES_MIN: Final = 3
-"""What is shorter is a slip, and nobody's name."""
+"""Shorter input is treated as a typing error rather than a name."""
 SHOWN_DIGITS_MIN: Final = 8
 NEAR_MAX: Final = 3
 
 UNVOUCHED: Final = "?"
-"""Stands behind a name that only its bearer says."""
+"""The suffix of a name that no other party vouches for."""
 
 _HEX: Final = re.compile(r"[0-9a-f]+")
 _UNSEEN: Final = re.compile(
     r"[\u034f\u115f\u1160\u17b4\u17b5\u2800\u3164\ufe00-\ufe0f\uffa0\U000e0100-\U000e01ef]"
 )
-"""What is drawn as nothing though it counts as a letter, sign or accent."""
+"""Invisible characters that Unicode classifies as letters, symbols or marks."""
 _ALIKE: Final = str.maketrans(
     {
         ord(other): latin
@@ -65,14 +63,16 @@ _ALIKE: Final = str.maketrans(
         for other in others
     }
 )
-"""Digits, and letters of Cyrillic and Greek, by the Latin letter that they look like, small or large."""
+"""Maps digits and Cyrillic and Greek letters to the Latin letter that they resemble in either case."""
 
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """Somebody or something that is known here: its id, what it is called, and who says so. Without `voucher` only its
-    bearer does. `is_own` where whoever runs the command chose the name. `at` is what the institution is called that
-    they work for, shown with the name."""
+    """A locally known id with its name.
+
+    `voucher` is the source that vouches for the name, or empty if it is self-declared. `is_own` is true if the user
+    chose the name. `at` is the employer's name, which is shown with it.
+    """
 
     id: bytes
     name: str = ""
@@ -82,7 +82,7 @@ class Known:
 
 
 class Unresolved(Exception):
-    """Nobody, or more than one, is meant. `found` are those that fit, `near` names that are nearly what was typed."""
+    """A name matches no identity, or several. `found` holds the matches, and `near` holds similar names."""
 
     def __init__(self, found: Sequence[Known] = (), near: Sequence[str] = ()) -> None:
         super().__init__()
@@ -91,8 +91,10 @@ class Unresolved(Exception):
 
 
 def cleaned(name: str) -> str:
-    """A name as it can be shown: on one line, without what is not seen or turns the text around it; empty where nothing
-    is left, and where it reads as an id."""
+    """Sanitise a name for display on one line, removing invisible and control characters.
+
+    Returns an empty string if nothing remains or the name looks like an id.
+    """
     kept: list[str] = []
     marks = 0
     for character in _UNSEEN.sub("", unicodedata.normalize("NFC", name[:RAW_NAME_CHARS_MAX])):
@@ -107,19 +109,19 @@ def cleaned(name: str) -> str:
 
 
 def full_name(one: Known) -> str:
-    """`Dr. Ada Miller, West Hospital`; without an institution the name alone."""
+    """Format a name with its institution, if any: `Dr. Ada Miller, West Hospital`."""
     return ", ".join(part for part in (cleaned(one.name), cleaned(one.at)) if part)
 
 
 def likeness(name: str) -> str:
-    """What a name looks like: the same for two that people take for one."""
+    """Return a name's visual skeleton, which is equal for names that look alike."""
     parted = unicodedata.normalize("NFKD", cleaned(name)).casefold().translate(_ALIKE)
     letters = "".join(one for one in parted if one.isalnum())
     return letters or cleaned(name)
 
 
 class Names:
-    """Those that are known here. Who comes first names an id, where several do."""
+    """An index of the locally known ids and names. If an id has several names, the first one added is shown."""
 
     def __init__(self, known: Iterable[Known] = ()) -> None:
         self._ids: dict[int, list[str]] = {}
@@ -129,7 +131,7 @@ class Names:
             self.add(one)
 
     def add(self, one: Known) -> None:
-        """Know one more."""
+        """Add an id and its name, if any."""
         digits, ids = one.id.hex(), self._ids.setdefault(len(one.id), [])
         place = bisect_left(ids, digits)
         if ids[place : place + 1] != [digits]:
@@ -137,15 +139,18 @@ class Names:
         if not cleaned(one.name):
             return
         self._called.setdefault(one.id, one)
-        # Also by the name that is not shown: an impostor is found under the one that it gives itself.
+        # Index additional names too, so that an impostor is detected under the name that it claims.
         self._alike.setdefault(likeness(one.name), {}).setdefault(one.id, one)
 
     def named(self) -> list[Known]:
-        """All that have a name, in its order."""
+        """Return all entries that have a name, sorted by name."""
         return sorted(self._called.values(), key=lambda one: (cleaned(one.name).casefold(), one.id))
 
     def resolve(self, text: str, size: int) -> Known:
-        """Whom a name or the first digits of an id of `size` bytes mean. Raises Unresolved."""
+        """Resolve a name or the prefix of an id of `size` bytes.
+
+        Raises Unresolved unless exactly one entry matches.
+        """
         by_name = {id_: one for id_, one in self._namesakes(text).items() if len(id_) == size}
         own = [one for one in by_name.values() if one.is_own]
         found = {one.id: one for one in own} if len(own) == 1 else by_name
@@ -155,11 +160,11 @@ class Names:
         return next(iter(found.values()))
 
     def namesakes(self, one: Known) -> list[Known]:
-        """Others that are called what looks the same."""
+        """Return the other entries whose names look the same as this one's."""
         return [other for other in self._namesakes(one.name).values() if other.id != one.id]
 
     def called(self, identifier: bytes) -> str:
-        """The name, for people; empty where there is none. Where another looks the same the id stands with it."""
+        """Return an id's display name, or an empty string. An ambiguous name is followed by the id's prefix."""
         one = self._called.get(identifier)
         if one is None:
             return ""
@@ -168,7 +173,9 @@ class Names:
         return f"{shown} ({self.short(identifier)})" if self.namesakes(one) else shown
 
     def short(self, identifier: bytes) -> str:
-        """As many first digits as tell it from all of its size that are known here."""
+        """Return the shortest prefix, of at least SHOWN_DIGITS_MIN digits, that is unique among known ids of the same
+        size.
+        """
         digits, ids = identifier.hex(), self._ids.get(len(identifier), [])
         place = bisect_left(ids, digits)
         neighbours = (one for one in ids[max(0, place - 1) : place + 2] if one != digits)
@@ -199,7 +206,7 @@ class Names:
 
 
 def may_be_known(text: str, size: int) -> bool:
-    """Whether it can be a name or first digits at all: for what cannot, nobody is asked."""
+    """Return whether the text could be a name or id prefix, so that invalid input causes no lookup."""
     digits = text.strip().rstrip("…").lower()
     if _HEX.fullmatch(digits) and any(one.isdigit() for one in digits):
         return TYPED_DIGITS_MIN <= len(digits) < 2 * size
@@ -207,7 +214,7 @@ def may_be_known(text: str, size: int) -> bool:
 
 
 def _reads_as_id(name: str) -> bool:
-    """A name such as `9f3e4c21` would pass for somebody else's id. `Ada` and `Cafe` are names."""
+    """Return whether a name, such as `9f3e4c21`, could be mistaken for an id. `Ada` and `Cafe` are valid names."""
     digits = name.casefold().rstrip("…. ")
     is_hex = len(digits) >= TYPED_DIGITS_MIN and _HEX.fullmatch(digits) is not None
     is_long = len(digits) >= SHOWN_DIGITS_MIN or any(one.isdigit() for one in digits)

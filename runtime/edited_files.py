@@ -1,7 +1,7 @@
-"""Files that people edit: in whatever encoding their editor saves text, and with the line of what is wrong in them.
+"""Read hand-edited files in any common encoding, and report errors with line numbers.
 
-Windows puts a byte order mark before UTF-8, and its editors and shell save UTF-16 too. Readers here are given UTF-8
-without a mark (`encodings`), so that no format need know of it.
+Windows editors and shells may write a byte order mark or UTF-16. Files are converted to plain UTF-8 (`encodings`),
+so that parsers need not handle that.
 
 Source: TOML 1.0, toml.io.
 """
@@ -24,27 +24,29 @@ _KEY: Final = re.compile(r"""\s*([\w."' -]+?)\s*=""")
 
 
 def read_edited(path: Path, bytes_max: int) -> bytes:
-    """A text file as `as_utf8` gives it. Raises Refused as `read_bounded`."""
+    """Read a text file and convert it to UTF-8. Raises the same errors as `read_bounded`."""
     return as_utf8(read_bounded(path, bytes_max))
 
 
 @dataclass(frozen=True, slots=True)
 class TomlFile:
-    """What is in a TOML file, and where."""
+    """A parsed TOML file with its path and text, for locating errors."""
 
     path: Path
     text: str
     document: dict[str, Any]
 
     def place(self, key: str) -> str:
-        """The file and the line of a key, such as `rpc.port` or `p2p.peers[0].key`; without a line where it has none.
-        Of a key that is missing, it is the line of the table that should have it."""
+        """Return the file and line of a key such as `rpc.port` or `p2p.peers[0].key`, for an error message.
+
+        For a missing key, it is the line of the enclosing table, or only the file if there is none.
+        """
         line = _line_of(self.text, key)
         return str(self.path) if line is None else f"{self.path}: line {line}"
 
 
 def read_toml(path: Path, bytes_max: int) -> TomlFile:
-    """A TOML file. Raises Refused `config.*`, with the file and the line."""
+    """Read and parse a TOML file. Raises `Refused` (`config.*`) with the file and line of an error."""
     raw = read_edited(path, bytes_max)
     try:
         text = raw.decode("utf-8")
@@ -58,7 +60,7 @@ def read_toml(path: Path, bytes_max: int) -> TomlFile:
 
 
 def _line_of(text: str, key: str) -> int | None:
-    """The line that says most of a key's path."""
+    """Return the number of the line that matches the longest prefix of a key's path."""
     table, length, found = "", 0, None
     tables: Counter[str] = Counter()
     for number, line in enumerate(text.split("\n"), 1):
@@ -82,7 +84,7 @@ def _plain(name: str) -> str:
 
 
 def json_fault(raw: bytes, error: Exception) -> str:
-    """What is wrong with a JSON document, as its decoder says it, with the line and the member."""
+    """Format a JSON decoding error with its line number and field path."""
     sentence, _, place = str(error).partition(" - at `$")
     if offset := re.search(r"\(byte (\d+)\)$", sentence):
         line = raw.count(b"\n", 0, int(offset[1])) + 1

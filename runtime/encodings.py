@@ -1,4 +1,4 @@
-"""Text as people's editors save it, in UTF-8."""
+"""Detect the encoding of text that an editor saved, and convert it to UTF-8."""
 
 from __future__ import annotations
 
@@ -12,12 +12,15 @@ _MARKS: Final = (
     (codecs.BOM_UTF16_LE, "utf-16-le"),
     (codecs.BOM_UTF16_BE, "utf-16-be"),
 )
-"""Byte order marks; the longer ones first, for one begins another."""
+"""Byte order marks. UTF-32 comes before UTF-16, because its little-endian mark starts with UTF-16's."""
 
 
 def encoding_of(head: bytes) -> tuple[int, str]:
-    """How many bytes of mark a text begins with, and its encoding. Without a mark, the zero beside a first letter of
-    ASCII tells UTF-16 from UTF-8; two more zeros are no letter."""
+    """Return the length of a text's byte order mark, and its encoding.
+
+    Without a mark, a zero byte next to the first ASCII character indicates UTF-16, unless two more zero bytes
+    follow.
+    """
     for mark, name in _MARKS:
         if head.startswith(mark):
             return len(mark), name
@@ -30,7 +33,10 @@ def encoding_of(head: bytes) -> tuple[int, str]:
 
 
 def as_utf8(raw: bytes) -> bytes:
-    """Text in UTF-8 without a mark. What is no text in the encoding that its beginning shows stays as it is."""
+    """Convert text to UTF-8 without a byte order mark.
+
+    Bytes that are invalid in the detected encoding are returned unchanged.
+    """
     mark, encoding = encoding_of(raw)
     if encoding == "utf-8":
         return raw[mark:]

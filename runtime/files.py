@@ -1,8 +1,8 @@
-"""Small files beside a node's stores: keys and tokens that only their owner may read, notes written in one step.
+"""Read and write a node's small files: owner-only keys and tokens, and atomically replaced files.
 
-A secret file that others can read is refused, not repaired: whoever could read it may have done so already. A group
-that nobody else is in may read it. Kubernetes opens a pod's files to such a one (`fsGroup`) when it mounts them: those
-of a volume get the mode 0660, those of a Secret 0440.
+A secret file that others can read is rejected rather than repaired, because it may already have leaked. Group
+access is allowed if the group has no other members. Kubernetes mounts a pod's files with such a group (`fsGroup`),
+using mode 0660 for a volume and 0440 for a Secret.
 """
 
 from __future__ import annotations
@@ -29,15 +29,19 @@ TOKEN_CHARS_MIN: Final = 32
 TOKEN_CHARS_MAX: Final = 256
 SECRET_MODE: Final = 0o600
 NAMES_OF_DISKS: Final = frozenset(("lost+found", ".snapshot", ".zfs"))
-"""What a disk has at its root though nobody has put anything there."""
+"""The entries that file systems create in the root of an empty disk."""
 
 Mark: TypeAlias = tuple[int, int, int]
-"""By which a file is known to have changed."""
+"""A file's modification time, size and inode, used to detect changes."""
 
 
 def read_bounded(path: Path, bytes_max: int) -> bytes:
-    """A file's bytes. Raises Refused `config.missing`, `config.unreadable`, `config.malformed` (too long), and the
-    codes of `runtime.disk_errors`."""
+    """Read a file of at most `bytes_max` bytes.
+
+    Raises:
+        Refused: `config.missing`, `config.unreadable`, `config.malformed` if it is too large, or a code of
+            `runtime.disk_errors`.
+    """
     try:
         with path.open("rb") as file:
             raw = file.read(bytes_max + 1)
@@ -55,8 +59,9 @@ def read_bounded(path: Path, bytes_max: int) -> bytes:
 
 @contextmanager
 def alone(folder: Path) -> Iterator[None]:
-    """Hold a folder against others who change a file in it by reading it, and writing all of it anew: of two who do so
-    at once, the second must see what the first wrote."""
+    """Hold an exclusive lock on a folder, so that concurrent read-modify-write updates of its files do not lose
+    changes.
+    """
     opened = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
         fcntl.flock(opened, fcntl.LOCK_EX)
@@ -66,7 +71,9 @@ def alone(folder: Path) -> Iterator[None]:
 
 
 def write_atomically(path: Path, raw: bytes, mode: int = 0o644) -> None:
-    """Replace a file: readers see the old bytes or the new ones, and after a crash one of both is there."""
+    """Replace a file atomically and durably: readers, and a restart after a crash, see either the old or the new
+    contents.
+    """
     temporary = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
     try:
         _create(temporary, raw, mode)
@@ -77,19 +84,19 @@ def write_atomically(path: Path, raw: bytes, mode: int = 0o644) -> None:
 
 
 def mark(path: Path) -> Mark:
-    """What a file, or a folder's list of names, has otherwise once it was changed. Raises OSError."""
+    """Return a marker that changes whenever a file, or a folder's list of names, changes. Raises OSError."""
     found = path.stat()
     return found.st_mtime_ns, found.st_size, found.st_ino
 
 
 def create_secret(path: Path, text: str) -> None:
-    """Write a new file that its owner alone may read. Raises FileExistsError: a secret is never overwritten."""
+    """Create an owner-only secret file. Raises FileExistsError, because a secret is never overwritten."""
     _create(path, f"{text}\n".encode("ascii"), SECRET_MODE)
     sync_folder(path.parent)
 
 
 def read_secret(path: Path) -> str:
-    """A secret file's text. Raises Refused `config.insecure_file` where others than its owner could read it."""
+    """Read a secret file. Raises `Refused` (`config.insecure_file`) if other users could read it."""
     raw = read_bounded(path, SECRET_FILE_BYTES_MAX)
     found = path.stat()
     mode = stat.S_IMODE(found.st_mode)
@@ -102,8 +109,10 @@ def read_secret(path: Path) -> str:
 
 
 def _is_own_group(group: int) -> bool:
-    """Whether this process is in a group that, as far as this machine knows, nobody else is in: one without a name, or
-    with that of the user. Root's never counts."""
+    """Return whether this process belongs to the group and no other known user does.
+
+    The group must be unnamed or have the user's name. Root's group never qualifies.
+    """
     if group == 0 or group not in (os.getegid(), *os.getgroups()):
         return False
     user = os.geteuid()
@@ -120,14 +129,14 @@ def _is_own_group(group: int) -> bool:
 
 
 def create_node_key(path: Path) -> SigningKey:
-    """Make a node's key pair and keep its seed at `path`, in hexadecimal."""
+    """Generate a node's key pair and save its seed at `path` in hexadecimal."""
     seed = secrets.token_bytes(SEED_BYTES)
     create_secret(path, seed.hex())
     return SigningKey(seed)
 
 
 def load_node_key(path: Path) -> SigningKey:
-    """The key pair of a seed file. Raises Refused `config.*`; the message never shows what the file holds."""
+    """Load a node's key pair from its seed file. Raises `Refused` (`config.*`) without revealing the contents."""
     text = read_secret(path)
     try:
         seed = bytes.fromhex(text)
@@ -139,14 +148,14 @@ def load_node_key(path: Path) -> SigningKey:
 
 
 def create_token(path: Path) -> str:
-    """Make the bearer token of the RPC's privileged methods."""
+    """Generate and save the bearer token for privileged RPC methods."""
     token = secrets.token_hex(TOKEN_BYTES)
     create_secret(path, token)
     return token
 
 
 def load_token(path: Path) -> str:
-    """The bearer token. Raises Refused `config.*`; the message never shows what the file holds."""
+    """Load the RPC bearer token. Raises `Refused` (`config.*`) without revealing the contents."""
     token = read_secret(path)
     if not TOKEN_CHARS_MIN <= len(token) <= TOKEN_CHARS_MAX or not token.isprintable() or " " in token:
         expected = f"expected {TOKEN_CHARS_MIN} to {TOKEN_CHARS_MAX} printable characters without spaces"
@@ -163,7 +172,7 @@ def _create(path: Path, raw: bytes, mode: int) -> None:
 
 
 def names_in(folder: Path) -> list[str]:
-    """What a folder holds; nothing where there is none."""
+    """Return the names in a folder, or an empty list if it does not exist."""
     try:
         return os.listdir(folder)
     except FileNotFoundError:
@@ -171,8 +180,9 @@ def names_in(folder: Path) -> list[str]:
 
 
 def unmounted(folder: Path) -> str:
-    """What to say beside "nothing is there" where a disk that is not mounted explains it: of the innermost folder that
-    is there, where that is empty."""
+    """Return a hint about an unmounted disk if the nearest existing folder of a missing path is empty, or else an
+    empty string.
+    """
     try:
         while not folder.exists():
             folder = folder.parent
@@ -182,7 +192,7 @@ def unmounted(folder: Path) -> str:
 
 
 def sync_folder(folder: Path) -> None:
-    """Make the names in a folder durable."""
+    """Sync a folder, so that changes to its entries survive a crash."""
     descriptor = os.open(folder, os.O_RDONLY)
     try:
         os.fsync(descriptor)

@@ -1,9 +1,9 @@
-"""What keeps a process's secrets out of core dumps and away from debuggers of the same user, and words out of files.
+"""Keep a process's secrets out of core dumps and away from debuggers, and its output out of unrelated files.
 
-Two settings, since neither is enough: the size limit of core files does not stop a handler that the kernel pipes dumps
-to, and that a process is not dumpable is known to Linux only. A process that is not dumpable cannot be traced by its
-own user either, nor its memory be read through /proc. Python cannot wipe or lock the memory that held a secret: what is
-swapped out is for encrypted swap to protect, which docs/concepts/privacy.md asks of operators.
+Two settings are needed: the core file size limit does not stop a handler that the kernel pipes dumps to, and the
+non-dumpable flag exists only on Linux. That flag also stops the same user from tracing the process or reading its
+memory through /proc. Python cannot wipe or lock memory that held a secret, so operators must encrypt swap
+(docs/concepts/privacy.md).
 
 Sources: getrlimit(2), RLIMIT_CORE; prctl(2), PR_SET_DUMPABLE; core(5).
 """
@@ -20,11 +20,11 @@ from typing import Final
 from consilium.ledger.errors import Refused
 
 INSTITUTION_VARIABLE: Final = "CONSILIUM_WALLET_PASSPHRASE"
-"""Has the passphrase of the wallet of a node's institution."""
+"""The environment variable with the passphrase of an institution's wallet."""
 NEW_VARIABLE: Final = "CONSILIUM_NEW_PASSPHRASE"
-"""Has the one that a wallet is to get."""
+"""The environment variable with a wallet's new passphrase."""
 SECRETS: Final = ("CONSILIUM_PASSPHRASE", INSTITUTION_VARIABLE, NEW_VARIABLE)
-"""What the environment of a command may hold and its processes must not inherit: theirs are in files."""
+"""The secret variables that child processes must not inherit. They read their secrets from files."""
 
 STANDARD_ERROR: Final = 2
 
@@ -33,9 +33,10 @@ _PR_SET_DUMPABLE: Final = 4
 
 
 def keep_secrets_in() -> None:
-    """Make this process leave no core dump and let nobody of its own user trace it; check that it took effect.
+    """Disable core dumps and tracing by the same user for this process, and verify the result.
 
-    Raises Refused `cli.core_dumps` where it did not.
+    Raises:
+        Refused: `cli.core_dumps` if that fails.
     """
     try:
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
@@ -48,8 +49,9 @@ def keep_secrets_in() -> None:
 
 
 def occupy_standard_streams() -> None:
-    """Give standard input, output and error something to be where whoever started this process closed them: the next
-    file that is opened would take their place, and get every word that is meant for people."""
+    """Open /dev/null on any closed standard stream, so that a file opened later cannot take its descriptor and receive
+    output.
+    """
     with contextlib.suppress(OSError):
         while (descriptor := os.open(os.devnull, os.O_RDWR)) <= STANDARD_ERROR:
             os.set_inheritable(descriptor, True)
@@ -58,13 +60,13 @@ def occupy_standard_streams() -> None:
         "stdin",
         "stdout",
         "stderr",
-    ):  # Python has None for what was closed, and fails where it is used
+    ):  # Python sets a closed stream to None, which fails on use
         if getattr(sys, name) is None:
             setattr(sys, name, open(os.devnull, "r" if name == "stdin" else "w", encoding="utf-8"))  # noqa: SIM115
 
 
 def secrets_are_kept_in() -> bool:
-    """Whether the kernel says that this process leaves no core dump."""
+    """Return whether the kernel confirms that this process cannot dump core."""
     if resource.getrlimit(resource.RLIMIT_CORE) != (0, 0):
         return False
     if sys.platform != "linux":

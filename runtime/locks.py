@@ -13,10 +13,11 @@ from consilium.runtime import disk_errors
 
 
 def lock_folder(folder: Path) -> int:
-    """Lock the folder itself, until the returned descriptor is closed.
+    """Lock a folder until the returned descriptor is closed. Raises `Refused` (`store.locked`) if it is already
+    locked.
 
-    LevelDB's own lock is not enough: it is of the kind that a process loses when it closes *any* descriptor of the
-    file, which LevelDB does when the same process tries to open a store twice.
+    LevelDB's own lock is not enough: a process loses it on closing *any* descriptor of the lock file, which LevelDB
+    does if the same process tries to open a store twice.
     """
     with disk_errors.told(folder):
         descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
@@ -33,7 +34,10 @@ def lock_folder(folder: Path) -> int:
 
 @contextmanager
 def folder_lock(folder: Path) -> Iterator[None]:
-    """Hold the store in `folder`, damaged or missing, against everybody who would open it. Raises `store.locked`."""
+    """Lock the store in `folder`, even if it is damaged.
+
+    A missing folder needs no lock. Raises `Refused` (`store.locked`).
+    """
     if not folder.exists():
         yield
         return

@@ -1,6 +1,6 @@
-"""Computing ahead in threads, while the caller waits for a node with what is ready.
+"""Compute results ahead in threads while the caller is busy with earlier ones, such as sending them to a node.
 
-It pays where most of the work lets go of the interpreter, as libsodium's does.
+This helps if the work mostly releases the GIL, as libsodium does.
 """
 
 from __future__ import annotations
@@ -12,15 +12,17 @@ from itertools import islice
 from typing import Final, TypeVar
 
 AHEAD_MAX: Final = 2
-"""Results that are in the making, or in memory, beside the one that the caller has."""
+"""The most results that are in progress or buffered, in addition to the caller's current one."""
 
 _T = TypeVar("_T")
 _R = TypeVar("_R")
 
 
 async def in_threads(work: Callable[[_T], _R], items: Iterable[_T]) -> AsyncGenerator[tuple[_T, _R], None]:
-    """Each item with its result, in their order. What `work` raises is raised in its item's turn. Who may leave early
-    closes it (`contextlib.aclosing`): then no further item is begun."""
+    """Yield each item with its result, in order. An exception from `work` is raised when its item is reached.
+
+    A caller that may stop early should use `contextlib.aclosing`, so that no further items are started.
+    """
     begun = ((item, asyncio.create_task(asyncio.to_thread(work, item))) for item in items)
     running = deque(islice(begun, AHEAD_MAX))
     try:

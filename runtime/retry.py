@@ -22,7 +22,7 @@ _T = TypeVar("_T")
 
 
 class RetryLater(Refused):
-    """A refusal that tells the client when to retry."""
+    """An error that tells the client when to retry."""
 
     def __init__(self, code: str, detail: str, retry_after_ms: int) -> None:
         super().__init__(code, detail)
@@ -59,10 +59,10 @@ class Retry(NamedTuple):
         return Attempts(self)
 
     async def call(self, operation: Callable[[], Awaitable[_T]], *transient: str) -> _T:
-        """Run an operation, and repeat it if it is refused with one of the `transient` error codes.
+        """Run an operation, and repeat it if it fails with one of the `transient` error codes.
 
         Raises:
-            Refused: any other refusal immediately, or the last refusal if the policy is exhausted.
+            Refused: Any other error immediately, or the last error if the policy is exhausted.
         """
         attempts = self.schedule()
         while True:

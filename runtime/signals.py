@@ -1,8 +1,9 @@
-"""Signals are heard by a thread of their own, so that a node ends in time whatever is stuck: the event loop, a thread
-that waits for a disk, or Python's own end, which waits for every thread.
+"""Handle signals in a dedicated thread, so that a node exits in time even if its event loop or another thread is
+stuck.
 
-The kernel's handler writes a signal's number into a pipe, whatever the interpreter does at that moment, and the thread
-reads it. The last resort is the kernel's alarm clock, which needs no interpreter at all.
+The C-level handler writes the signal number to a pipe, whatever the interpreter is doing, and the thread reads it.
+This also covers Python's shutdown, which waits for every thread. The last resort is the kernel's alarm, which needs
+no interpreter.
 
 Sources: signal.set_wakeup_fd; signal(7); alarm(2).
 """
@@ -28,7 +29,7 @@ from consilium.runtime.logging.setup import flush_log
 
 EOF_READ_BYTES: Final = 64
 END_WITHIN_S: Final = 8.0
-"""From SIGTERM to the end of the process, at the latest: Docker waits for ten seconds."""
+"""The longest time from SIGTERM to process exit. Docker waits ten seconds."""
 ALARM_AFTER_S: Final = 1.0
 LAST_WORDS_S: Final = 0.3
 SIGNALS_READ_BYTES: Final = 64
@@ -39,7 +40,7 @@ _log = structlog.get_logger("consilium.node")
 
 @contextlib.contextmanager
 def heard(handlers: Mapping[signal.Signals, Callable[[], object]]) -> Iterator[None]:
-    """Call a handler for each signal, in a thread. From the main thread alone."""
+    """Run the given signal handlers in a dedicated thread during the block. Call this only from the main thread."""
     reader, writer = os.pipe()
     os.set_blocking(writer, False)
     before = {number: signal.signal(number, _noted) for number in handlers}
@@ -63,11 +64,11 @@ def heard(handlers: Mapping[signal.Signals, Callable[[], object]]) -> Iterator[N
 
 
 def _noted(_number: int, _frame: FrameType | None) -> None:
-    """Python wants a handler of its own; the thread does what is to be done."""
+    """A no-op Python handler. The signal thread does the real work."""
 
 
 class Deadline:
-    """The process's end: once `begin` was called, it is over within `within_s`."""
+    """Forces the process to exit within `within_s` after `begin` is called."""
 
     def __init__(self, within_s: float = END_WITHIN_S) -> None:
         self._within_s = within_s
@@ -75,7 +76,7 @@ class Deadline:
         self._status = 0
 
     def begin(self, status: int = 0) -> None:
-        """From now on the time runs. `status` is the process's, should it not end by itself; the last one counts."""
+        """Start the countdown. `status` is the exit status of a forced exit; the last call's value is used."""
         self._status = status
         if self._begun.acquire(blocking=False):
             threading.Thread(target=self._watch, name="deadline", daemon=True).start()
@@ -89,7 +90,7 @@ class Deadline:
 
 
 def _stuck() -> dict[str, str]:
-    """Where the threads are that keep the process from ending: function and file, the innermost first."""
+    """Return the innermost stack frames of each thread that prevents the process from exiting."""
     names = {one.ident: one.name for one in threading.enumerate() if not one.daemon}
     return {
         names[ident]: ", ".join(
@@ -102,7 +103,7 @@ def _stuck() -> dict[str, str]:
 
 
 def until_eof(loop: asyncio.AbstractEventLoop, ended: Callable[[], object]) -> None:
-    """Read what comes over standard input, and say when that ends."""
+    """Discard available input from standard input, and call `ended` at end of file. Use it as a reader callback."""
     with contextlib.suppress(BlockingIOError):
         if not os.read(sys.stdin.fileno(), EOF_READ_BYTES):
             loop.remove_reader(sys.stdin.fileno())

@@ -1,4 +1,4 @@
-"""Opening the SQLite file in which an application keeps what one institution knows: its *book*."""
+"""Open an application's local SQLite database."""
 
 from __future__ import annotations
 
@@ -18,10 +18,18 @@ def open_book(
     timeout_s: float,
     settings: Sequence[str] = (),
 ) -> sqlite3.Connection:
-    """A connection whose commits are durable, to a file that only its owner reads. `settings` are statements for each
-    connection; `create` makes the tables of a new file, once, even where two programs open it together. It blocks.
+    """Open or create an owner-only SQLite database with durable commits. This call blocks.
 
-    Raises Refused `codec.newer_version`, OSError, sqlite3.Error.
+    Args:
+        path: The database file.
+        version: The newest schema version that the caller supports.
+        create: Creates the tables of a new file. It runs once, even if two processes open the file together.
+        timeout_s: How long to wait for a lock.
+        settings: Statements to run on the new connection.
+
+    Raises:
+        Refused: `codec.newer_version` if the file's schema is newer.
+        OSError, sqlite3.Error: If the file cannot be opened.
     """
     path.touch(SECRET_MODE)
     file = sqlite3.connect(path, timeout=timeout_s, isolation_level=None)
@@ -41,7 +49,10 @@ def open_book(
 
 
 def execute_all(file: sqlite3.Connection, statements: str) -> None:
-    """Statements that each end their line with a semicolon. `executescript` would commit the open transaction."""
+    """Execute statements that each end a line with a semicolon.
+
+    Unlike `executescript`, it does not commit the open transaction.
+    """
     for statement in statements.strip().split(";\n"):
         file.execute(statement)
 

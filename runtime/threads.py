@@ -1,20 +1,18 @@
-"""Work in threads: pools of their own for what must not wait for each other, and calls that a cancelled caller does not
-leave behind.
+"""Separate thread pools for work that must not block other work, and thread calls that are safe to cancel.
 
-Agreement waits for promises and commits, so these never queue behind the checking of a thousand signatures, nor behind
-a reader of the store. Checking (messages; blocks while catching up; what clients hand in where no process does it, see
-`checking`) takes as many threads as there are cores: more would only contend for the interpreter.
+Consensus waits for vote log writes and commits, so these never queue behind signature checks or store reads.
+Verification (of messages, of blocks during catch-up, and of client transactions if no worker process does it) uses
+one thread per core; more would only contend for the GIL.
 
-What `asyncio.to_thread` does shares threads too, and a disk, a store or a name server that does not answer keeps each
-that asks it. So each part beside agreement has threads of its own, and so has looking up names: when they are all
-stuck, nobody else is.
+`asyncio.to_thread` normally shares one pool, which a hung disk, store or DNS server can exhaust. Each component
+outside consensus therefore has its own pool, as does name resolution.
 
-| way | for |
+| entry point | use |
 | --- | --- |
-| `in_thread`, `checked` | what agreement waits for |
-| `own_threads` | all that a part does by `asyncio.to_thread` |
-| `in_vault_thread` | what reads or writes envelopes, whichever part it is for |
-| `Bulkhead` | calls of people who wait: so many, for so long |
+| `in_thread`, `checked` | work that consensus waits for |
+| `own_threads` | all of a component's `asyncio.to_thread` calls |
+| `in_vault_thread` | envelope reads and writes, for any component |
+| `Bulkhead` | client requests, with a concurrency limit and a timeout |
 """
 
 from __future__ import annotations
@@ -34,20 +32,25 @@ from typing import Any, Final, ParamSpec, Protocol, TypeVar
 from consilium.ledger.errors import Refused
 
 DURABLE_THREADS: Final = 8
-"""One for each node would do: there are several nodes to a process in tests only."""
+"""One per node would be enough. Only tests run several nodes in a process."""
 
 SWITCH_INTERVAL_S: Final = 0.001
-"""A thread that executes keeps the interpreter for so long while others wait. Checking a signature lets go of it and
-takes 40 µs: with the default of 5 ms each check would wait a hundred times as long for its turn, and so would the event
-loop."""
+"""How long a thread may hold the GIL while others wait.
+
+A signature check releases the GIL and takes 40 µs. With the default of 5 ms, each check and the event loop would
+wait a hundred times that long for their turn.
+"""
 
 OWN_THREADS: Final = 4
-"""Of each part beside agreement."""
+"""The pool size of each component outside consensus."""
 OWN_WAITING_MAX: Final = 256
-"""So many calls wait for such threads; more are refused. The RPC runs more at a time: it goes on answering others."""
+"""The most calls that may queue for such a pool; more are rejected.
+
+The RPC limit is higher, so other calls still run.
+"""
 NAMES: Final = "names"
 AGREEMENT: Final = "agreement"
-"""Its calls are bounded by the number of peers, and none is refused."""
+"""The consensus pool. Its calls are bounded by the number of peers, and are never rejected."""
 VAULT: Final = "vault"
 VAULT_THREADS: Final = 8
 
@@ -56,7 +59,7 @@ _T = TypeVar("_T")
 
 
 class InThread(Protocol):
-    """How a call gets into a thread, such as `asyncio.to_thread`."""
+    """A function that runs a call in a thread, such as `asyncio.to_thread`."""
 
     async def __call__(self, work: Callable[[], _T], /) -> _T: ...
 
@@ -69,7 +72,7 @@ _whose: ContextVar[str] = ContextVar("whose threads", default="")
 
 @contextlib.contextmanager
 def own_threads(part: str) -> Iterator[None]:
-    """What is done in threads within, by this task and those that it starts, is done in threads of this part alone."""
+    """Send the `asyncio.to_thread` calls of this task and its children to the named component's pool during the block."""
     token = _whose.set(part)
     try:
         yield
@@ -85,27 +88,29 @@ def _threads_of(part: str) -> ThreadPoolExecutor:
 
 
 class PartedThreads(ThreadPoolExecutor):
-    """An event loop's default threads: some for everybody, and some for each part that has its own."""
+    """An event loop's default executor, which sends each call to its component's pool or else to a shared one."""
 
     def __init__(self) -> None:
         super().__init__(thread_name_prefix="shared")
 
     def submit(self, work: Callable[_P, _T], /, *args: _P.args, **kwargs: _P.kwargs) -> Future[_T]:
-        """As ThreadPoolExecutor, in the threads of whoever calls. Raises OSError where too much waits for them."""
+        """Submit a call to the current component's pool. Raises OSError if that pool's queue is full."""
         given: Any = work
         part = NAMES if given is socket.getaddrinfo else _whose.get()
         if not part:
             return super().submit(work, *args, **kwargs)
         threads = _threads_of(part)
         if part != AGREEMENT and threads._work_queue.qsize() >= OWN_WAITING_MAX:
-            raise BlockingIOError(f"{OWN_WAITING_MAX} calls wait for the {part} already")
+            raise BlockingIOError(f"{OWN_WAITING_MAX} calls are already waiting for the {part}")
         return threads.submit(work, *args, **kwargs)
 
 
 class Bulkhead:
-    """Calls to something that may not answer, from people who wait: so many at once, and each for so long where
-    `timeout_s` is given. Whoever finds no room, or gets no answer in time, is refused with `code`. A call counts until
-    its thread is through, whether somebody waits for it or not; one that has not begun is dropped with its caller."""
+    """Runs calls to a dependency that may hang, with a concurrency limit and an optional timeout.
+
+    A call that exceeds either is rejected with `code`. It counts against the limit until its thread finishes, even
+    if its caller has gone. A call that has not started is dropped if its caller is cancelled.
+    """
 
     def __init__(
         self, part: str, code: str, *, timeout_s: float | None = None, waiting_max: int = OWN_WAITING_MAX
@@ -117,9 +122,14 @@ class Bulkhead:
         self._running: set[Future[Any]] = set()
 
     async def run(self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
-        """Raises Refused with its code, and whatever the work raises."""
+        """Run a call in the pool.
+
+        Raises `Refused` with the configured code on overload or timeout, or the call's own error.
+        """
         if len(self._running) >= self._waiting_max:
-            raise Refused(self._code, f"{self._waiting_max} requests wait for the {self._part} already")
+            raise Refused(
+                self._code, f"{self._waiting_max} requests are already waiting for the {self._part}"
+            )
         running = _threads_of(self._part).submit(work, *args, **kwargs)
         self._running.add(running)
         running.add_done_callback(self._running.discard)
@@ -135,13 +145,16 @@ class Bulkhead:
 
 
 def share_interpreter() -> None:
-    """Have threads give way to each other soon: once for a process that runs nodes."""
+    """Shorten the interpreter's thread switch interval. Call this once in a process that runs nodes."""
     sys.setswitchinterval(SWITCH_INTERVAL_S)
 
 
 async def in_thread(work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
-    """What must be durable before the caller goes on. A cancelled caller stays until the thread is through: what comes
-    after the driver closes the stores that the thread is writing to."""
+    """Run a durable write in a thread.
+
+    If the caller is cancelled, it still waits for the thread, because shutdown would otherwise close the store
+    during the write.
+    """
     loop = asyncio.get_running_loop()
     running = loop.run_in_executor(_durable, partial(work, *args, **kwargs))
     try:
@@ -154,12 +167,12 @@ async def in_thread(work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs)
 
 
 async def checked(work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
-    """Signatures and decoding: long work that touches no disk."""
+    """Run CPU-bound work that needs no disk, such as signature checks and decoding, in the verification pool."""
     return await asyncio.get_running_loop().run_in_executor(_checking, partial(work, *args, **kwargs))
 
 
 async def in_vault_thread(work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
-    """As `asyncio.to_thread`, for callers who are few."""
+    """Run a call in the vault's pool. The queue is unbounded, so the number of callers must be small."""
     return await asyncio.get_running_loop().run_in_executor(
         _threads_of(VAULT), partial(work, *args, **kwargs)
     )
@@ -169,13 +182,13 @@ async def in_vault_thread(work: Callable[_P, _T], *args: _P.args, **kwargs: _P.k
 async def entered(
     make: Callable[[], AbstractContextManager[_T]], thread: InThread = asyncio.to_thread
 ) -> AsyncIterator[_T]:
-    """A context that touches the disk where it begins and where it ends: both happen in a thread."""
+    """Enter and exit a blocking context manager in a thread."""
     stack = ExitStack()
     entering = asyncio.ensure_future(thread(lambda: stack.enter_context(make())))
     try:
         yield await asyncio.shield(entering)
     finally:
-        # Whoever is cancelled meanwhile leaves nothing open: what is not entered yet cannot be left.
+        # On cancellation, wait until entering has finished, so that the context can be exited and nothing leaks.
         await asyncio.wait({entering})
         if not entering.cancelled():
             entering.exception()

@@ -1,4 +1,4 @@
-"""Which refusals say that nobody decided or answered, and not that somebody said no: the same may succeed later."""
+"""Distinguish transient errors, after which a retry may succeed, from definite rejections."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from typing import Final
 from consilium.ledger.errors import Refused
 
 AREAS: Final = frozenset({"custodian", "mempool", "quota", "rpc", "vault"})
-"""The first words of their codes."""
+"""The error code prefixes that count as transient."""
 
 
 def is_away(refusal: Refused) -> bool:
-    """Whether it is one of these."""
+    """Return whether an error is transient."""
     return refusal.code.partition(".")[0] in AREAS

@@ -243,9 +243,7 @@ class Demo:
         after = int((await self._cluster.clients[witness].status())["height"])
         if after <= before:
             raise DemoFailed("no block was committed after the primary was killed")
-        self._say(
-            f"  the other three go on: block {after} is committed after {self.tally.failover_ms} ms."
-        )
+        self._say(f"  the other three go on: block {after} is committed after {self.tally.failover_ms} ms.")
         start_s = monotonic_s()
         await self._cluster.restart(victim)
         await self._cluster.wait_height(after, nodes=[victim], timeout_s=CATCH_UP_TIMEOUT_S)

@@ -52,7 +52,7 @@ async def declare(
     session: Session,
     second: Second,
     patient: options.Patient,
-    reason: Annotated[Reason, option("--reason", "Why.")],
+    reason: Annotated[Reason, option("--reason", "The reason for emergency access.")],
     until: options.Until,
     licence: Annotated[
         bytes | None,

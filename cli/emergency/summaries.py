@@ -193,7 +193,7 @@ async def open_(
     session: Session,
     report: Report,
     patient: options.Patient,
-    reason: Annotated[Reason, option("--reason", "Why.")],
+    reason: Annotated[Reason, option("--reason", "The reason for emergency access.")],
     persons: Annotated[tuple[Person, Person], Made(_persons)],
     out: Annotated[Path, variant(options.OutFile, "The file to write the summary to.", parser=_free_for_two)],
 ) -> Answer:

@@ -89,7 +89,7 @@ def add(
 
 @app.command("remove", epilog=example("consilium names remove 'Dr Lee'"))
 @reported_lookup
-def remove(whom: Annotated[bytes, argument("NAME|ID", "Whom.", parser=identity_id)]) -> Answer:
+def remove(whom: Annotated[bytes, argument("NAME|ID", "The name or id.", parser=identity_id)]) -> Answer:
     """Remove a name from your address book."""
     AddressBook(book_path()).forget(whom)
     return Answer({"id": whom.hex()}, Text(f"{whom.hex()} no longer has a name in your address book"))

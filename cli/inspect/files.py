@@ -1,8 +1,7 @@
-"""Which file of ours it is, by how it begins, and what it says.
+"""Detect a Consilium file's format from its first bytes, and decode it.
 
-What has a name at its beginning is read by that name; bytes without one are held against every type that such a file
-can have. A stream is read piece by piece, and of what is sealed no more is read than stands before it. So nothing takes
-more room than WHOLE_BYTES_MAX allows.
+A file with a magic prefix is decoded by that prefix; other bytes are tried against every candidate type. Streams
+are read in pieces, and encrypted payloads are not kept, so memory use is bounded by WHOLE_BYTES_MAX.
 """
 
 from __future__ import annotations
@@ -22,9 +21,9 @@ from consilium.ledger.errors import Refused
 from consilium.runtime.encodings import as_utf8
 
 WHOLE_BYTES_MAX: Final = 80 * 1024 * 1024
-"""Of a file that is read at once: an erasure's certificate, a proposal with its batches."""
+"""The size limit of a file that is read whole, such as an erasure certificate or a proposal with its batches."""
 NAMELESS_BYTES_MAX: Final = 16 * 1024 * 1024
-"""Of bytes that do not say what they are: a receipt is the longest."""
+"""The size limit of data without a magic prefix. A receipt is the largest such value."""
 FRAME_BYTES_MAX: Final = 67 * 1024 * 1024
 HEAD_BYTES: Final = 64
 ENVELOPE_HEAD_BYTES_MAX: Final = 64 * 1024
@@ -41,7 +40,7 @@ ROWS: Final[Mapping[str, str]] = {
     "K": "shares",
     "J": "releases",
 }
-"""What people ask of the rows of a backup, by the first byte of their keys."""
+"""The labels under which a backup's rows are counted, by the first byte of their keys."""
 VOTES_MAGIC: Final = b"cnslvot"
 VOTES: Final = struct.Struct(">8s32sQIB")
 VOTES_SLOT_BYTES: Final = 16 * 1024
@@ -52,7 +51,7 @@ _WORD: Final = re.compile(rb"[\s0-9A-Za-z+/=_-]+")
 
 
 class Source:
-    """A file, or what comes through a pipe, whose beginning can be looked at before it is read."""
+    """A file or pipe whose first bytes can be examined before it is read."""
 
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
@@ -62,7 +61,7 @@ class Source:
         self.digest = hashlib.sha256()
 
     def read(self, length: int) -> bytes:
-        """So many bytes, or as many as there are."""
+        """Read up to `length` bytes."""
         piece, self._ahead = self._ahead[:length], self._ahead[length:]
         if len(piece) < length:
             piece += self._file.read(length - len(piece))
@@ -71,24 +70,25 @@ class Source:
         return piece
 
     def exactly(self, length: int) -> bytes:
-        """Raises Refused `cli.cut_off` where there are fewer."""
+        """Read exactly `length` bytes. Raises `Refused` (`cli.cut_off`) if fewer remain."""
         piece = self.read(length)
         if len(piece) != length:
-            raise Refused("cli.cut_off", f"it ends after {self.count} bytes, in the middle of a part")
+            raise Refused("cli.cut_off", f"it ends after {self.count} bytes, in the middle of a section")
         return piece
 
     def whole(self, bytes_max: int) -> bytes:
-        """All that is left. Raises Refused `cli.not_ours` where that is more than such a file has."""
+        """Read all remaining bytes. Raises `Refused` (`cli.not_ours`) if there are more than `bytes_max`."""
         raw = self.read(bytes_max + 1)
         if len(raw) > bytes_max:
-            raise Refused("cli.not_ours", f"none that begins like it has more than {bytes_max} bytes")
+            raise Refused("cli.not_ours", f"it is larger than the {bytes_max} bytes that this format allows")
         return raw
 
 
 def inspect(file: BinaryIO) -> dict[str, Any]:
-    """What the file is, and all that it says to somebody without a key.
+    """Return a file's kind and everything that can be read from it without a key.
 
-    Raises Refused `cli.not_ours`, `cli.cut_off`, `codec.newer_version`.
+    Raises:
+        Refused: `cli.not_ours`, `cli.cut_off` or `codec.newer_version`.
     """
     source = Source(file)
     if not source.head:
@@ -98,7 +98,7 @@ def inspect(file: BinaryIO) -> dict[str, Any]:
             try:
                 return read(source)
             except Unfit as unfit:
-                raise Refused("cli.cut_off", f"it begins like one of ours, but then {unfit}") from None
+                raise Refused("cli.cut_off", f"it starts like a Consilium file, but {unfit}") from None
     if _is_value(source.head):
         return _bytes(source.whole(NAMELESS_BYTES_MAX))
     return _text(source.whole(NAMELESS_BYTES_MAX))
@@ -110,25 +110,27 @@ def _result(kind: str, version: int | None, value: Any, **more: Any) -> dict[str
 
 def _known(kind: str, found: int, newest: int) -> int:
     if found > newest:
-        raise Refused("codec.newer_version", f"{kind}, version {found}; this program knows {newest}")
+        raise Refused(
+            "codec.newer_version", f"{kind}, version {found}; this program supports up to version {newest}"
+        )
     return found
 
 
-# ---- bytes without a name
+# --- data without a magic prefix --------------------------------------------------------------------------------------
 
 
 def _is_value(raw: bytes) -> bool:
-    """Whether bytes begin like a value of ours: an array of 1 to 15 fields."""
+    """Return whether the bytes start like an encoded value: a MessagePack array of 1 to 15 fields."""
     return 0x91 <= int.from_bytes(raw[:1], "big") <= 0x9F
 
 
 def _bytes(raw: bytes) -> dict[str, Any]:
-    """A value of the first kind that fits. Several may: small ones have little to tell them apart."""
+    """Decode the bytes as the first matching type. Small values may match several, which are listed under `or`."""
     try:
         value = reading.unpacked(raw)
     except Unfit:
         raise Refused(
-            "cli.cut_off", f"{len(raw)} bytes that begin like MessagePack, but are no whole value"
+            "cli.cut_off", f"the {len(raw)} bytes start like MessagePack, but are not a complete value"
         ) from None
     fitting: list[tuple[str, dict[str, Any]]] = []
     for kind, name in shapes().kinds.items():
@@ -148,7 +150,7 @@ def _bytes(raw: bytes) -> dict[str, Any]:
 
 
 def _several(value: Any, length: int) -> dict[str, Any]:
-    """A list of values of one kind, such as the shares of a tag key that an institution keeps."""
+    """Decode a list of values of one type, such as an institution's shares of an OPRF key."""
     for kind, name in shapes().kinds.items():
         try:
             said = [reading.structure(name, one) for one in value]
@@ -157,11 +159,11 @@ def _several(value: Any, length: int) -> dict[str, Any]:
         newest = shapes().versions.get(name)
         version = None if newest is None else _known(kind, max(one["version"] for one in said), newest)
         return _result(kind, version, said, bytes=length)
-    raise Refused("cli.not_ours", "it is MessagePack, but no value that this program writes")
+    raise Refused("cli.not_ours", "it is MessagePack, but not a Consilium value")
 
 
 def _refuse_newer(kind: str, name: str, value: Any) -> None:
-    """Of a later version fields may have been added: the first ones still tell what it is."""
+    """Raise `codec.newer_version` if the value is a newer version of this type with additional fields."""
     fields, newest = shapes().types[name], shapes().versions.get(name)
     if newest is None or not isinstance(value, tuple) or len(value) <= len(fields):
         return
@@ -178,7 +180,7 @@ def _refuse_newer(kind: str, name: str, value: Any) -> None:
 
 
 def _text(raw: bytes) -> dict[str, Any]:
-    """JSON of ours; or bytes that somebody copied as hexadecimal or base64; or a patient's card."""
+    """Decode text input: a Consilium JSON document, hexadecimal or base64 data, or a patient card code."""
     text = as_utf8(raw).strip()
     if text[:1] == b"{":
         kind, version, said = documents.read(text)
@@ -195,11 +197,11 @@ def _text(raw: bytes) -> dict[str, Any]:
                 return _card(held)
             if _is_value(held):
                 return {**_bytes(held), "written_in": how}
-    raise Refused("cli.not_ours", "it begins like no file that can be shown")
+    raise Refused("cli.not_ours", "its format is not recognised")
 
 
 def _card(raw: bytes) -> dict[str, Any]:
-    """A patient's card, as its code has it."""
+    """Decode the bytes of a patient card's code."""
     _known("patient's card", raw[0], 1)
     not_after_ms = int.from_bytes(raw[21:26], "big") * 1000
     value = {
@@ -221,12 +223,14 @@ WRITTEN: Final[Mapping[str, Callable[[bytes], bytes]]] = {
 }
 
 
-# ---- files that begin with what they are
+# --- files with a magic prefix ----------------------------------------------------------------------------------------
 
 
 def _backup(source: Source) -> dict[str, Any]:
-    """Its head, how much of what it has, and whether it is whole. Its signature needs the node's key: `restore` checks
-    it."""
+    """Return a backup's header, row counts and integrity.
+
+    The signature needs the node's key, so only `restore` checks it.
+    """
     version = _known("backup", source.exactly(8)[7], 1)
     head: dict[str, Any] = {}
     rows: dict[str, dict[str, int]] = {name: {} for name in STORES}
@@ -246,16 +250,16 @@ def _backup(source: Source) -> dict[str, Any]:
                 )
             case _:
                 break
-    raise Refused("cli.cut_off", "its parts are not in their order")
+    raise Refused("cli.cut_off", "its sections are out of order")
 
 
 def _frames(source: Source) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Each part of a backup, with the digest of all before it. Of rows only their keys are kept."""
+    """Yield each frame of a backup with the digest of all preceding bytes. Only the keys of rows are kept."""
     while True:
         before = source.digest.hexdigest()
         length = int.from_bytes(source.exactly(4), "big")
         if length > FRAME_BYTES_MAX:
-            raise Unfit(f"a part claims to have {length} bytes")
+            raise Unfit(f"a section claims to have {length} bytes")
         match reading.unpacked(source.exactly(length)):
             case ((2, int() as store, tuple() as rows),) if 0 <= store < len(STORES):
                 yield before, {"is": "Rows", "store": store, "rows": [_key(row) for row in rows]}
@@ -267,7 +271,7 @@ def _key(row: object) -> bytes:
     match row:
         case (bytes() as key, bytes()):
             return key
-    raise Unfit("a row is none")
+    raise Unfit("a row is malformed")
 
 
 def _count(counts: dict[str, int], keys: list[bytes]) -> None:
@@ -277,7 +281,7 @@ def _count(counts: dict[str, int], keys: list[bytes]) -> None:
 
 
 def _wallet(source: Source) -> dict[str, Any]:
-    """What everybody may see of a wallet. Nothing in it is opened, and what is sealed is not shown."""
+    """Return a wallet's unencrypted fields. The encrypted part is neither decrypted nor shown."""
     head, body = _after_name(source, NAMELESS_BYTES_MAX)
     version = _known("wallet", head, shapes().documents["consilium-wallet"])
     said = reading.named("_File", body)
@@ -300,24 +304,24 @@ def _conditions(source: Source) -> dict[str, Any]:
 
 
 def _after_name(source: Source, bytes_max: int) -> tuple[int, bytes]:
-    """The version at the end of a first line, and all that follows."""
+    """Return the version at the end of the first line, and the bytes after that line."""
     raw = source.whole(bytes_max)
     line, _, body = raw.partition(b"\n")
     return _digit(line.rpartition(b" ")[2][:9]), body
 
 
 def _envelope(source: Source) -> dict[str, Any]:
-    """A sealed record: everything but its payload, which may be long."""
+    """Return an encrypted record's header and the size of its payload."""
     length = int.from_bytes(source.exactly(4), "big")
     if not 0 < length <= ENVELOPE_HEAD_BYTES_MAX:
-        raise Refused("cli.not_ours", "it begins like no file that can be shown")
+        raise Refused("cli.not_ours", "its format is not recognised")
     raw = source.read(length)
     try:
         head = reading.named("EnvelopeHead", raw)
     except Unfit:
         if len(raw) == length:
-            raise Refused("cli.not_ours", "it begins like no file that can be shown") from None
-        raise Refused("cli.cut_off", "it ends too early for a sealed record, or is none") from None
+            raise Refused("cli.not_ours", "its format is not recognised") from None
+        raise Refused("cli.cut_off", "it is a truncated encrypted record, or another kind of file") from None
     version = _known("sealed record", head["version"], shapes().versions["EnvelopeHead"])
     sealed = 0
     while piece := source.read(READ_BYTES):
@@ -326,16 +330,16 @@ def _envelope(source: Source) -> dict[str, Any]:
 
 
 def _votes(source: Source) -> dict[str, Any]:
-    """The last word of a validator: the newest copy that is whole. The file's first slot is the last to be used."""
+    """Return the newest intact entry of a validator's vote log. The first slot is used last, so it may be empty."""
     raw = source.whole(NAMELESS_BYTES_MAX)
     slots = [raw[start : start + VOTES_SLOT_BYTES] for start in range(0, len(raw), VOTES_SLOT_BYTES)]
     written = [slot for slot in slots if slot.startswith(VOTES_MAGIC) and len(slot) > VOTES.size]
     if not written:
-        raise Refused("cli.not_ours", "it begins like no file that can be shown, or nobody has voted yet")
+        raise Refused("cli.not_ours", "its format is not recognised, or it is an empty vote log")
     version = _known("votes", max(_digit(slot[7:8]) for slot in written), 1)
     whole = [(sequence, slot, end) for slot in written for sequence, end in _whole(slot)]
     if not whole:
-        raise Unfit("it has no whole vote")
+        raise Unfit("it contains no intact vote")
     sequence, slot, (start, end) = max(whole)
     value = {
         "owner": slot[8:40].hex(),
@@ -346,7 +350,7 @@ def _votes(source: Source) -> dict[str, Any]:
 
 
 def _whole(slot: bytes) -> Iterator[tuple[int, tuple[int, int]]]:
-    """The sequence of a save, and where its votes stand, if its checksum fits."""
+    """Yield a slot's sequence number and the range of its votes, if its checksum is valid."""
     _, _, sequence, length, names = VOTES.unpack_from(slot)
     start = VOTES.size + names * 32
     end = start + length

@@ -1,7 +1,7 @@
-"""By what the network calls a value: a hash over its bytes, made anew here from what the pages say of it.
+"""Compute the ids of transactions, batches, headers and genesis files independently, from the documented format.
 
-Each begins with a tag, `len(name) || name || 0x00` (docs/concepts/receipts.md). Roots are those of RFC 6962,
-section 2.1.
+Each hash starts with a domain separator, `len(name) || name || 0x00` (docs/concepts/receipts.md). Merkle roots follow
+RFC 6962, section 2.1.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ def _tagged(tag: str, *parts: bytes) -> str:
 
 
 def _root(leaves: Sequence[bytes]) -> bytes:
-    """The split is at the largest power of two below their number."""
+    """Return the Merkle root, splitting at the largest power of two below the number of leaves."""
     if len(leaves) < 2:
         return hashlib.sha256(b"".join(b"\0" + leaf for leaf in leaves)).digest()
     left = 1 << (len(leaves) - 1).bit_length() - 1
@@ -27,7 +27,7 @@ def _root(leaves: Sequence[bytes]) -> bytes:
 
 
 def _transaction(fields: tuple[Any, ...]) -> str:
-    """Without its signature."""
+    """Return a transaction's id, which excludes its signature."""
     return _tagged("consilium/transaction/1", msgpack.packb(fields[:-1]))
 
 
@@ -42,4 +42,4 @@ IDENTIFIERS: Final[Mapping[str, tuple[str, Callable[[tuple[Any, ...]], str]]]] =
     "Header": ("hash", lambda fields: _tagged("consilium/header/1", msgpack.packb(fields))),
     "Transaction": ("id", _transaction),
 }
-"""By a type's name: what it is called by, and how that follows from the fields."""
+"""For each type, the name of its id field and the function that computes it."""

@@ -1,7 +1,7 @@
-"""MessagePack with names: what `msgpack` makes of the bytes, held against the table of shapes.
+"""Decode MessagePack to JSON with field names, validating it against the table of shapes.
 
-Bytes are hexadecimal, and beyond HEX_BYTES_MAX they are `{"base64": …}`. A time has its date beside it, under its name
-with `_utc`. Bytes that hold a value themselves, such as an operation's body, are shown as that value.
+Bytes become hexadecimal, or `{"base64": …}` above HEX_BYTES_MAX. Each timestamp gets an extra field with the suffix
+`_utc`. Bytes that contain an encoded value, such as an operation's body, are decoded too.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ HEX_BYTES_MAX: Final = 64
 UINT_MAX: Final = 2**63 - 1
 WIDTHS: Final = {"id": 16, "digest": 32, "signature": 64}
 TIMES_MS: Final = range(946_684_800_000, 4_102_444_800_000)
-"""From 2000 to 2100: a number in between is a time. Nothing else that is counted comes so far."""
+"""An integer in this range (the years 2000 to 2100) is treated as a timestamp. No counter gets that large."""
 EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 ITEMS_MAX: Final = 100_000
-"""Of one array."""
+"""The most items in one array."""
 APPLICATION: Final = "40"
 APPLICATION_PREFIX_DIGITS: Final = 18
-"""An application's entries of the state have longer prefixes, which begin like this."""
+"""The length of an application's state key prefix, which starts with APPLICATION."""
 HELD: Final[Mapping[tuple[str, str], str]] = {
     ("Batch", "transactions"): "Transaction",
     ("Certificate", "order"): "Receipt",
@@ -42,20 +42,21 @@ HELD: Final[Mapping[tuple[str, str], str]] = {
     ("VerdictStatement", "transaction"): "Transaction",
     ("_KeptProposal", "batches"): "Batch",
 }
-"""Bytes that are a value of another type."""
+"""The byte fields that contain an encoded value, with that value's type."""
 SECRET: Final = {("Share", "scalar")}
-"""What nobody who helps with a fault must see."""
+"""The fields that are redacted, so that output can be shared with support staff."""
 SECRET_SAID: Final = "a secret, not shown"
 
 
 class Unfit(ValueError):
-    """The value is not of the type that it was held against."""
+    """A value does not match the expected type."""
 
 
 def unpacked(raw: bytes) -> Any:
-    """The value of exactly these bytes, arrays as tuples. Raises Unfit where they are no whole value, or go on.
+    """Decode exactly one MessagePack value, with arrays as tuples. Raises Unfit if it is incomplete or has trailing
+    bytes.
 
-    They are skipped through first: an array that claims more than follows takes no room.
+    The bytes are scanned first, so an array with a forged length allocates no memory.
     """
     try:
         unpacker = msgpack.Unpacker(max_buffer_size=max(1, len(raw)), max_array_len=ITEMS_MAX)
@@ -63,28 +64,28 @@ def unpacked(raw: bytes) -> Any:
         unpacker.skip()
         return msgpack.unpackb(raw, use_list=False, strict_map_key=False, max_array_len=ITEMS_MAX)
     except (ValueError, RecursionError, TypeError, msgpack.UnpackException) as error:
-        raise Unfit(f"no MessagePack value: {type(error).__name__}") from None
+        raise Unfit(f"it is not valid MessagePack: {type(error).__name__}") from None
 
 
 def is_canonical(raw: bytes) -> bool:
-    """Whether the value is written in its one form: nodes refuse every other."""
+    """Return whether the bytes are the value's canonical encoding. Nodes reject every other encoding."""
     return bool(msgpack.packb(unpacked(raw)) == raw)
 
 
 def named(kind: str, raw: bytes) -> dict[str, Any]:
-    """The value of these bytes as the type of this name. Raises Unfit."""
+    """Decode bytes as the named type. Raises Unfit if they do not match."""
     return structure(kind, unpacked(raw))
 
 
 def structure(kind: str, value: Any) -> dict[str, Any]:
-    """An array as the type of this name: its fields by their names. Raises Unfit."""
+    """Convert a decoded array to a dictionary with the named type's fields. Raises Unfit if it does not match."""
     fields, tag = shapes().types[kind], shapes().tags.get(kind)
     if not isinstance(value, tuple):
-        raise Unfit(f"{kind} is an array")
+        raise Unfit(f"{kind} must be an array")
     said: dict[str, Any] = {}
     if tag is not None:
         if not value or type(value[0]) is not type(tag) or value[0] != tag:
-            raise Unfit(f"{kind} begins with {tag!r}")
+            raise Unfit(f"{kind} must begin with {tag!r}")
         said["is"], value = kind, value[1:]
     if len(value) != len(fields):
         raise Unfit(f"{kind} has {len(fields)} fields, not {len(value)}")
@@ -104,7 +105,7 @@ def structure(kind: str, value: Any) -> dict[str, Any]:
 
 
 def shown(shape: Shape, value: Any) -> Any:
-    """A value as JSON. Raises Unfit where the shape does not allow it."""
+    """Convert a decoded value to JSON. Raises Unfit if it does not match the shape."""
     match shape:
         case "bool" if isinstance(value, bool):
             return value
@@ -137,7 +138,7 @@ def shown(shape: Shape, value: Any) -> Any:
 
 
 def first(kinds: Sequence[Shape], read: Callable[[Any], Any]) -> Any:
-    """What the first of them reads. Raises Unfit where none does."""
+    """Return the result of `read` for the first shape that matches. Raises Unfit if none does."""
     for one in kinds:
         try:
             return read(one)
@@ -147,26 +148,26 @@ def first(kinds: Sequence[Shape], read: Callable[[Any], Any]) -> Any:
 
 
 def octets(value: bytes) -> str | dict[str, str]:
-    """Bytes that nobody has a name for."""
+    """Format opaque bytes as hexadecimal, or as base64 if they are long."""
     return value.hex() if len(value) <= HEX_BYTES_MAX else {"base64": base64.b64encode(value).decode("ascii")}
 
 
 def utc(value: object) -> str | None:
-    """The date of a time in milliseconds; None where it is none."""
+    """Format a millisecond timestamp as an ISO 8601 date, or return None if the value is not a plausible timestamp."""
     if not isinstance(value, int) or value not in TIMES_MS:
         return None
     return (EPOCH + timedelta(milliseconds=value)).isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 def state_value(key: bytes, value: bytes) -> Any:
-    """What the state holds under a key."""
+    """Decode a state entry's value, choosing its type by the key's prefix."""
     digits = key.hex()
     prefix = digits[:APPLICATION_PREFIX_DIGITS] if digits.startswith(APPLICATION) else digits[:2]
     return _one_of(shapes().state.get(prefix, ()), value)
 
 
 def _within(held: str, shape: Shape, value: Any) -> Any:
-    """Bytes, or a list of bytes, that hold a value. Where they do not, they are shown as they are."""
+    """Decode the values embedded in bytes or a list of bytes. Bytes that do not decode are shown raw."""
     shown(shape, value)
     return _opened(held, value)
 
@@ -198,13 +199,13 @@ def _state(said: dict[str, Any], fields: Mapping[str, Any]) -> None:
 
 
 def _verdict(said: dict[str, Any], fields: Mapping[str, Any]) -> None:
-    """The verdict on a transaction that stands beside it."""
+    """Decode a receipt's results using the transaction in the same statement."""
     if isinstance(said["leaf"], dict) and isinstance(said["transaction"], dict):
         said["leaf"] = verdict(fields["leaf"], said["transaction"])
 
 
 def verdict(leaf: bytes, transaction: Mapping[str, Any]) -> dict[str, Any]:
-    """A verdict with its results as they read: those of the transaction's operations, in their order. Raises Unfit."""
+    """Decode a receipt leaf, with each result typed by the transaction's corresponding operation. Raises Unfit."""
     names = [one["name"] for one in transaction["operations"]]
     results = [
         _one_of(shapes().operations.get(name, ((), ()))[1], result) if result else ""
@@ -220,7 +221,7 @@ OPENED: Final[Mapping[str, Callable[[dict[str, Any], Mapping[str, Any]], None]]]
     "StateStatement": _state,
     "VerdictStatement": _verdict,
 }
-"""Types with bytes whose type another field names."""
+"""The decoders for types in which one field determines the type of another field's bytes."""
 
 
 def _is_whole(value: object, least: int | None, most: int | None) -> bool:

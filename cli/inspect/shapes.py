@@ -1,10 +1,10 @@
-"""The table of names: which fields a value has, in their order, and what each may be.
+"""The table of wire types: the fields of each type in order, with their shapes in this notation.
 
 "id" "digest" "signature"     16, 32 and 64 bytes         "uint" "bool"
 ["int", least, most]          ["text", least, most]       ["bytes", least, most]
 ["one", "deny", "permit"]     ["list", type, least, most] ["maybe", type]
-["any", "Decided", …]         one of these                ["row", type, …]   an array of just these
-["text", least, most, "^[A-Z]{3}\\Z"]                     a text of this form
+["any", "Decided", …]         one of these                ["row", type, …]   a fixed tuple of these
+["text", least, most, "^[A-Z]{3}\\Z"]                     text that matches this pattern
 """
 
 from __future__ import annotations
@@ -24,10 +24,13 @@ Shape: TypeAlias = str | list[Any]
 
 @dataclass(frozen=True, slots=True)
 class Shapes:
-    """`types` and `tags` are by a type's name. `versions` are the newest that are known, and `documents` those of files
-    that say in words what they are. All others name types: `kinds` by what people call such a file, `operations`
-    (bodies, results), `events` and `state` (by the prefix of its keys, in hexadecimal) by their own names; where rules
-    of several versions differ, the newest first."""
+    """The generated table of wire types.
+
+    `types` and `tags` are keyed by type name. `versions` has the newest supported version of each type, and
+    `documents` that of each file with a textual format name. The other fields map to type names: `kinds` from a
+    file kind, `operations` (bodies, results) and `events` from their names, and `state` from a hexadecimal key
+    prefix. If contract versions differ, the newest type comes first.
+    """
 
     kinds: Mapping[str, str]
     versions: Mapping[str, int]

@@ -1,4 +1,4 @@
-"""`consilium network`: from founding cards to a genesis, and inviting others into the network that came of it."""
+"""`consilium network`: create a genesis from the founders' descriptors (cards), and invite new members."""
 
 from __future__ import annotations
 
@@ -42,32 +42,32 @@ app = group()
 @reported
 def found(
     report: Report,
-    cards: Annotated[list[Path], argument("CARD...", "A card of each founder.")],
-    out: Annotated[Path, variant(options.OutFile, "Where the genesis goes.", parser=None)],
-    name: Annotated[str, option("--name", "What people call the network.")] = "consilium",
+    cards: Annotated[list[Path], argument("CARD...", "Each founder's card.json.")],
+    out: Annotated[Path, variant(options.OutFile, "The genesis file to write.", parser=None)],
+    name: Annotated[str, option("--name", "The network's name.")] = "consilium",
     issuers: Annotated[
         list[str] | None,
         option(
             "--issuer NAME|ID",
-            "A founder that issues credentials, by its card's name or its id; may be given again.",
+            "A founder that issues credentials, by the name on its card or its id. Repeatable.",
         ),
     ] = None,
     authorities: Annotated[
         list[str] | None,
-        option("--authority NAME|ID", "A founder that issues legal mandates; may be given again."),
+        option("--authority NAME|ID", "A founder that issues legal mandates. Repeatable."),
     ] = None,
     settings_file: Annotated[
         Path | None,
         option(
             "--settings FILE",
-            "Settings of the network that differ from the defaults, as TOML: `review_ms = 86400000`.",
+            "A TOML file with non-default network settings, such as `review_ms = 86400000`.",
         ),
     ] = None,
 ) -> Answer:
-    """Make the genesis of a network from the founders' cards, and the terms that they agreed on.
+    """Create a network's genesis file from the founders' cards and their agreed terms.
 
-    One founder runs this and sends the file to the others, who compare its chain id, the cards and the terms in it
-    before they join: `consilium network show` prints them. Roles and settings can be changed later, by vote.
+    One founder runs this and sends the file to the others. Before joining, they check its chain id, members and
+    terms with `consilium network show`. Roles and settings can be changed later by a vote.
     """
     require_free(out)
     known = [ceremony.read_card(path) for path in cards]
@@ -79,7 +79,8 @@ def found(
     genesis = ceremony.found(name, known, wall_ms(), agreed)
     if not agreed.issuers:
         report.note(
-            "nobody issues credentials in this network: no glass can be broken until a vote changes that"
+            "this network has no credential issuer: break-glass access is impossible until the members vote "
+            "to add one"
         )
     write_new(out, genesis_to_json(genesis))
     value = {
@@ -99,7 +100,7 @@ def _settings(file: Path | None, founders: int) -> Settings | None:
 
 
 def _founder(text: str, cards: Sequence[ceremony.FoundingCard]) -> bytes:
-    """A founder by its card's name, or by its id. Raises Refused `cli.bad_value`."""
+    """Resolve a founder's name or id to an institution id. Raises `Refused` (`cli.bad_value`)."""
     named = [card.institution for card in cards if card.name == text]
     if len(named) > 1:
         raise Refused("cli.bad_value", f"{text}: {len(named)} founders have this name; give the id")
@@ -109,7 +110,7 @@ def _founder(text: str, cards: Sequence[ceremony.FoundingCard]) -> bytes:
 @app.command("show", epilog=example("consilium network show genesis.json"))
 @reported
 def show(report: Report, genesis_file: Annotated[Path, argument("GENESIS", "The genesis file.")]) -> None:
-    """Show a genesis: its chain id, when it begins, and who founds the network."""
+    """Show a genesis file's chain id, start time, founders and settings."""
     genesis = ceremony.read_genesis(genesis_file)
     roles = terms.roles_in(genesis)
     settled = terms.settings_in(genesis)
@@ -153,28 +154,38 @@ def show(report: Report, genesis_file: Annotated[Path, argument("GENESIS", "The 
 def invite(
     report: Report,
     folder: Annotated[Path, argument("DIR", "The folder of your institution's node.")],
-    name: Annotated[str | None, option("--name", "What the newcomer is called.")] = None,
-    out: Annotated[Path | None, variant(options.OutFile, "Where the invitation goes.", parser=None)] = None,
+    name: Annotated[str | None, option("--name", "The invited institution's name.")] = None,
+    out: Annotated[
+        Path | None, variant(options.OutFile, "The invitation file to write.", parser=None)
+    ] = None,
     observer: Annotated[
-        bool, option("--observer", "Its node is to follow the chain, and not to vote.")
+        bool, option("--observer", "Invite it as an observer, which follows the chain without voting.")
     ] = False,
     roles: Annotated[
         list[Role] | None,
-        option("--role", "What it is to be; may be given again.", show_default="author, custodian, manager"),
+        option(
+            "--role", "A role for the new institution. Repeatable.", show_default="author, custodian, manager"
+        ),
     ] = None,
-    until: Annotated[str, variant(options.Until, "When it ends, if nobody has used it.", parser=None)] = "7d",
+    until: Annotated[
+        str, variant(options.Until, "When the invitation expires if it is unused.", parser=None)
+    ] = "7d",
     address: Annotated[
         str | None,
         option(
-            "--address HOST:PORT", "Where the newcomer reaches your node.", show_default="as its card says"
+            "--address HOST:PORT",
+            "The address at which the new node can reach yours.",
+            show_default="the address on your card",
         ),
     ] = None,
-    take_back: Annotated[str | None, option("--take-back NAME", "End the invitation with this name.")] = None,
+    take_back: Annotated[
+        str | None, option("--take-back NAME", "Revoke the invitation with this name.")
+    ] = None,
 ) -> Answer:
-    """Invite an institution: makes the one file with which it joins, by `consilium node join FILE`.
+    """Create an invitation file with which an institution can join, using `consilium node join FILE`.
 
-    Once its card has come, your node proposes it, and the other institutions vote once. Give the file to nobody else:
-    whoever has it can hand in a card in the newcomer's place, until one has come.
+    When your node receives the institution's card, it proposes the admission, and the other members vote once. Keep
+    the file confidential: until then, anyone who has it can submit a card in that institution's name.
     """
     config = node_config(folder)
     book = VisitorsBook(config.folder)
@@ -192,20 +203,23 @@ def invite(
     made = issue(config, name, role, wanted, ends_ms, rules=rules, address=address)
     write_new(out, to_json(made), SECRET_MODE)
     if not made.rules:
-        report.note("your node does not answer: the newcomer can join once it runs")
+        report.note("your node is not responding: the invitee can join once it is running")
     elif not asyncio.run(taken_up(config, name)):
-        report.note("your node has not taken it up yet: `consilium node status` shows when it has")
+        report.note("your node has not loaded the invitation yet: `consilium node status` shows when it has")
     value = {"file": str(out), "name": name, "node": made.node, "roles": wanted, "ends_ms": ends_ms}
     told = f"{out}: invites {name} until {when(ends_ms)}"
-    typed = f"they type: consilium node join {shlex.quote(out.name)} --address HOST:PORT"
+    typed = f"the invitee runs: consilium node join {shlex.quote(out.name)} --address HOST:PORT"
     return Answer(value, f"{told}\n{typed}")
 
 
 def _taken_back(ended: Sequence[Visitor], proposed: Mapping[str, str], folder: Path) -> str:
     lines = []
     for one in ended:
-        lines.append(f"the invitation of {one.name} is taken back")
+        lines.append(f"the invitation of {one.name} is revoked")
         if one.arrival is not None:
             typed = shlex.join([proposed.get(one.name) or "PROPOSAL", "--node", str(folder)])
-            lines.append(f"what your node has proposed for it stands: consilium governance withdraw {typed}")
+            lines.append(
+                "your node's proposal to admit it remains; to withdraw it, run: consilium governance "
+                f"withdraw {typed}"
+            )
     return "\n".join(lines)

@@ -1,4 +1,4 @@
-"""`consilium documents`: what institutions publish for everybody. Whoever looks needs no token and no wallet."""
+"""`consilium documents`: public documents that institutions publish. Reading them needs no token or wallet."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ MEDIA_TYPES: Final[dict[str, MediaType]] = {
     ".pdf": "application/pdf",
     ".txt": "text/plain",
 }
-"""By the ending of a file's name."""
+"""The media type for each file extension."""
 FHIR: Final[MediaType] = "application/fhir+json"
 
 DigestArgument = Annotated[
@@ -41,7 +41,8 @@ def _name(text: str) -> str:
     if len(text) > NAME_CHARS_MAX or not re.match(NAME_PATTERN, text):
         raise Refused(
             "cli.bad_value",
-            f"{text!r} is no name: at most {NAME_CHARS_MAX} small letters, digits, dots and hyphens",
+            f"{text!r} is not a valid name: use at most {NAME_CHARS_MAX} lowercase letters, digits, dots and "
+            "hyphens",
         )
     return text
 
@@ -49,12 +50,12 @@ def _name(text: str) -> str:
 def _media_type(file: Path, is_fhir: bool) -> MediaType:
     found = FHIR if is_fhir else MEDIA_TYPES.get(file.suffix.lower())
     if found is None:
-        raise Refused("cli.bad_value", f"{file}: its name ends in none of {', '.join(MEDIA_TYPES)}")
+        raise Refused("cli.bad_value", f"{file}: the file extension must be one of {', '.join(MEDIA_TYPES)}")
     return found
 
 
 def _content(file: Path) -> bytes:
-    """What it has, or as much as shows that it is too long."""
+    """Read a file, up to one byte more than the size limit."""
     try:
         with file.open("rb") as opened:
             return opened.read(DOCUMENT_BYTES_MAX + 1)
@@ -77,20 +78,26 @@ async def publish(
     name: Annotated[
         str,
         option(
-            "--name NAME", "The same for all versions: small letters, digits, dots and hyphens.", parser=_name
+            "--name NAME",
+            "The name that all its versions share: lowercase letters, digits, dots and hyphens.",
+            parser=_name,
         ),
     ],
-    version: Annotated[int, option("--version", "Higher than that of the newest.", min=1)],
+    version: Annotated[
+        int, option("--version", "The version number, which must be higher than the latest one.", min=1)
+    ],
     is_fhir: Annotated[bool, option("--fhir", "The file is a FHIR resource in JSON.")] = False,
 ) -> Answer:
-    """Publish a file for everybody, as the node's institution: all nodes serve it, without a token. Never publish
-    anything of a patient: you can withdraw a document, but not take it back from who has it."""
+    """Publish a public document as the node's institution. Every node serves it without a token.
+
+    Never publish patient data: withdrawing a document does not remove the copies that others have made.
+    """
     media_type = _media_type(file, is_fhir)
     content = _content(file)
     digest, done = await documents.publish(session, content, name, version, media_type)
     path = f"/documents/{digest.hex()}"
     value = {"digest": digest.hex(), "name": name, "version": version, "path": path, **committed(done)}
-    return Answer(value, f"{name}, version {version}: every node has it under {path}")
+    return Answer(value, f"{name}, version {version}: every node serves it at {path}")
 
 
 @app.command("list", epilog=example("consilium documents list --node demo/node-1"))
@@ -98,11 +105,14 @@ async def publish(
 async def list_(
     session: Session,
     publisher: Annotated[
-        bytes | None, option("--by ID", "The institution.", parser=identity_id, show_default="all")
+        bytes | None,
+        option("--by ID", "Only documents from this institution.", parser=identity_id, show_default="all"),
     ] = None,
-    name: Annotated[str | None, option("--name NAME", "The name.", show_default="all")] = None,
+    name: Annotated[
+        str | None, option("--name NAME", "Only documents with this name.", show_default="all")
+    ] = None,
 ) -> Answer:
-    """List published documents, each in its newest version."""
+    """List the latest version of each published document."""
     found = await documents.find(session.rpc, publisher, name)
     value = [{"digest": one.digest.hex(), **plain(one.about)} for one in found]
     rows = [
@@ -126,7 +136,7 @@ async def get(
     digest: DigestArgument,
     out: options.OutFile,
 ) -> Answer:
-    """Fetch a document from any node, and check that it is what the digest stands for."""
+    """Download a document from any node, and verify it against its digest."""
     about, content = await documents.fetch(session.rpc, digest)
     write_new(out, content)
     value = {"file": str(out), "digest": digest.hex(), **plain(about)}
@@ -136,7 +146,10 @@ async def get(
 @app.command("withdraw", epilog=example("consilium documents withdraw 3f9a… --node demo/node-0"))
 @signed(by=institution)
 async def withdraw(session: Session, digest: DigestArgument) -> Answer:
-    """Withdraw a document of the node's institution: nodes stop serving it. Name and version stay taken."""
+    """Withdraw a document of the node's institution, so that nodes stop serving it.
+
+    Its name and version cannot be reused.
+    """
     done = await documents.withdraw(session, digest)
     return Answer({"digest": digest.hex(), **committed(done)}, f"{digest.hex()} is withdrawn")
 
@@ -149,7 +162,7 @@ async def adopt(
         str,
         argument(
             "NAME",
-            "What it is for, as programs look for it: small letters, digits, dots and hyphens.",
+            "The name under which applications look it up: lowercase letters, digits, dots and hyphens.",
             parser=_name,
         ),
     ],
@@ -159,17 +172,19 @@ async def adopt(
             "[DIGEST]",
             "The document's digest.",
             parser=digits(DIGEST_BYTES, "a digest"),
-            show_default="no document any more",
+            show_default="adopt no document",
         ),
     ] = None,
 ) -> Answer:
-    """Say which published document the network is to hold to under a name. It is in force once a quorum of the
-    institutions that run validators say the same."""
+    """Vote for a published document to become the network's standard under a name.
+
+    It takes effect once a quorum of the institutions that run validators has voted for the same document.
+    """
     counted = await documents.adopt(session, name, digest)
     is_agreed = counted.wanting >= counted.needed
     value = {**plain(counted), "is_agreed": is_agreed}
     stands = "agreed" if is_agreed else "not agreed yet"
-    return Answer(value, f"{name}: {counted.wanting} want this, and {counted.needed} must: {stands}")
+    return Answer(value, f"{name}: {counted.wanting} in favour, {counted.needed} required: {stands}")
 
 
 @app.command("adopted", epilog=example("consilium documents adopted --node demo/node-1"))

@@ -1,5 +1,4 @@
-"""`consilium governance`: what the institutions that run validators propose to each other, and vote on; and which
-validators contradicted themselves."""
+"""`consilium governance`: proposals and votes among the validators' institutions, and evidence of equivocation."""
 
 from __future__ import annotations
 
@@ -38,7 +37,7 @@ from consilium.node.membership.genesis import ceremony, terms
 from consilium.runtime.display_names import cleaned
 
 Amendment = Callable[[RpcClient], Awaitable[ballot.Change]]
-"""A change of some of the values that the network has now."""
+"""A function that builds a change from the network's current values."""
 
 app = group()
 app.add_typer(upgrades.app)
@@ -52,7 +51,7 @@ ProposalArgument = Annotated[
 
 
 class Role(StrEnum):
-    """What an institution may be."""
+    """The roles that an institution can have."""
 
     author = "author"
     authority = "authority"
@@ -62,7 +61,7 @@ class Role(StrEnum):
 
 
 class Application(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """An institution's signed wish to be admitted, as a file: `ballot.AdmitInstitution` in hexadecimal."""
+    """The file with an institution's signed membership application: `ballot.AdmitInstitution` in hexadecimal."""
 
     key: Hex32
     encryption_key: Hex32
@@ -74,16 +73,16 @@ class Application(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 @app.command("apply", epilog=example("consilium governance apply ./node --out st-anna.application"))
 @reported
 def apply(
-    folder: Annotated[Path, argument("DIR", "The newcomer's folder, joined.")],
-    out: Annotated[Path, variant(options.OutFile, "Where the application goes.", parser=None)],
+    folder: Annotated[Path, argument("DIR", "The folder of the applicant's node, after `node join`.")],
+    out: Annotated[Path, variant(options.OutFile, "The application file to write.", parser=None)],
     roles: Annotated[
         list[Role] | None,
-        option("--role", "What it is to be; may be given again.", show_default="author, custodian, manager"),
+        option("--role", "A role to apply for. Repeatable.", show_default="author, custodian, manager"),
     ] = None,
 ) -> Answer:
-    """Sign an institution's application to a network that others founded. One of them proposes it.
+    """Sign an institution's application to join an existing network. A member must then propose it.
 
-    The network's other institutions need the node's founding card too, for `--add-validator`.
+    For `--add-validator`, the members also need the node's card.json.
     """
     config = node_config(folder)
     require_free(out)
@@ -131,17 +130,17 @@ def _validator(path: str) -> ballot.AddValidator:
 def _change(
     admit: Annotated[
         ballot.AdmitInstitution | None,
-        option("--admit FILE", "Admit an institution: its application.", parser=_admission),
+        option("--admit FILE", "Admit an institution, given its application file.", parser=_admission),
     ] = None,
     add: Annotated[
         ballot.AddValidator | None,
-        option("--add-validator CARD", "Make a node a validator: its founding card.", parser=_validator),
+        option("--add-validator CARD", "Make a node a validator, given its card.json.", parser=_validator),
     ] = None,
     remove: Annotated[
         ballot.RemoveValidator | None,
         option(
             "--remove-validator KEY",
-            "By the key of its node.",
+            "Remove the validator with this node key.",
             parser=lambda text: ballot.RemoveValidator(_key(text)),
         ),
     ] = None,
@@ -149,7 +148,7 @@ def _change(
         ballot.SuspendInstitution | None,
         option(
             "--suspend ID",
-            "An institution, and the staff it enrolled.",
+            "Suspend an institution and the staff that it enrolled.",
             parser=lambda text: ballot.SuspendInstitution(identity_id(text)),
         ),
     ] = None,
@@ -157,28 +156,35 @@ def _change(
         ballot.ReinstateInstitution | None,
         option(
             "--reinstate ID",
-            "A suspended institution.",
+            "Reinstate a suspended institution.",
             parser=lambda text: ballot.ReinstateInstitution(identity_id(text)),
         ),
     ] = None,
     change_roles: Annotated[
         bytes | None,
-        option("--change-roles ID", "An institution: it is then what --role says.", parser=identity_id),
+        option(
+            "--change-roles ID",
+            "Replace an institution's roles with those given by --role.",
+            parser=identity_id,
+        ),
     ] = None,
     roles: Annotated[
-        list[Role] | None, option("--role", "With --change-roles: all that it is to be.")
+        list[Role] | None, option("--role", "With --change-roles, a role that it will have. Repeatable.")
     ] = None,
     settings_file: Annotated[
-        Path | None, option("--settings FILE", "Change settings of the network: those that differ, as TOML.")
+        Path | None, option("--settings FILE", "Change the network settings listed in this TOML file.")
     ] = None,
     member_quota: Annotated[
-        int | None, option("--member-quota BYTES", "Of state, that a member adds in a day.")
+        int | None, option("--member-quota BYTES", "The bytes of state that a member may add per day.")
     ] = None,
     patient_quota: Annotated[
-        int | None, option("--patient-quota BYTES", "Of state, that a patient adds in thirty days.")
+        int | None, option("--patient-quota BYTES", "The bytes of state that a patient may add in 30 days.")
     ] = None,
 ) -> ballot.Change | Amendment:
-    """The one change that the options name. What is to stay of settings and quotas only the node can tell."""
+    """Return the single change that the options describe.
+
+    Settings and quotas need the current values from the node.
+    """
     named: list[ballot.Change | Amendment] = [
         one for one in (admit, add, remove, suspend, reinstate) if one is not None
     ]
@@ -194,17 +200,17 @@ def _change(
             "--change-roles, --settings, or the quotas"
         )
     if (roles is None) != (change_roles is None):
-        raise typer.BadParameter("--change-roles and --role belong together")
+        raise typer.BadParameter("--change-roles and --role must be given together")
     return named[0]
 
 
 async def _settings(changes: Mapping[str, Any], rpc: RpcClient) -> ballot.ChangeSettings:
-    """The network's settings as they are now, with what the file changes."""
+    """Return the network's current settings with the file's changes applied."""
     return ballot.ChangeSettings(terms.settings_from(changes, await _current(rpc)))
 
 
 async def _quotas(member: int | None, patient: int | None, rpc: RpcClient) -> ballot.ChangeQuotas:
-    """The network's quotas as they are now, with what is given changed."""
+    """Return the network's current quotas with the given changes applied."""
     raw, height = await rpc.state(quotas.QUOTAS.key())
     certified = quotas.DEFAULTS if raw is None else quotas.QUOTAS.decode(raw)
     current = await said_last(rpc, quotas.CHANGED, quotas.Quotas, height) or certified
@@ -234,7 +240,10 @@ async def _current(rpc: RpcClient) -> settings.Settings:
 )
 @signed(by=institution)
 async def propose(session: Session, wanted: Annotated[ballot.Change | Amendment, Made(_change)]) -> Answer:
-    """Propose one change, as the node's institution, which approves it by that. The others vote on its id."""
+    """Propose one change as the node's institution, which counts as its approval.
+
+    The others vote using the proposal's id.
+    """
     change = await wanted(session.rpc) if callable(wanted) else wanted
     return _counted(*await governance.propose(session, change))
 
@@ -246,14 +255,14 @@ async def vote(
     proposal: ProposalArgument,
     reject: Annotated[bool, option("--reject", "Vote against it.")] = False,
 ) -> Answer:
-    """Approve or reject a proposal, as the node's institution. Its last vote counts while the proposal is open."""
+    """Approve or reject a proposal as the node's institution. You can change your vote while the proposal is open."""
     return _counted(proposal, await governance.vote(session, proposal, approve=not reject))
 
 
 @app.command("withdraw", epilog=example("consilium governance withdraw 77a1… --node demo/node-0"))
 @signed(by=institution)
 async def withdraw(session: Session, proposal: ProposalArgument) -> Answer:
-    """Take back a proposal of the node's institution, while it is open. Another can be made at once."""
+    """Withdraw an open proposal of the node's institution. You can then make a new one immediately."""
     await governance.withdraw(session, proposal)
     value = {"proposal": proposal.hex(), "outcome": "withdrawn"}
     return Answer(value, f"proposal {proposal.hex()} is withdrawn")
@@ -266,7 +275,7 @@ def _counted(proposal: bytes, counted: ballot.VoteCounted) -> Answer:
         "needed": counted.needed,
         "outcome": counted.outcome,
     }
-    words = f"{counted.approving} of {counted.needed} validators that it needs"
+    words = f"{counted.approving} of {counted.needed} required validators approve"
     return Answer(value, f"proposal {proposal.hex()} is {counted.outcome}: {words}")
 
 
@@ -277,9 +286,9 @@ def _counted(proposal: bytes, counted: ballot.VoteCounted) -> Answer:
 @unsigned
 async def list_(
     session: Session,
-    everything: Annotated[bool, option("--all", "Also those that are decided or lapsed.")] = False,
+    everything: Annotated[bool, option("--all", "Include decided and expired proposals.")] = False,
 ) -> Answer:
-    """List the proposals that are open: what each would change, and who approves."""
+    """List the open proposals with their changes and votes."""
     lines, time_ms = await governance.proposals(session.rpc), await session.tip_ms()
     current = await _current(session.rpc)
     shown = [one for one in lines if everything or one.standing(time_ms) == "open"]
@@ -300,7 +309,7 @@ async def list_(
 
 
 def _words(change: ballot.Votable, current: settings.Settings | None = None) -> str:
-    """What would change; of settings those that differ from the `current` ones, or all by name."""
+    """Describe a proposed change. For settings, list those that differ from `current`, or all if it is None."""
     match change:
         case ballot.AddValidator(key, institution):
             return f"add validator {key.hex()} of {institution.hex()}"
@@ -316,9 +325,12 @@ def _words(change: ballot.Votable, current: settings.Settings | None = None) -> 
             what = f"admit {cleaned(name)}, institution {governance.admitted(admission).hex()}"
             return what if validator is None else f"{what}, and its validator {validator.hex()}"
         case ballot.ChangeRoles(institution, roles):
-            return f"{institution.hex()} is {', '.join(roles) or 'nothing'} from then on"
+            return f"set the roles of {institution.hex()} to {', '.join(roles) or 'nothing'}"
         case ballot.ChangeQuotas(allowed):
-            return f"quotas: {allowed.member_bytes} bytes a day for members, {allowed.patient_bytes} in 30 for patients"
+            return (
+                f"quotas: {allowed.member_bytes} bytes a day for members, {allowed.patient_bytes} in 30 days "
+                "for patients"
+            )
         case ballot.ChangeSettings(settled):
             told = [
                 f"{name} = {msgspec.json.encode(value).decode()}"
@@ -355,17 +367,17 @@ async def evidence(
     session: Session,
     validator: Annotated[
         bytes | None,
-        argument("[KEY]", "A validator's key: shows what it signed, with the signatures.", parser=_key),
+        argument("[KEY]", "Show this validator's conflicting messages and signatures.", parser=_key),
     ] = None,
 ) -> Answer:
-    """List the validators that are proved to have contradicted themselves, where, and whether that was acted upon.
+    """List the validators that provably signed conflicting messages, and any action taken.
 
-    The signatures are verified again here. To remove such a validator it takes fewer votes than otherwise.
+    This command verifies the signatures again. Removing such a validator needs fewer votes than usual.
     """
     found = await contradictions(session.rpc, session.chain_id, await session.tip_ms())
     if validator is not None:
         found = [one for one in found if one.fault.evidence.validator == validator]
-        told = "\n".join(map(_told, found)) or "nothing is proved against this validator"
+        told = "\n".join(map(_told, found)) or "there is no evidence against this validator"
         return Answer([_proved(one) for one in found], told)
     columns = ("validator", "institution", "height", "view", "signed twice", "reported at", "standing")
     return Answer(
@@ -396,10 +408,10 @@ def _told(one: Contradiction) -> str:
 
 def _since(one: Contradiction) -> str:
     if one.removed_height is not None:
-        return f": it votes no more from height {one.removed_height} on"
+        return f": it stops voting at height {one.removed_height}"
     if one.removal is not None:
         return f": proposal {one.removal.proposal.hex()}"
-    return ": whoever runs a validator may propose --remove-validator"
+    return ": any validator's institution may propose --remove-validator"
 
 
 def _proved(one: Contradiction) -> dict[str, Any]:

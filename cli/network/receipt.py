@@ -1,4 +1,4 @@
-"""`consilium receipt`: get a proof of one fact, and check it with the genesis file alone."""
+"""`consilium receipt`: fetch proofs of transactions and state, and verify them with only the genesis file."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _header_hash = exact(DIGEST_BYTES, "a header's hash")
 
 
 class Kind(StrEnum):
-    """What a receipt is to prove."""
+    """The kinds of statement that a receipt can prove."""
 
     verdict = "verdict"
     transaction = "transaction"
@@ -41,7 +41,7 @@ class Kind(StrEnum):
 
 
 class Fact(NamedTuple):
-    """What is to be proved: a transaction by its id, or a state entry by its key, as of a height."""
+    """The subject of a receipt: a transaction id, or a state key at a height."""
 
     kind: Kind
     key: bytes
@@ -49,20 +49,28 @@ class Fact(NamedTuple):
 
 
 class Ground(NamedTuple):
-    """The header that a proof is to rest on, where that is not the genesis: its height, and its hash, which whoever
-    trusts it has from elsewhere, not from the node."""
+    """An optional trusted header to start the proof from. The verifier must get its hash independently of the node."""
 
     since: int | None
     header: bytes | None
 
 
 def _fact(
-    subject: Annotated[str, argument("ID", "A transaction's id; for state, the key.")],
+    subject: Annotated[str, argument("ID", "A transaction id, or a state key with --kind state.")],
     kind: Annotated[
-        Kind, option("--kind", "What became of a transaction; that it is in a block; or a state entry.")
+        Kind,
+        option(
+            "--kind", "What to prove: a transaction's result, its inclusion in a block, or a state entry."
+        ),
     ] = Kind.verdict,
     height: Annotated[
-        int | None, option("--height", "For state: as of this height.", min=0, show_default="newest")
+        int | None,
+        option(
+            "--height",
+            "With --kind state, the height at which to prove the entry.",
+            min=0,
+            show_default="newest",
+        ),
     ] = None,
 ) -> Fact:
     if kind is not Kind.state:
@@ -79,7 +87,7 @@ def _ground(
         int | None,
         option(
             "--since HEIGHT",
-            "Of a header that the verifier trusts: rest on it.",
+            "Start the proof from the trusted header at this height.",
             min=0,
             show_default="genesis",
         ),
@@ -90,13 +98,15 @@ def _ground(
     ] = None,
 ) -> Ground:
     if (since is None) != (header is None):
-        raise typer.BadParameter("--since and --trusted-header go together: a height, and that header's hash")
+        raise typer.BadParameter(
+            "--since and --trusted-header must be given together: a height, and that header's hash"
+        )
     return Ground(since, header)
 
 
 def _place(
-    out: Annotated[Path, variant(options.OutFile, "Where the receipt goes.", parser=None)],
-    force: Annotated[bool, option("--force", "Overwrite the file if it is there already.")] = False,
+    out: Annotated[Path, variant(options.OutFile, "The receipt file to write.", parser=None)],
+    force: Annotated[bool, option("--force", "Overwrite the file if it exists.")] = False,
 ) -> Path:
     if out.exists() and not force:
         raise Refused("cli.unwritable", f"{out} exists: --force overwrites it")
@@ -111,7 +121,7 @@ async def get(
     ground: Annotated[Ground, Made(_ground)],
     out: Annotated[Path, Made(_place)],
 ) -> Answer:
-    """Get a receipt from a node and check it. It stays good without the node, or any node."""
+    """Fetch a receipt from a node and verify it. It can be verified later without any node."""
     match fact.kind:
         case Kind.verdict:
             raw = await session.rpc.verdict_receipt(fact.key, ground.since)
@@ -129,7 +139,9 @@ def _old(
     try:
         return raw, decode_receipt(raw).statement
     except Refused as refusal:
-        raise Refused("receipt.invalid", f"{file} is no receipt, or was changed ({refusal})") from None
+        raise Refused(
+            "receipt.invalid", f"{file} is not a receipt, or has been modified ({refusal})"
+        ) from None
 
 
 @app.command(
@@ -145,15 +157,18 @@ async def extend(
     out: Annotated[Path, Made(_place)],
     old: Annotated[tuple[bytes, Statement], Made(_old)],
     to_height: Annotated[
-        int | None, option("--to HEIGHT", "Of the header to hang it from.", min=0, show_default="newest")
+        int | None,
+        option(
+            "--to HEIGHT", "The height of the header to extend the proof to.", min=0, show_default="newest"
+        ),
     ] = None,
 ) -> Answer:
-    """Let a node hang a receipt's fact from a later header, or from one that the verifier trusts."""
+    """Extend a receipt's proof to a later header, or base it on a header that the verifier trusts."""
     before, statement = old
     raw = await session.rpc.extend_receipt(before, to_height, ground.since)
     proved = verify_receipt(raw, session.genesis, ground.header)
     if decode_receipt(raw).statement != statement:
-        raise Refused("receipt.invalid", "the node's answer proves another fact")
+        raise Refused("receipt.invalid", "the node returned a receipt for a different statement")
     return _kept(out, raw, proved)
 
 
@@ -172,20 +187,25 @@ def verify(
         bytes | None,
         option(
             "--trusted-header HASH",
-            "Demand that it rests on this header, whose hash you know from elsewhere.",
+            "Require the proof to start from this header, whose hash you obtained independently.",
             parser=_header_hash,
-            show_default="genesis alone is trusted",
+            show_default="trust only the genesis",
         ),
     ] = None,
 ) -> Answer:
-    """Check a receipt with the genesis file alone, offline, and say what it proves. Status 1: it proves nothing."""
+    """Verify a receipt offline with only the genesis file, and show what it proves.
+
+    Exit status 1 means that it is invalid.
+    """
     genesis = ceremony.read_genesis(genesis_file)
     raw = _bytes_of(file)
     try:
         proved = verify_receipt(raw, genesis, trusted)
     except Refused as refusal:
         if refusal.code.startswith("codec."):
-            raise Refused("receipt.invalid", f"{file} is no receipt, or was changed ({refusal})") from None
+            raise Refused(
+                "receipt.invalid", f"{file} is not a receipt, or has been modified ({refusal})"
+            ) from None
         raise
     words = _words(proved)
     value = {"valid": True, "network": genesis.network, **_value(proved), "words": words}
@@ -209,23 +229,26 @@ def _title(proved: Proved) -> str:
     if proved.kind == "state":
         return f"a state entry {place}"
     identifier = proved.transaction_id.hex() if proved.transaction_id is not None else "unknown"
-    what = "what became of transaction" if proved.kind == "verdict" else "inclusion of transaction"
+    what = "the result of transaction" if proved.kind == "verdict" else "inclusion of transaction"
     return f"{what} {identifier} {place}"
 
 
 def _basis(proved: Proved) -> str:
-    """What the proof rests on: docs/concepts/receipts.md, "What it rests on"."""
+    """Describe the trust anchors of a proof (docs/concepts/receipts.md)."""
     if proved.trusted_height is None:
-        rests = "It rests on the genesis file alone"
+        rests = "It relies only on the genesis file"
     else:
-        rests = f"It rests on the genesis file and on the trusted header at height {proved.trusted_height}"
+        rests = f"It relies on the genesis file and on the trusted header at height {proved.trusted_height}"
     changes = proved.set_changes
     crossed = f", over {plural(changes, 'change')} of the validators" if changes else ""
     return f"{rests}{crossed}; its newest header is at height {proved.top_height}."
 
 
 def _words(proved: Proved) -> list[str]:
-    """What is proved, in the contracts' words; where this program's contracts have none, it is proved all the same."""
+    """Describe the proved statement using the contracts.
+
+    The proof is valid even if no installed contract can describe it.
+    """
     if proved.key is not None and proved.value is None:
         return ["There is no entry under this key."]
     try:
@@ -242,7 +265,7 @@ def _words(proved: Proved) -> list[str]:
         if proved.key is not None and proved.value is not None:
             return describe_entry(proved.key, proved.value, registry=plugins.registry())
     except Refused as refusal:
-        return [f"This program has no words for it: {refusal.detail or refusal.entry.cause}"]
+        return [f"This program cannot describe it: {refusal.detail or refusal.entry.cause}"]
     return []
 
 

@@ -1,4 +1,4 @@
-"""`consilium governance rules`, `switch`, `agree`: which rules the network runs, and others from a time on."""
+"""`consilium governance rules`, `switch` and `agree`: show and upgrade the network's protocol and contract versions."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ from consilium.ledger.errors import Refused
 app = Subject()
 
 KEY_CHARS: Final = 12
-"""Of a node's key, beside its institution: --json has it whole."""
+"""The length of the node key prefix in tables. `--json` shows the full key."""
 
 
 @app.command("rules", epilog=example("consilium governance rules --node demo/node-0"))
 @unsigned
 async def show(session: Session) -> Answer:
-    """List the rules that the network runs, those that wait for their time, and those that lapsed."""
+    """List the network's active, scheduled and lapsed protocol and contract versions."""
     seen = await rules.overview(session.rpc)
     validators = (await session.rpc.status())["validators"]
     waiting = [_value(one, validators) for one in seen.waiting]
@@ -57,29 +57,29 @@ async def show(session: Session) -> Answer:
 async def switch(
     session: Session,
     report: Report,
-    name: Annotated[str, argument("NAME", "An application, or shared.")],
+    name: Annotated[str, argument("NAME", "An application's name, or `shared` for the core protocol.")],
     version: Annotated[
         int | None,
-        option("--version", "Of its rules.", min=1, show_default="the newest that this program has"),
+        option("--version", "The version to activate.", min=1, show_default="the newest installed version"),
     ] = None,
     from_ms: Annotated[
         int | None,
         option(
             "--from TIME",
-            "When it is to come into force: 7d, a date (its end, UTC), or 2026-12-31T18:00:00+01:00.",
+            "The activation time: 7d, a date (end of day, UTC), or 2026-12-31T18:00:00+01:00.",
             parser=time_from_now,
-            show_default="when others proposed it for",
+            show_default="the time already proposed",
         ),
     ] = None,
-    off: Annotated[bool, option("--off", "Switch it off.")] = False,
+    off: Annotated[bool, option("--off", "Deactivate the application.")] = False,
 ) -> Answer:
-    """Propose other rules from a time on, as the node's institution, or approve what others proposed."""
+    """Propose or approve the activation of a protocol or contract version, as the node's institution."""
     seen = await rules.overview(session.rpc)
     wanted = _running(name, seen) if off else _version_of(name, version)
     known = next((one for one in seen.waiting if (one.name, one.version) == (name, wanted)), None)
     at_ms = _time(from_ms, known, seen.time_ms)
     if from_ms is not None and at_ms != from_ms:
-        report.note(f"it is proposed for {when(at_ms)}, which stays: you approve that time")
+        report.note(f"it is already proposed for {when(at_ms)}, so your approval is for that time")
     told = await rules.switch(session, name, wanted, at_ms)
     value = {
         "name": told.name,
@@ -91,27 +91,30 @@ async def switch(
     }
     what = f"{name}, version {wanted}," if wanted else f"{name} off"
     counts = (
-        f"{told.approving} approve and {told.equipped} have it" if wanted else f"{told.approving} approve"
+        f"{told.approving} approve and {told.equipped} have installed it"
+        if wanted
+        else f"{told.approving} approve"
     )
-    return Answer(
-        value, f"{what} from {when(told.from_ms)}: {counts}, of {told.needed} validators that it needs"
-    )
+    return Answer(value, f"{what} from {when(told.from_ms)}: {counts}, of {told.needed} required validators")
 
 
 @app.command("agree", epilog=example("consilium governance agree --node demo/node-0"))
 @signed(by=institution)
 async def agree(session: Session) -> Answer:
-    """In a network of the first release: agree that rules can be switched. Upgrade all nodes first."""
+    """Vote to enable protocol upgrades on a network that the first release created. Upgrade all nodes first."""
     counted = await rules.agree(session)
     value = {"approving": counted.approving, "needed": counted.needed, "outcome": counted.outcome}
     return Answer(
-        value, f"{counted.outcome}: {counted.approving} of {counted.needed} validators that it needs"
+        value, f"{counted.outcome}: {counted.approving} of {counted.needed} required validators approve"
     )
 
 
 def _version_of(name: str, version: int | None) -> int:
-    """The version that is meant, else the newest. Raises Refused `rules.unknown` where this program lacks it: whoever
-    votes for it would be left behind."""
+    """Return the requested version, or the newest installed one.
+
+    Raises:
+        Refused: `rules.unknown` if it is not installed, because the voter's own node could not run it.
+    """
     known = plugins.rulebook().versions()
     versions = known.get(name, [])
     if not versions or (version is not None and version not in versions):
@@ -122,7 +125,10 @@ def _version_of(name: str, version: int | None) -> int:
 
 
 def _running(name: str, seen: Overview) -> int:
-    """Version 0, which is none. Raises Refused `rules.not_running` where there is nothing to switch off."""
+    """Return version 0, which means deactivation.
+
+    Raises `Refused` (`rules.not_running`) if the name is neither active nor scheduled.
+    """
     running = {one.name for one in seen.in_force} | {one.name for one in seen.waiting if one.version}
     if name not in running:
         raise Refused("rules.not_running", f"{name!r}; the network runs {', '.join(sorted(running))}")
@@ -130,19 +136,23 @@ def _running(name: str, seen: Overview) -> int:
 
 
 def _time(from_ms: int | None, known: Switch | None, now_ms: int) -> int:
-    """When it is to come into force. A time that is counted from now is another one for everybody who types the
-    command, so who approves takes the proposed one."""
+    """Return the activation time.
+
+    An approval uses the proposed time, because a relative time would differ for each voter.
+    """
     if known is not None:
         return known.from_ms
     if from_ms is None:
-        raise typer.BadParameter("nobody has proposed it: say when it is to come into force, with --from")
+        raise typer.BadParameter(
+            "this version has not been proposed yet: give its activation time with --from"
+        )
     if not now_ms < from_ms <= now_ms + AHEAD_MS_MAX:
-        raise Refused("rules.bad_time", f"{when(from_ms)}; for the network it is {when(now_ms)}")
+        raise Refused("rules.bad_time", f"{when(from_ms)}; the network's time is {when(now_ms)}")
     return from_ms
 
 
 def _value(switch: Switch, validators: list[dict[str, Any]]) -> dict[str, Any]:
-    """`unapproved` are institutions and `unequipped` validators' nodes, of those that validate now."""
+    """Return a scheduled upgrade as JSON, with the institutions yet to approve and the validators yet to install it."""
     approvals = [one.hex() for one in switch.approvals]
     equipped = [one.hex() for one in switch.equipped]
     institutions = dict.fromkeys(one["institution"] for one in validators)
@@ -162,8 +172,10 @@ def _value(switch: Switch, validators: list[dict[str, Any]]) -> dict[str, Any]:
 
 
 def _standing(value: dict[str, Any], validators: list[dict[str, Any]]) -> str:
-    """Whether it will come into force, and whom it still waits for: also once it needs nobody else, since a node that
-    lacks the rules by then stands still."""
+    """Describe an upgrade's status and who has yet to act.
+
+    Outdated nodes are listed even with a quorum, because they will halt.
+    """
     said = [
         "agreed" if value["is_accepted"] and value["is_equipped"] else "lapses unless a quorum agrees in time"
     ]

@@ -1,4 +1,4 @@
-"""`consilium cluster`: a network of several institutions on this computer."""
+"""`consilium cluster`: run a network of several institutions on this computer."""
 
 from __future__ import annotations
 
@@ -28,14 +28,16 @@ from consilium.testkit.cluster.folder import NodeReport
 
 WATCH_S: Final = 0.5
 COLUMNS: Final = ("node", "pid", "height", "age", "view", "primary", "peers", "kept", "port", "state")
-"""What fits into 80 columns. `age` is that of the newest block, `kept` counts envelopes, `port` is the RPC's."""
+"""The columns that fit in 80 characters: `age` is the latest block's, `kept` counts envelopes, and `port` is the RPC
+port.
+"""
 
 
 app = group()
 
 FolderArgument = Annotated[Path, argument("DIR", "The cluster's folder.")]
 OnlyOption = Annotated[
-    list[int] | None, option("--only N", "This node only; may be given again.", min=0, show_default="all")
+    list[int] | None, option("--only N", "Only this node. Repeatable.", min=0, show_default="all")
 ]
 
 
@@ -49,34 +51,36 @@ OnlyOption = Annotated[
 def create(
     report: Report,
     folder: FolderArgument,
-    nodes: Annotated[int, option("--nodes", "How many institutions.", min=1, max=60)] = 4,
-    network: Annotated[str, option("--name", "What people call the network.")] = "local",
+    nodes: Annotated[int, option("--nodes", "The number of institutions.", min=1, max=60)] = 4,
+    network: Annotated[str, option("--name", "The network's name.")] = "local",
     hosts: Annotated[
         str | None,
         option(
             "--hosts TEMPLATE",
-            "For containers: each node's host name, {} for its number. Nodes listen on all interfaces there, "
-            f"port {clusters.HOST_P2P_PORT} for nodes and {clusters.HOST_RPC_PORT} for the RPC.",
+            "For containers, each node's host name, with {} for its number. The nodes then listen on all "
+            f"interfaces, on p2p port {clusters.HOST_P2P_PORT} and RPC port {clusters.HOST_RPC_PORT}.",
             show_default="all on this computer",
         ),
     ] = None,
     settings_file: Annotated[
         Path | None,
-        option("--settings FILE", "Settings of the network that differ, as TOML: `review_ms = 60000`."),
+        option(
+            "--settings FILE", "A TOML file with non-default network settings, such as `review_ms = 60000`."
+        ),
     ] = None,
     begins_ms: Annotated[
         int | None,
         option(
             "--begins TIME",
-            "What time it is for the network at first: its clock goes on from there. On this computer alone.",
+            "Start the network's test clock at this time. Only for clusters on a single computer.",
             parser=beginning,
             show_default="now",
         ),
     ] = None,
 ) -> Answer:
-    """Found a network of several institutions in a new folder: keys, wallets, genesis, stores.
+    """Create a network of several institutions in a new folder, with keys, wallets, genesis and stores.
 
-    The last institution is an authority too, and the last two issue credentials.
+    The last institution is also a legal authority, and the last two issue credentials.
     """
     with report.progress("creating") as bar:
         steps = iter(range(1, 2 * nodes + 1))
@@ -111,10 +115,11 @@ def start(
     folder: FolderArgument,
     only: OnlyOption = None,
     timeout_s: Annotated[
-        float, option("--timeout", "Seconds until every node must be healthy.", min=1, max=3_600)
+        float,
+        option("--timeout", "How many seconds to wait for every node to become healthy.", min=1, max=3_600),
     ] = clusters.START_TIMEOUT_S,
 ) -> Answer:
-    """Start the nodes that do not run, and wait until each is healthy. They go on when this command ends."""
+    """Start the stopped nodes and wait until all are healthy. They keep running after this command exits."""
     started = asyncio.run(
         clusters.start_cluster(folder, only=_checked(folder, only), timeout_s=timeout_s, progress=report.note)
     )
@@ -131,11 +136,13 @@ def start(
 def status(
     report: Report,
     folder: FolderArgument,
-    watch: Annotated[bool, option("--watch", "Show it live until Ctrl-C.")] = False,
+    watch: Annotated[bool, option("--watch", "Refresh the display until Ctrl-C.")] = False,
 ) -> None:
-    """Show every node: its process, how far it has come, whom it reaches. Status 1: a node is not healthy."""
+    """Show each node's process, block height and peers. Exit status 1 means that a node is unhealthy."""
     if watch and report.as_json:
-        raise typer.BadParameter("--watch is for people: for programs, call it with --json again and again")
+        raise typer.BadParameter(
+            "--watch cannot be combined with --json: call the command repeatedly instead"
+        )
     if watch:
         asyncio.run(_watch(folder, report.console))
         return
@@ -152,10 +159,13 @@ def stop(
     folder: FolderArgument,
     only: OnlyOption = None,
     timeout_s: Annotated[
-        float, option("--timeout", "Seconds until a node is forced to end.", min=0, max=3_600)
+        float, option("--timeout", "How many seconds to wait before killing a node.", min=0, max=3_600)
     ] = clusters.STOP_TIMEOUT_S,
 ) -> None:
-    """Stop the nodes that run: asked first, forced after the time. Only processes that this cluster started end."""
+    """Stop the running nodes, and kill any that exceed the timeout.
+
+    Only processes that this cluster started are affected.
+    """
     stopped = asyncio.run(clusters.stop_cluster(folder, only=_checked(folder, only), timeout_s=timeout_s))
     value = [{"name": node.name, "forced": not by_itself} for node, by_itself in stopped]
 
@@ -175,12 +185,14 @@ def stop(
 def clock(
     folder: FolderArgument,
     forward_ms: Annotated[
-        int, option("--forward DURATION", "How much time passes.", parser=duration, show_default="none")
+        int,
+        option("--forward DURATION", "How far to advance the clock.", parser=duration, show_default="none"),
     ] = 0,
 ) -> Answer:
-    """Show what time it is for a cluster, or let time pass: 30d, 12h, 90m. It never goes back.
+    """Show a cluster's test clock, or advance it by a duration such as 30d, 12h or 90m.
 
-    Only for clusters on this computer alone. Commands follow it where CONSILIUM_TEST_CLOCK names DIR/clock.json.
+    The clock never goes back, and exists only for clusters on a single computer. Commands use it if
+    CONSILIUM_TEST_CLOCK is set to DIR/clock.json.
     """
     ahead = clusters.cluster_clock(folder)
     now_ms = ahead.forward(forward_ms) if forward_ms else ahead()
@@ -193,7 +205,7 @@ def clock(
 
 
 def _checked(folder: Path, only: Sequence[int] | None) -> Sequence[int] | None:
-    """Nodes that are named must be there."""
+    """Check that the nodes given by `--only` exist."""
     size = len(clusters.open_cluster(folder))
     for index in only or ():
         if index >= size:
@@ -218,7 +230,7 @@ def _table(folder: Path, reports: Sequence[NodeReport]) -> Table:
 
 
 def _names(folder: Path) -> dict[str, str]:
-    """Which node has which key, from the nodes' cards: one that is down cannot say it itself."""
+    """Map node keys to names using the nodes' descriptor files, which also works for stopped nodes."""
     names: dict[str, str] = {}
     for node in clusters.open_cluster(folder):
         with contextlib.suppress(Refused):

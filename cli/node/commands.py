@@ -1,4 +1,4 @@
-"""`consilium node`: make, complete, run and look at one node."""
+"""`consilium node`: create, configure, run and inspect a node."""
 
 from __future__ import annotations
 
@@ -58,13 +58,15 @@ FolderArgument = Annotated[Path, argument("DIR", "The node's folder.")]
 def init(
     report: Report,
     folder: FolderArgument,
-    name: Annotated[str, option("--name", "The institution's name, for people.")],
-    address: Annotated[str, option("--address HOST:PORT", "Where other nodes reach this one.")],
+    name: Annotated[str, option("--name", "The institution's display name.")],
+    address: Annotated[
+        str, option("--address HOST:PORT", "The address at which other nodes reach this one.")
+    ],
     listen: Annotated[
         str | None,
         option(
             "--listen HOST:PORT",
-            "Where it listens for nodes.",
+            "The address on which it listens for other nodes.",
             show_default="all interfaces, at the address's port",
         ),
     ] = None,
@@ -72,20 +74,20 @@ def init(
         str | None,
         option(
             "--rpc HOST:PORT",
-            "Where its RPC listens.",
+            "The address on which its RPC server listens.",
             show_default=f"{THIS_MACHINE}:{HOST_RPC_PORT}, or the next port that is free",
         ),
     ] = None,
-    observer: Annotated[bool, option("--observer", "Follow the chain, and do not vote.")] = False,
+    observer: Annotated[bool, option("--observer", "Follow the chain without voting.")] = False,
     passphrase_file: options.PassphraseFile = None,
     generate: Annotated[
-        bool, option("--generate-passphrase", f"Make a passphrase, and keep it in DIR/{GENERATED_FILE}.")
+        bool, option("--generate-passphrase", f"Generate a passphrase and store it in DIR/{GENERATED_FILE}.")
     ] = False,
 ) -> None:
-    """Make an institution's node: its keys, its wallet, its configuration.
+    """Create an institution's node, with its keys, wallet and configuration.
 
-    Prints the founding card: public, for the other institutions. `consilium network found` makes a genesis of the
-    cards, and `consilium node join` completes the folder with it.
+    It prints the node's card, a public descriptor for the other institutions. `consilium network found` builds a
+    genesis from the cards, and `consilium node join` adds that genesis to the folder.
     """
     place = Place(
         address,
@@ -106,7 +108,7 @@ def init(
 
     def show(console: Console) -> None:
         console.print(text, markup=False, end="")
-        report.note(f"kept as {folder / CARD_FILE}; give it to whoever founds the network")
+        report.note(f"saved as {folder / CARD_FILE}; send it to the institution that creates the genesis")
         if not kept:
             report.note(f"the node reads the wallet's passphrase from {INSTITUTION_VARIABLE}")
 
@@ -126,35 +128,39 @@ def join(
         list[Path] | None,
         argument(
             "DIR|CARD...",
-            "Where the node's folder is to be, or with --genesis founding cards of the other nodes.",
+            "The folder to create for the node, or with --genesis the other nodes' cards.",
             show_default=f"{NODE_FOLDER}, with an invitation",
         ),
     ] = None,
     address: Annotated[
-        str | None, option("--address HOST:PORT", "With an invitation: where other nodes reach this one.")
+        str | None,
+        option("--address HOST:PORT", "With an invitation, the address at which other nodes reach this one."),
     ] = None,
     passphrase_file: options.PassphraseFile = None,
     start_it: Annotated[
-        bool, option("--start", "With an invitation: run the node then, until it is stopped.")
+        bool, option("--start", "With an invitation, also run the node until it is stopped.")
     ] = False,
     genesis_file: Annotated[Path | None, variant(options.Genesis)] = None,
     newcomer: Annotated[
-        bool, option("--newcomer", "The node is to become a validator by the network's decision.")
+        bool, option("--newcomer", "The node is not a founder, and will become a validator by a vote.")
     ] = False,
     data_lost: Annotated[
         bool,
-        option("--data-lost", "The node's data is gone for good, and there is no backup: make empty stores."),
+        option(
+            "--data-lost",
+            "Create empty stores because the node's data is permanently lost and has no backup.",
+        ),
     ] = False,
     as_json: options.Json = False,
 ) -> None:
-    """Join a network that invited you: makes the node's folder with its keys, and hands its card in.
+    """Join a network, with an invitation or as a founder.
 
-    Typed again, it goes on where it ended, and says how far the network has decided.
+    With an invitation, it creates the node's folder and keys and submits the node's card. Run it again to resume or
+    to see the progress of the vote.
 
-    Founders give --genesis and the cards in place of an invitation: that completes a folder of `consilium node init`
-    with the other nodes' addresses, and makes its stores. Called again, it adds the addresses of further cards, and
-    replaces those that changed; the stores stay. Where they are missing then, their disk may not be mounted, and none
-    are made but with --data-lost.
+    Founders pass --genesis and the other nodes' cards instead. That adds the peers' addresses to a folder from
+    `consilium node init` and creates its stores. Run it again to add or update addresses; the stores are kept. If
+    they are missing, their disk may be unmounted, so they are recreated only with --data-lost.
     """
     if genesis_file is None:
         place = (cards or [Path(NODE_FOLDER)])[0]
@@ -178,7 +184,7 @@ def join(
             try:
                 init_stores(config)
             except BaseException:
-                if not joined:  # what has a genesis had stores
+                if not joined:  # a genesis file in the folder implies that its stores were created
                     config.genesis_path.unlink()
                 raise
         chain_id = genesis.chain_id.hex()
@@ -198,12 +204,12 @@ def join(
                 f"{folder} belongs to {genesis.network}, chain {chain_id}",
             )
         )
-        # Founders may have another key by now, or have left: whoever has as many addresses lacks none.
+        # Founders may have changed keys or left since genesis, so warn only if there are too few addresses.
         is_short = len(config.p2p.peers) < len(genesis.validator_set.validators) - 1
         for one in missing if is_short else ():
             report.note(
-                f"warning: no address of validator {one['key']} (institution {one['institution']}): "
-                "this node waits to be dialled by it; join again with its card to add it"
+                f"warning: no address for validator {one['key']} (institution {one['institution']}): this "
+                "node can only wait for it to connect; join again with its card to add it"
             )
 
 
@@ -213,17 +219,17 @@ def start(
     report: Report,
     folder: FolderArgument,
     stop_on_eof: Annotated[
-        bool, option("--stop-on-eof", "End when standard input ends: for programs that own the node.")
+        bool, option("--stop-on-eof", "Stop when standard input closes. For supervising programs.")
     ] = False,
 ) -> None:
-    """Run a node until it is asked to stop (SIGTERM, Ctrl-C). It logs to standard error.
+    """Run a node until SIGTERM or Ctrl-C. It logs to standard error.
 
-    SIGHUP begins its log anew, where that is a file, and has it read its configuration again.
+    SIGHUP reopens the log file, if there is one, and reloads the configuration.
 
-    Status 0: it was stopped. 4: it contradicts itself or the network, and must not go on. The ports that it got are
-    in DIR/data/ports.json.
+    Exit status 0 means that the node was stopped. Status 4 means that its state is inconsistent with itself or the
+    network, and it must not continue. Its ports are listed in DIR/data/ports.json.
     """
-    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # until the node hears it
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # until the node installs its own handler
     from consilium.node.app.process import run_in_foreground
 
     config = node_config(folder)
@@ -234,8 +240,10 @@ def start(
 
 
 def _collect_seldom() -> None:
-    """A node makes values by the ten thousand that live for a block, and no cycles to speak of: looking for cycles as
-    often as a script does took a seventh of its time. What the modules are made of is never looked at again."""
+    """Run the garbage collector less often, and exclude the objects that imports created.
+
+    A node allocates many short-lived objects and few cycles. The default thresholds cost a seventh of its time.
+    """
     gc.collect()
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)
@@ -247,13 +255,16 @@ def set_keys(
     report: Report,
     folder: FolderArgument,
     changes: Annotated[
-        list[str], argument("KEY=VALUE...", "Such as rpc.port=7201; without a value: the default.")
+        list[str],
+        argument("KEY=VALUE...", "For example, rpc.port=7201. An empty value restores the default."),
     ],
 ) -> Answer:
-    """Change keys of a node's configuration, and nothing else in the file. It holds from the node's next start;
-    a running node takes peers, log, and the RPC's names, limits and certificate at SIGHUP.
+    """Change settings in a node's configuration file, leaving the rest of the file as it is.
 
-    docs/reference/configuration.md lists the keys. Lists have commas: rpc.hosts=a.example,b.example.
+    Changes apply at the next start. On SIGHUP, a running node applies changes to its peers, logging, and the RPC
+    server's host names, limits and certificate.
+
+    docs/reference/configuration.md lists the keys. Separate list items with commas: rpc.hosts=a.example,b.example.
     """
     given = dict(change.partition("=")[::2] for change in changes if "=" in change)
     if len(given) != len(changes):
@@ -270,10 +281,10 @@ def set_keys(
 def status(
     report: Report,
     node: Annotated[
-        str, argument("[DIR|URL]", "The node's folder, or its RPC's address.", show_default="where you are")
+        str, argument("[DIR|URL]", "The node's folder or RPC address.", show_default="the current folder")
     ] = ".",
 ) -> None:
-    """Show what a node says of itself, and first how it is. Status 1: it is not healthy; 3: it does not answer."""
+    """Show a node's health and status. Exit status 1 means that it is unhealthy, and 3 that it does not respond."""
     value = asyncio.run(_status(node))
 
     def show(console: Console) -> None:
@@ -290,20 +301,20 @@ async def _status(node: str) -> dict[str, Any]:
 
 
 def summary(value: Mapping[str, Any]) -> str:
-    """How a node is, in a line: `west, height 38, 4 of 4 connected, healthy`."""
+    """Summarise a node's status in one line, such as `west, height 38, 4 of 4 connected, healthy`."""
     validators, reason = value["validators"], str(value.get("reason", ""))
     reached = sum(1 for one in validators if one["connected"])
     condition = reason
     if value["healthy"]:
         condition = f"healthy, but {reason}" if reason else "healthy"
         if value.get("ending", {}).get("searching"):
-            condition += "; still searches for credentials that end soon"
+            condition += "; still scanning for credentials that expire soon"
     told = f"height {value['height']}, {reached} of {len(validators)} connected, {condition}"
     return "".join(filter(str.isprintable, f"{value['name']}, {told}"))
 
 
 def status_rows(value: Mapping[str, Any], of: str = "") -> list[tuple[str, str]]:
-    """What a node says of itself, a row for each single value: `vault.envelopes`, `peers.2`."""
+    """Flatten a node's status into rows with dotted names, such as `vault.envelopes` and `peers.2`."""
     rows: list[tuple[str, str]] = []
     for name, item in value.items():
         path = f"{of}{name}"
@@ -326,13 +337,13 @@ def _counted(items: Sequence[Any]) -> str:
 
 
 def _line(item: Any) -> str:
-    """An item of a list on one line, its keys shortened: --json has them whole."""
+    """Format a list item on one line with long values shortened. `--json` shows them in full."""
     if not isinstance(item, Mapping):
         return _word(item)
     words = []
     for name, value in item.items():
         if value == "":
-            continue  # a problem that there is not
+            continue  # an empty value means that there is no problem to report
         if name == "connected":
             words.append("connected" if value else "not connected")
         elif name == "from_ms":
@@ -363,4 +374,4 @@ def _address(text: str) -> tuple[str, int]:
 
 
 keys.add_to(app)
-storage.add_to(app)  # stands last in the help: what is rarely needed
+storage.add_to(app)  # rarely needed, so listed last in the help

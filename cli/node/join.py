@@ -1,4 +1,4 @@
-"""`consilium node join` with an invitation: from one file to a node whose card was handed in."""
+"""`consilium node join` with an invitation: create the node's folder and submit its descriptor (card)."""
 
 from __future__ import annotations
 
@@ -35,7 +35,10 @@ NODE_FOLDER: Final = "node"
 def join_by_invitation(
     file: Path, folder: Path, address: str | None, passphrase_file: Path | None, *, will_start: bool
 ) -> Answer:
-    """Make the folder or go on with it, and hand in its card. Raises Refused, as the steps do."""
+    """Create or reuse the node's folder, and submit its descriptor to the inviter.
+
+    Raises `Refused` if a step fails.
+    """
     from consilium.node.membership.invitations import joining_node
     from consilium.node.membership.invitations.invitation import read_invitation
 
@@ -44,7 +47,8 @@ def join_by_invitation(
         known = folder / CARD_FILE
         if not known.exists():
             raise Refused(
-                "founding.bad_address", "give --address HOST:PORT: where other nodes reach this one"
+                "founding.bad_address",
+                "give --address HOST:PORT, the address at which other nodes reach this one",
             )
         address = ceremony.read_card(known).address
     ceremony.check_address(address)
@@ -88,12 +92,15 @@ def _join(
     except Refused as refusal:
         if refusal.code != "invitation.no_answer":
             raise
-        lines.append(f"not handed in yet: {refusal.detail}; the node does it by itself once it runs")
+        lines.append(
+            f"the card is not submitted yet: {refusal.detail}; the node will submit it automatically once it "
+            "runs"
+        )
     else:
         value["progress"] = msgspec.json.decode(encode_json(told))
         lines.append(words(told))
         if told.proposal is not None and told.stage == "voting":
-            lines.append(f"they approve by: consilium governance vote {told.proposal.hex()} --node DIR")
+            lines.append(f"members approve with: consilium governance vote {told.proposal.hex()} --node DIR")
         if told.is_over:
             (folder / joining_node.KEPT_FILE).unlink(missing_ok=True)
     if not will_start and not is_running(config):
@@ -102,7 +109,7 @@ def _join(
 
 
 def is_running(config: Config) -> bool:
-    """Whether the folder's node holds its stores."""
+    """Return whether a running node holds the lock on the folder's stores."""
     try:
         with folder_lock(config.data_dir / CHAIN_FOLDER):
             return False
@@ -111,9 +118,9 @@ def is_running(config: Config) -> bool:
 
 
 def rpc_port(folder: Path) -> int:
-    """The usual port, or the next one that nobody listens at and no node has that was made beside this one."""
+    """Return the first free RPC port from the default upwards, skipping those configured in sibling node folders."""
     beside: set[int] = set()
     for path in sorted(folder.absolute().parent.glob(f"*/{CONFIG_FILE}")):
-        with suppress(Refused):  # another's folder, or a broken one
+        with suppress(Refused):  # another user's folder, or an invalid configuration
             beside.add(load_config(path, {}).rpc.port)
     return first_free(THIS_MACHINE, HOST_RPC_PORT, beside)

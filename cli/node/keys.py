@@ -1,4 +1,4 @@
-"""`consilium node new-key`."""
+"""`consilium node new-key`: rotate a validator's node key."""
 
 from __future__ import annotations
 
@@ -25,16 +25,16 @@ from consilium.runtime.files import load_node_key, write_atomically
 
 
 def add_to(app: typer.Typer) -> None:
-    """Put it into the group of `consilium node`."""
+    """Add the command to `consilium node`."""
     app.command("new-key", epilog=example("consilium node new-key demo/node-0"))(new_key)
 
 
 @reported
 def new_key(folder: Annotated[Path, argument("DIR", "The node's folder.")]) -> Answer:
-    """Give a running validator another key, by which it votes and other nodes know it: after a theft, or once a year.
+    """Rotate a running validator's node key, for example after a theft or once a year.
 
-    The node goes over to it by itself within seconds, and the others go on meanwhile. If the command is stopped
-    half-way, run it again.
+    The key signs its votes and authenticates it to peers. The node switches automatically within seconds while the
+    network keeps running. If the command is interrupted, run it again.
     """
     config = node_config(folder)
     chosen, wallet = target(str(folder)), wallet_of(config)
@@ -52,8 +52,11 @@ def new_key(folder: Annotated[Path, argument("DIR", "The node's folder.")]) -> A
 
 
 def _renew_card(path: Path, key: SigningKey, wallet: Wallet) -> None:
-    """For whoever is given the node's address later. An institution that signs with another key than its first can make
-    no card: who has the old one learns the node's key from the ledger."""
+    """Update the node's descriptor with the new key.
+
+    An institution that has replaced its first signing key cannot sign a descriptor. Peers then learn the key from
+    the ledger.
+    """
     if path.exists() and identity_of(wallet.signing.public) == wallet.identity:
         old = read_card(path)
         write_atomically(path, card_to_json(make_card(old.name, old.address, key, wallet)))

@@ -1,4 +1,4 @@
-"""`consilium node backup | restore | resync | migrate | check`: what an operator does with a node's data."""
+"""`consilium node backup`, `restore`, `resync`, `migrate` and `check`: maintain a node's data."""
 
 from __future__ import annotations
 
@@ -40,9 +40,10 @@ def add_to(app: typer.Typer) -> None:
 def backup(
     report: Report, folder: FolderArgument, to: Annotated[Path, option("--to FILE", "The file to write.")]
 ) -> Answer:
-    """Copy a node's data, running or not, into one signed file. Its keys and wallet are not in it: copy these too.
+    """Back up the data of a running or stopped node to one signed file.
 
-    The file holds ciphertext and public records, no keys; and no promise: see docs/guides/operators/backup.md.
+    The file contains encrypted records and ledger data. It does not contain the node's keys or wallet, so copy those
+    separately. It also omits the vote log: see docs/guides/operators/backup.md.
     """
     config = node_config(folder)
     with _whole_file(to) as file, report.progress("MiB copied") as progress:
@@ -54,10 +55,11 @@ def backup(
 def restore(
     report: Report, folder: FolderArgument, archive: Annotated[Path, argument("FILE", "The backup.")]
 ) -> Answer:
-    """Put a backup in place of a node's missing data; everything in it is checked first.
+    """Restore a node's lost data from a backup, which is fully verified first.
 
-    The node's folder has its configuration, its key and the genesis; its data folder is empty or missing. The
-    restored node catches up when it starts; a validator does not vote before the others have told it how far they are.
+    The node's folder must contain its configuration, key and genesis, and its data folder must be empty or missing.
+    The node catches up when it starts. A restored validator does not vote until its peers have reported their
+    progress.
     """
     from consilium.node.stores.backup import restore as restore_backup
 
@@ -76,16 +78,16 @@ def resync(
     report: Report,
     folder: FolderArgument,
     snapshot: Annotated[
-        bool, option("--snapshot", "Begin with a snapshot of the state, however short the chain.")
+        bool, option("--snapshot", "Start from a state snapshot even if the chain is short.")
     ] = False,
     even_if_sound: Annotated[
-        bool, option("--even-if-sound", "Set the chain aside though nothing is damaged.")
+        bool, option("--even-if-sound", "Replace the chain even if it is undamaged.")
     ] = False,
 ) -> Answer:
-    """Begin a stopped node's chain anew in place of a damaged store; it catches up from its peers when it starts.
+    """Reset a stopped node's damaged chain store, so that it catches up from its peers when it starts.
 
-    All of the chain is read first, and one that is sound stays. The damaged store is renamed, not deleted. Envelopes,
-    shares and a sound promise stay.
+    The whole chain is checked first, and an undamaged one is kept. A damaged store is renamed, not deleted.
+    Encrypted records, key shares and an intact vote log are kept.
     """
     from consilium.node.stores.disk import (
         renew_stores,
@@ -102,9 +104,9 @@ def resync(
     except Refused as refusal:
         if refusal.code != "store.sound":
             raise
-        sound = f"{refusal.detail}. {refusal.entry.remedy}"  # what was wanted is there: a node that can start
+        sound = f"{refusal.detail}. {refusal.entry.remedy}"  # not a failure: the node can start as it is
     if snapshot:
-        request_staging(config)  # a sound chain serves until the snapshot has come
+        request_staging(config)  # an undamaged chain stays in use until the snapshot arrives
     return Answer(
         {"folder": str(folder), "set_aside": aside, "sound": bool(sound)},
         sound or f"{folder}: ready to synchronise; set aside: {', '.join(aside) or 'nothing'}",
@@ -113,30 +115,30 @@ def resync(
 
 @reported
 def migrate(report: Report, folder: FolderArgument) -> Answer:
-    """Bring a stopped node's stores to the formats that this program reads; a call that was interrupted goes on.
+    """Upgrade a stopped node's stores to the current formats. An interrupted migration resumes.
 
-    Make a backup with the older program first: no way leads back.
+    A migration cannot be undone, so first make a backup with the older release.
     """
     from consilium.node.stores.disk import migrate_stores
 
     with report.progress("heights rewritten") as progress:
         stores = migrate_stores(node_config(folder), progress)
     changed = [f"{name} from format {formats[0]}" for name, formats in stores.items() if formats]
-    text = ", ".join(changed) or "has the present formats already"
+    text = ", ".join(changed) or "the stores already have the current formats"
     value = {"folder": str(folder), "formats": stores["chain"], "stores": stores}
     return Answer(value, f"{folder}: {text}")
 
 
 @reported
 def check(report: Report, folder: FolderArgument) -> Answer:
-    """Read all data of a stopped node: every checksum, the chain of headers, the state's root, every envelope."""
+    """Verify a stopped node's data: all checksums, the header chain, the state root and every encrypted record."""
     config = node_config(folder)
     value = _checked(config, report)
     return Answer(value, f"{folder}: sound at height {value['height']}, block {value['tip_hash']}")
 
 
 def _copy(config: Config, folder: Path, file: BinaryIO, progress: Callable[[int], None]) -> int:
-    """From the node itself where it runs, else from its folder. Returns how many bytes were written."""
+    """Write a backup from the node's folder, or download it if the node is running. Return its size in bytes."""
     from consilium.node.stores.backup import backup_stopped
 
     size = 0
@@ -172,7 +174,7 @@ def _checked(config: Config, report: Report) -> dict[str, Any]:
 
 @contextmanager
 def _whole_file(path: Path) -> Iterator[BinaryIO]:
-    """A new file that gets its name once it is whole and durable."""
+    """Write a new file under a temporary name, and rename it once it is complete and synced."""
     if path.exists():
         raise Refused("cli.unwritable", f"{path} exists")
     part = path.with_name(path.name + PART_SUFFIX)

@@ -1,4 +1,4 @@
-"""`consilium top`: a node at work, live."""
+"""`consilium top`: a live view of a node's activity."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from consilium.runtime.display_names import cleaned
 EPILOG = example("consilium top demo/node-0")
 LOOK_S: Final = 1.0
 RATE_S: Final = 60
-"""Blocks are counted over so long."""
+"""The window over which the block rate is measured."""
 GIB: Final = 1024**3
 
 
@@ -31,12 +31,12 @@ GIB: Final = 1024**3
 def top(
     report: Report,
     node: Annotated[
-        str, argument("[DIR|URL]", "The node's folder, or its RPC's address.", show_default="where you are")
+        str, argument("[DIR|URL]", "The node's folder or RPC address.", show_default="the current folder")
     ] = ".",
 ) -> None:
-    """Show a node at work until Ctrl-C: how it is, who is connected, how fast blocks come, and what fails.
+    """Show a node's health, peers, block rate and failures until Ctrl-C.
 
-    In a pipe or with --json it shows that once.
+    In a pipe or with --json, it prints a single snapshot.
     """
     if not report.as_json and report.console.is_terminal:
         asyncio.run(_follow(node, report.console))
@@ -46,13 +46,13 @@ def top(
 
 
 class Pace:
-    """How many blocks came of late."""
+    """The recent rate of new blocks."""
 
     def __init__(self) -> None:
         self._seen: deque[tuple[float, int]] = deque(maxlen=RATE_S + 1)
 
     def note(self, at_s: float, height: int) -> None:
-        """A look, at a time of the monotonic clock."""
+        """Record the chain height at a time on the monotonic clock."""
         while self._seen and at_s - self._seen[0][0] > RATE_S:
             self._seen.popleft()
         self._seen.append((at_s, height))
@@ -65,14 +65,14 @@ class Pace:
 
 
 def view(said: Mapping[str, Any], pace: Pace) -> RenderableType:
-    """What a node says of itself, as one screen."""
+    """Render a node's status as one screen."""
     programs = {peer["key"]: peer["program"] for peer in said["peers"] if peer["connected"]}
     rows = [
         (
             cleaned(one["name"]) or one["key"][:16],
             "connected" if one["connected"] else "away",
             "primary" if one["key"] == said["primary"] else "",
-            "" if programs.get(one["key"], "same") == "same" else "another program",
+            "" if programs.get(one["key"], "same") == "same" else "different software",
         )
         for one in said["validators"]
     ]
@@ -81,15 +81,16 @@ def view(said: Mapping[str, Any], pace: Pace) -> RenderableType:
     facts = [
         ("blocks", pace),
         ("newest block", f"{max(0, now_ms - int(said['tip_time_ms'])) // 1000} s ago"),
-        ("transactions that wait", said["mempool"]["pending"]),
-        ("records kept", vault.get("envelopes", "-")),
-        ("room on the disk", f"{storage.get('free', 0) / GIB:.1f} GiB"),
+        ("pending transactions", said["mempool"]["pending"]),
+        ("records stored", vault.get("envelopes", "-")),
+        ("free disk space", f"{storage.get('free', 0) / GIB:.1f} GiB"),
         *((f"failing: {one['part']}", one["reason"]) for one in said["failing"]),
     ]
     return Group(
-        Text(summary(said), no_wrap=False, overflow="fold"),  # why a chain waits stands at its end
+        # wrap, because the reason for a stall is at the end
+        Text(summary(said), no_wrap=False, overflow="fold"),
         table("Validators", ("who", "way", "now", "program"), rows),
-        sheet("At work", facts),
+        sheet("Activity", facts),
     )
 
 
@@ -98,7 +99,10 @@ async def _ask(node: str) -> dict[str, Any]:
 
 
 async def _follow(node: str, console: Console) -> None:
-    """A node that is started again, at other ports perhaps, is found again."""
+    """Refresh the view continuously.
+
+    The node is resolved on every poll, because its ports may change after a restart.
+    """
     pace, said = Pace(), await _ask(node)
     with Live(console=console, auto_refresh=False, screen=True) as live:
         while True:

@@ -1,4 +1,4 @@
-"""`consilium patients`: find a patient whom this institution has never seen, and let one be found."""
+"""`consilium patients`: find a patient across institutions, and register a patient for discovery."""
 
 from __future__ import annotations
 
@@ -44,13 +44,13 @@ Institutions = Annotated[
     list[str] | None,
     option(
         "--institution DIR|URL",
-        "The node of an institution to ask; may be given again.",
-        show_default="those of the configuration, or else all, through --node",
+        "The node of an institution to query. Repeatable.",
+        show_default="the configured institutions, or else all, through --node",
     ),
 ]
 NumberFile = Annotated[
     Path | None,
-    option("--file FILE", "Where what was typed or scanned stands.", show_default="standard input"),
+    option("--file FILE", "A file with the typed or scanned input.", show_default="standard input"),
 ]
 
 
@@ -65,7 +65,7 @@ def _signed_up(
     try:
         return msgspec.json.decode(typed, type=dict[str, str])
     except msgspec.DecodeError as error:
-        raise Refused("codec.malformed", f"this is no sign-up code: {error}") from None
+        raise Refused("codec.malformed", f"this is not a sign-up code: {error}") from None
 
 
 @app.command(
@@ -73,7 +73,7 @@ def _signed_up(
 )
 @signed(by=institution)
 async def enrol(session: Session, code: Annotated[dict[str, str], Made(_signed_up)]) -> Answer:
-    """Enrol somebody who made a wallet in the portal, by the sign-up code that their page shows."""
+    """Enrol a patient who created a wallet in the portal, using the sign-up code that the portal shows."""
     who = (await records.enrol_signed(session, code)).hex()
     return Answer({"identity": who}, f"patient {who} is enrolled")
 
@@ -95,7 +95,8 @@ def find(
         str | None,
         argument(
             "CARD|KEY|ID",
-            "What the patient shows. A number is never an argument: others of this machine could read it.",
+            "The patient's card, one-time key or id. Give a national identifier on standard input, because "
+            "other users can see arguments.",
             show_default="read from --file or standard input",
         ),
     ] = None,
@@ -105,14 +106,18 @@ def find(
     speaks_for: options.As = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> Answer:
-    """Find a patient by a card, a one-time key, or an official number such as `gb-nhs:943 476 5919`.
+    """Find a patient by card, one-time key or national identifier, such as `gb-nhs:943 476 5919`.
 
-    A card or key shows that the patient is there; a number does not. No institution learns the number, and each logs
-    the question. Nobody found is an answer, with status 0: look who did not answer.
+    A card or key proves that the patient is present; an identifier does not. The other institutions do not learn
+    the identifier, and each logs the query. No match still gives exit status 0, so check whether any institution
+    failed to respond.
     """
-    text = _typed(shown, file, "Card, one-time key, id, or number (us-ssn:…)")
+    text = _typed(shown, file, "Card, one-time key, id, or national identifier (us-ssn:…)")
     if shown is not None and _is_number(text):
-        raise Refused("cli.bad_value", "give a number on standard input: arguments can be read by others")
+        raise Refused(
+            "cli.bad_value",
+            "give a national identifier on standard input, because other users can see arguments",
+        )
     number = _number(text) if _is_number(text) else None
     chosen = target(node)
     who = anybody(chosen, wallet_file, speaks_for, passphrase_file)
@@ -135,13 +140,14 @@ async def _shown(session: Session, text: str) -> Shown:
     if not (text.startswith("did:") or re.fullmatch(r"[0-9a-fA-F]{32}", text)):
         if len(text) < cards.CARD_CHARS:
             raise Refused(
-                "patients.bad_card", "too short for a card; a number has its kind before it, as in us-ssn:…"
+                "patients.bad_card",
+                "too short for a card; a national identifier needs its scheme as a prefix, as in us-ssn:…",
             )
         return await patients.read_card(session, text)
     identity = identity_id(text)
     if (await session.identity_of(identity)).kind != "patient":
         raise Refused("records.not_a_patient", identity.hex())
-    return Shown(identity, False, "an id alone does not show who brings it")
+    return Shown(identity, False, "an id alone does not prove who is presenting it")
 
 
 def _shown_answer(found: Shown) -> Answer:
@@ -159,7 +165,7 @@ def _found_answer(found: Found, silent: Sequence[tuple[str, Refused]]) -> Answer
             for one in found.matches
         ],
         "verified": False,
-        "why": "a number does not show who brings it: compare name and birth date with the records",
+        "why": "an identifier does not prove who is presenting it: compare name and birth date with the records",
         "unanswered": missing,
     }
     lines = [
@@ -167,8 +173,10 @@ def _found_answer(found: Found, silent: Sequence[tuple[str, Refused]]) -> Answer
         for one in found.matches
     ]
     if len(found.matches) > 1:
-        lines.append("several accounts have this number: find out which is whose before you record anything")
-    lines.append(str(value["why"]) if found.matches else "nobody is registered with this number")
+        lines.append(
+            "several accounts have this identifier: confirm which is the patient's before you record anything"
+        )
+    lines.append(str(value["why"]) if found.matches else "no patient is registered with this identifier")
     lines += [_missing(one) for one in missing]
     return Answer(value, "\n".join(lines))
 
@@ -186,16 +194,16 @@ def _found_answer(found: Found, silent: Sequence[tuple[str, Refused]]) -> Answer
 def register(
     node: options.Node,
     patient: options.Patient,
-    agreed: Annotated[Agreed, option("--agreed", "Who agreed to it.")],
+    agreed: Annotated[Agreed, option("--agreed", "Who agreed to the registration.")],
     file: NumberFile = None,
     institution: Institutions = None,
 ) -> Answer:
-    """Let a patient whom the node's institution enrolled be found by an official number, such as `us-ssn:…`.
+    """Make a patient of the node's institution discoverable by a national identifier, such as `us-ssn:…`.
 
-    The number is read from standard input or --file. It is stored nowhere: the node keeps a hash that takes several
-    institutions to compute.
+    The identifier is read from standard input or --file. It is never stored: the node keeps only a keyed hash that
+    several institutions must compute together.
     """
-    number = _number(_typed(None, file, "Official number (us-ssn:…)"))
+    number = _number(_typed(None, file, "National identifier (us-ssn:…)"))
     chosen = target(node)
     who = Signer(chosen.institution())
     targets = institution_targets(institution, chosen)
@@ -204,7 +212,7 @@ def register(
         async with asked_institutions(session, targets) as asked:
             await patients.register(session, patient, number, asked.members, agreed=agreed.value)
         value = {"patient": patient.hex(), "scheme": number.scheme}
-        return Answer(value, f"patient {patient.hex()} is found by the number, {number.scheme}")
+        return Answer(value, f"patient {patient.hex()} can now be found by their {number.scheme} identifier")
 
     return asyncio.run(_with(chosen, who, run))
 
@@ -212,14 +220,14 @@ def register(
 @app.command("forget", epilog=example("consilium patients forget --node demo/node-0 --patient 5b0c…"))
 @signed(by=lambda node: Signer(node.institution()))
 async def forget(session: Session, patient: options.Patient) -> Answer:
-    """Let a patient be found at the node's institution no more."""
+    """Remove a patient's national identifiers from this institution's discovery index."""
     count = await patients.forget(session, patient)
     return Answer(
-        {"patient": patient.hex(), "numbers": count}, f"{patient.hex()}: numbers forgotten: {count}"
+        {"patient": patient.hex(), "numbers": count}, f"{patient.hex()}: identifiers removed: {count}"
     )
 
 
-# --- what patients do -----------------------------------------------------------------------------------------------
+# --- commands for patients --------------------------------------------------------------------------------------------
 
 
 @app.command(
@@ -232,12 +240,15 @@ async def card(
         bytes | None,
         option("--for ID", "The only institution that may read it.", parser=identity_id, show_default="any"),
     ] = None,
-    valid: Annotated[int, option("--valid TIME", "For how long, up to 10m.", parser=duration)] = "10m",  # type: ignore[assignment]
+    valid: Annotated[
+        int, option("--valid TIME", "How long it is valid, up to 10m.", parser=duration)
+    ] = "10m",  # type: ignore[assignment]
     picture: Annotated[
-        Path | None, option("--picture FILE", "The QR code as .png or .svg.", parser=free_path)
+        Path | None,
+        option("--picture FILE", "Also write the QR code to this .png or .svg file.", parser=free_path),
     ] = None,
 ) -> Answer:
-    """Show at a desk that you are there: a QR code to scan, and a one-time key to type."""
+    """Show a QR code and a one-time key that prove your presence at a reception desk."""
     text = patients.card(session, ttl_ms=valid, reader=for_, now_ms=await desk_time(session))
     try:
         key, problem = await patients.leave_card(session, text), None
@@ -261,7 +272,7 @@ def seen(
     speaks_for: options.As = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> Answer:
-    """List who looked for you by a number, and found you, as each institution's log has it."""
+    """List who found you by your national identifier, according to each institution's log."""
 
     async def ask(session: Session, member: Member) -> dict[str, Any]:
         found = await patients.seen(session, member)
@@ -292,24 +303,24 @@ def withdraw(
     speaks_for: options.As = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> Answer:
-    """Be found by no number any more, at all institutions that are asked."""
+    """Remove your national identifiers from patient discovery at all queried institutions."""
 
     async def ask(session: Session, member: Member) -> dict[str, Any]:
         return {"numbers": await patients.withdraw(session, member)}
 
     def show(answers: Sequence[dict[str, Any]]) -> Any:
-        return f"numbers forgotten: {sum(one.get('numbers', 0) for one in answers)}"
+        return f"identifiers removed: {sum(one.get('numbers', 0) for one in answers)}"
 
     return _ask_each(report, node, wallet_file, speaks_for, passphrase_file, institution, ask, show)
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- shared code ------------------------------------------------------------------------------------------------------
 
 
 def _typed(argument: str | None, file: Path | None, what: str) -> str:
-    """From the argument, the file, or standard input, where somebody at a terminal is asked."""
+    """Read input from the argument, the file or standard input, prompting on a terminal."""
     if argument is not None and file is not None:
-        raise typer.BadParameter("give either --file or what the patient shows")
+        raise typer.BadParameter("give either --file or an argument, not both")
     if argument is not None:
         text = argument
     elif file is not None:
@@ -334,7 +345,9 @@ def _is_key(text: str) -> bool:
 def _number(text: str) -> OfficialNumber:
     scheme, colon, written = text.partition(":")
     if not colon:
-        raise Refused("patients.unknown_scheme", "write the kind before the number, as in us-ssn:…")
+        raise Refused(
+            "patients.unknown_scheme", "put the identifier's scheme before the number, as in us-ssn:…"
+        )
     return official_number(scheme, written)
 
 
@@ -353,7 +366,7 @@ def _ask_each(
     ask: Callable[[Session, Member], Awaitable[dict[str, Any]]],
     show: Callable[[Sequence[dict[str, Any]]], Any],
 ) -> Answer:
-    """Ask each institution as the wallet's patient. One that does not answer is named, and the command ends with 1."""
+    """Query each institution as the wallet's patient. If one fails, report it and exit with status 1."""
     chosen = target(node)
     who = person(chosen, wallet_file, speaks_for, passphrase_file)
     targets = institution_targets(institution, chosen)
@@ -375,7 +388,7 @@ def _ask_each(
 
 
 def _missing(one: dict[str, Any]) -> str:
-    where = one.get("institution")  # what says that a node is silent names its address
+    where = one.get("institution")  # for an unreachable node, the message already has its address
     return f"no answer from {where}: {one['message']}" if where else f"no answer: {one['message']}"
 
 

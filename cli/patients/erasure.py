@@ -1,4 +1,4 @@
-"""`consilium erasure`: what shall be forgotten, what a law keeps, and the certificate of who has destroyed it."""
+"""`consilium erasure`: order erasures, place legal holds, and create and verify erasure certificates."""
 
 from __future__ import annotations
 
@@ -36,8 +36,8 @@ from consilium.node.membership.genesis import ceremony
 from consilium.runtime.edited_files import read_edited
 
 COPIES: Final = (
-    "Copies are yours to destroy: backups of intake.sqlite and of the wallets, snapshots of the disk, "
-    "the institution's own systems."
+    "You must destroy other copies yourself: backups of intake.sqlite and of the wallets, disk snapshots, "
+    "and data in the institution's own systems."
 )
 
 app = group()
@@ -45,7 +45,7 @@ app = group()
 ErasureArgument = Annotated[
     bytes, argument("ERASURE", "The erasure's id.", parser=identifier("an erasure's id"))
 ]
-PatientOption = Annotated[bytes, variant(options.Patient, "Whose.")]
+PatientOption = Annotated[bytes, variant(options.Patient, "The patient.")]
 
 
 def _place(
@@ -53,14 +53,19 @@ def _place(
         bytes | None,
         option(
             "--compartment ID",
-            "A compartment.",
+            "Erase this compartment.",
             parser=identifier("a compartment's id"),
             show_default="everything",
         ),
     ] = None,
     epoch: Annotated[
         int | None,
-        option("--epoch", "With --compartment: through this.", min=0, show_default="its current one"),
+        option(
+            "--epoch",
+            "With --compartment, erase up to and including this epoch.",
+            min=0,
+            show_default="its current one",
+        ),
     ] = None,
 ) -> tuple[bytes | None, int | None]:
     if epoch is not None and compartment is None:
@@ -78,23 +83,26 @@ def _place(
 @signed(by=anybody)
 async def request(
     session: Session,
-    basis: Annotated[ErasureBasis, option("--basis", "The ground.")],
+    basis: Annotated[ErasureBasis, option("--basis", "The legal basis.")],
     records: Annotated[
         list[bytes] | None,
         option(
             "--record ID",
-            "A record; may be given again.",
+            "A record to erase. Repeatable.",
             parser=identifier("a record's id"),
             show_default="everything",
         ),
     ] = None,
     place: Annotated[tuple[bytes | None, int | None], Made(_place)] = (None, None),
-    patient: Annotated[bytes | None, variant(options.Patient, "Whose.", show_default="who signs")] = None,
+    patient: Annotated[
+        bytes | None, variant(options.Patient, "The patient.", show_default="the signer")
+    ] = None,
 ) -> Answer:
-    """Order the erasure of records, of a compartment, or of everything of a patient's.
+    """Order the erasure of records, a compartment, or all of a patient's data.
 
-    The patient orders anything; an institution what it authored, which the patient may contest for 30 days. What a
-    law keeps is not erased: the answer says by whom, why and until when. Status 1: nothing at all is erased.
+    A patient can order any erasure. An institution can order it for records that it authored, and the patient has
+    30 days to contest that. Data under a legal hold is kept, and the result shows the holder, basis and end date.
+    Exit status 1 means that nothing is erased.
     """
     compartment, epoch = place
     return _decided(
@@ -109,14 +117,17 @@ async def request(
 )
 @signed(by=anybody)
 async def contest(session: Session, erasure: ErasureArgument) -> Answer:
-    """Contest an erasure that an institution ordered and that is still pending: nothing is erased."""
+    """Contest a pending erasure that an institution ordered, so that nothing is erased."""
     return _became("is contested", erasure, await erasing.contest(session, erasure))
 
 
 @app.command("enact", epilog=example("consilium erasure enact 4be0… --node demo/node-0"))
 @signed(by=anybody)
 async def enact(session: Session, erasure: ErasureArgument) -> Answer:
-    """Carry out an erasure of one's own that nobody contested in time. Status 1: holds keep all of it."""
+    """Carry out an erasure that you ordered and that was not contested in time.
+
+    Exit status 1 means that holds block all of it.
+    """
     return _decided(*await erasing.carry_out(session, erasure))
 
 
@@ -130,20 +141,22 @@ async def enact(session: Session, erasure: ErasureArgument) -> Answer:
 async def hold(
     session: Session,
     patient: PatientOption,
-    basis: Annotated[HoldBasis, option("--basis", "The ground.")],
-    until: Annotated[int, variant(options.Until, "When it ends by itself.")],
+    basis: Annotated[HoldBasis, option("--basis", "The legal basis.")],
+    until: Annotated[int, variant(options.Until, "When the hold expires.")],
     compartment: Annotated[
         bytes | None,
         option(
             "--compartment ID",
-            "In this compartment.",
+            "Only records in this compartment.",
             parser=identifier("a compartment's id"),
             show_default="all",
         ),
     ] = None,
-    everything: Annotated[bool, option("--everything", "As an authority: whoever authored it.")] = False,
+    everything: Annotated[
+        bool, option("--everything", "As an authority, hold the records of all authors.")
+    ] = False,
 ) -> Answer:
-    """Keep what this node's institution authored of a patient's, whatever is ordered, until then."""
+    """Place a legal hold that prevents the erasure of a patient's records that this institution authored."""
     held, done = await erasing.hold(
         session, patient, basis, not_after_ms=until, compartment=compartment, everything=everything
     )
@@ -159,14 +172,14 @@ async def lift(
     session: Session,
     held: Annotated[bytes, argument("HOLD", "The hold's id.", parser=identifier("a hold's id"))],
 ) -> Answer:
-    """Lift a hold of this node's institution before its time."""
+    """Lift a legal hold of this node's institution early."""
     return _became("is lifted", held, await erasing.lift(session, held))
 
 
 @app.command("status", epilog=example("consilium erasure status 4be0… --node demo/node-0"))
 @unsigned
 async def status(session: Session, erasure: ErasureArgument) -> Answer:
-    """Show what became of an erasure: what is kept and why, who has attested, who is missing."""
+    """Show an erasure's status: what is held and why, and which holders have yet to attest."""
     value = erasure_value(erasure, await erasing.status(session, erasure))
     return Answer(value, status_words(value))
 
@@ -174,7 +187,7 @@ async def status(session: Session, erasure: ErasureArgument) -> Answer:
 @app.command("list", epilog=example("consilium erasure list --node demo/node-0 --patient 5b0c…"))
 @unsigned
 async def list_(session: Session, patient: PatientOption) -> Answer:
-    """List the erasures that were ordered about a patient."""
+    """List the erasures that were ordered for a patient."""
     await require_known(session.rpc, patient)
     values = [erasure_value(*found) for found in await erasing.erasures_of(session, patient)]
     columns = ("erasure", "ordered", "basis", "outcome", "missing")
@@ -194,9 +207,9 @@ async def certificate(
     erasure: ErasureArgument,
     out: options.OutFile,
 ) -> Answer:
-    """Make the certificate of an erasure as of now, and check it. It verifies without any node.
+    """Create and verify an erasure certificate, which can later be verified without a node.
 
-    Who has not attested yet is named in it as missing: make it anew when they have.
+    It lists the holders that have not attested yet as missing. Create it again once they have.
     """
     raw = await erasing.certificate(session, erasure)
     value = certified_value(verify_certificate(raw, session.genesis))
@@ -210,7 +223,7 @@ def verify(
     file: Annotated[Path, argument("FILE", "The certificate.")],
     genesis: options.Genesis,
 ) -> Answer:
-    """Check a certificate with the genesis file alone, and say what it proves. Status 1: it proves nothing."""
+    """Verify an erasure certificate with only the genesis file. Exit status 1 means that it is invalid."""
     document = ceremony.read_genesis(genesis)
     raw = read_edited(file, CERTIFICATE_BYTES_MAX)
     value = {"valid": True, **certified_value(verify_certificate(raw, document))}
@@ -230,26 +243,30 @@ def unlink(
         Path | None,
         option(
             "--patients DIR",
-            "A folder of patients' wallets that `records import` was given, beside [intake] patients_folder.",
+            "A folder of patient wallets that `records import` used, in addition to [intake] "
+            "patients_folder.",
         ),
     ] = None,
 ) -> None:
-    """Destroy what this institution keeps of which person a pseudonym is: the journal's notes and the wallet.
+    """Destroy this institution's link between an erased patient's pseudonym and their identity.
 
-    Only where the whole patient was erased, and nothing of it is held by this institution: before, the chart could not
-    be found again. Nothing of theirs comes in by itself any more. It can be done twice. Status 1: it is still needed.
+    This deletes the journal entries and the managed wallet, and stops automatic imports for that patient. It is
+    allowed only after the whole patient was erased and this institution has no hold, because the chart cannot be
+    found afterwards. It is safe to repeat. Exit status 1 means that the link is still needed.
     """
     chosen = target(node)
     wallet = chosen.institution()
     if chosen.config is None:
-        raise typer.BadParameter("--node must be the node's folder: what is destroyed stands there")
+        raise typer.BadParameter(
+            "--node must be the node's folder, because the data to destroy is stored there"
+        )
 
     async def ask() -> None:
         async with chosen.connect() as (rpc, genesis):
             await erasing.require_unneeded(Session(rpc, genesis, wallet), patient)
 
     asyncio.run(ask())
-    # It knows FHIR's models, which take a second to import.
+    # This module imports the FHIR models, which takes a second.
     from consilium.gateway.app.identity_erasure import unlink as destroy
 
     done = destroy(chosen.config, wallet, patient, patients)
@@ -259,15 +276,15 @@ def unlink(
         "imports": done.imports,
         "wallet": None if done.wallet is None else str(done.wallet),
     }
-    kept = "no wallet of theirs was there" if done.wallet is None else f"{done.wallet} is removed"
-    words = f"{patient.hex()} is nobody's here: {done.imports} imports, {kept}"
+    kept = "no wallet was found" if done.wallet is None else f"{done.wallet} is removed"
+    words = f"{patient.hex()} is no longer linked to a person here: {done.imports} imports, {kept}"
     if not (done.person or done.imports):
-        words = f"nothing here says whose {patient.hex()} was"
+        words = f"this institution has no data that identifies {patient.hex()}"
     report.answer(Answer(value, words))
     report.note(COPIES)
 
 
-# --- within ---------------------------------------------------------------------------------------------------------
+# --- shared code ------------------------------------------------------------------------------------------------------
 
 
 def _decided(verdict: ErasureVerdict, done: Committed) -> Answer:

@@ -1,4 +1,4 @@
-"""What `consilium erasure` says: values as they are printed with --json, in words for people."""
+"""Format the results of `consilium erasure` as JSON and as text."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from consilium.contracts.erasure.forgetting import (
 
 
 def verdict_value(verdict: ErasureVerdict, transaction: bytes, height: int) -> dict[str, Any]:
-    """The answer to an order."""
+    """Return the ledger's decision on an erasure order as JSON."""
     return {
         "erasure": verdict.erasure.hex(),
         "outcome": verdict.outcome,
@@ -27,7 +27,7 @@ def verdict_value(verdict: ErasureVerdict, transaction: bytes, height: int) -> d
 
 
 def kept_value(one: KeptBack) -> dict[str, Any]:
-    """What a hold keeps."""
+    """Return an item that a legal hold protects from erasure as JSON."""
     return {
         "record": None if one.record is None else one.record.hex(),
         "hold": one.hold.hex(),
@@ -38,7 +38,7 @@ def kept_value(one: KeptBack) -> dict[str, Any]:
 
 
 def erasure_value(identifier: bytes, known: Erasure) -> dict[str, Any]:
-    """An erasure as state has it."""
+    """Return an erasure's current state as JSON."""
     return {
         "erasure": identifier.hex(),
         "patient": known.patient.hex(),
@@ -59,7 +59,7 @@ def erasure_value(identifier: bytes, known: Erasure) -> dict[str, Any]:
 
 
 def certified_value(proved: Certified) -> dict[str, Any]:
-    """What a certificate proves; `recipients` are the word of the node that made it."""
+    """Return a verified erasure certificate as JSON. `recipients` is reported by the issuing node and is not proved."""
     return {
         "erasure": proved.erasure.hex(),
         "patient": proved.patient.hex(),
@@ -100,7 +100,7 @@ def certified_value(proved: Certified) -> dict[str, Any]:
 
 
 def verdict_words(value: dict[str, Any]) -> str:
-    """An answer to an order."""
+    """Describe the ledger's decision on an erasure order."""
     lines = [f"erasure {value['erasure']}: {value['outcome']}"]
     if value["outcome"] == "pending":
         lines.append(f"the patient may contest it until {when(value['due_ms'])}")
@@ -108,7 +108,7 @@ def verdict_words(value: dict[str, Any]) -> str:
 
 
 def status_words(value: dict[str, Any]) -> str:
-    """An erasure as it stands."""
+    """Describe an erasure's current status."""
     lines = [
         f"erasure {value['erasure']} of patient {value['patient']}: {value['outcome']} ({value['basis']})",
         f"of {_scope(value)}, ordered by {value['requested_by']} on {when(value['requested_ms'])}",
@@ -119,7 +119,7 @@ def status_words(value: dict[str, Any]) -> str:
 
 
 def certified_words(value: dict[str, Any]) -> str:
-    """What a certificate proves."""
+    """Describe what an erasure certificate proves."""
     lines = [
         f"Erasure {value['erasure']} of patient {value['patient']}: {value['outcome']} ({value['basis']}).",
         f"Of {_scope(value)}, ordered by {value['ordered_by']} on {when(value['ordered_ms'])}.",
@@ -131,7 +131,7 @@ def certified_words(value: dict[str, Any]) -> str:
             f"{key['custodians']} custodians attested, {key['suffice']} suffice."
             for key in value["keys"]
         ),
-        f"{len(value['recipients'])} readers were allowed to read it before, as the node tells:",
+        f"According to the node, {len(value['recipients'])} readers had access before the erasure:",
         *(f"  {one['reader']}, last on {when(one['last_ms'])}" for one in value["recipients"]),
         "Complete." if value["complete"] else "Not complete.",
     ]

@@ -1,4 +1,4 @@
-"""`consilium guest`: sharing by a link, with somebody whom no member enrolled."""
+"""`consilium guest`: share records by link with a person who has no account."""
 
 from __future__ import annotations
 
@@ -46,31 +46,33 @@ GuestArgument = Annotated[bytes, argument("GUEST", "The guest's id.", parser=ide
 async def invite(
     session: Session,
     report: Report,
-    label: Annotated[str, argument("LABEL", "Whom the link is for, in your words.")],
-    until: Annotated[int, option("--for DURATION", "For how long, up to 90d.", parser=time_from_now)] = "7d",  # type: ignore[assignment]
+    label: Annotated[str, argument("LABEL", "Your own label for the recipient.")],
+    until: Annotated[
+        int, option("--for DURATION", "How long the link is valid, up to 90d.", parser=time_from_now)
+    ] = "7d",  # type: ignore[assignment]
     classes: Annotated[
         list[str] | None,
         option(
             "--class NAME",
-            f"Which records: {', '.join(NAMES.values())}, or all; may be given again.",
+            f"A sensitivity category to share: {', '.join(NAMES.values())}, or all. Repeatable.",
             autocompletion=completion.classes,
             show_default="general",
         ),
     ] = None,
     passcode: Annotated[
-        bool, option("--passcode/--no-passcode", "Whether it takes six digits beside the link.")
+        bool, option("--passcode/--no-passcode", "Require a six-digit passcode in addition to the link.")
     ] = True,
     name: Annotated[
         str | None,
-        option("--name TEXT", "Who shares, as the guest reads it.", show_default="the wallet's label"),
+        option("--name TEXT", "Your name as the recipient sees it.", show_default="the wallet's label"),
     ] = None,
     *,
     chosen: Node,
 ) -> Answer:
-    """Let somebody read your records who has a link, and no account.
+    """Create a link with which a person without an account can read your records.
 
-    Send the link in a message, and tell the passcode by phone. Whoever has both reads in their own name, and you see it
-    in the access log.
+    Send the link in a message, and give the passcode separately, such as by phone. Anyone who has both can read the
+    records, and your access log shows it under the link's own identity.
     """
     codes = class_codes(classes or [NAMES[GENERAL]])
     made = await guests.invite(
@@ -90,18 +92,16 @@ async def invite(
         "not_after_ms": until,
         **committed(made.done),
     }
-    told = (
-        f"passcode: {made.passcode[:3]} {made.passcode[3:]}   (not in the same message)\n" if passcode else ""
-    )
+    told = f"passcode: {made.passcode[:3]} {made.passcode[3:]}   (send it separately)\n" if passcode else ""
     return Answer(value, Group(qr.shown(link), Text(f"{link}\n{told}until {when(until)}")))
 
 
 @app.command("list", epilog=example("consilium guest list --node demo/node-0 --wallet ada.wallet"))
 @signed(by=person)
 async def list_links(session: Session) -> Answer:
-    """List your links: whom each is for, whether it is open, and when it was read by last.
+    """List your share links with their recipient, status and last use.
 
-    With --json each has its token and passcode too, to be sent again.
+    With --json, each includes its token and passcode, so that you can send it again.
     """
     found = await guests.links(session)
     rows = [
@@ -125,9 +125,9 @@ async def list_links(session: Session) -> Answer:
 )
 @signed(by=person)
 async def dismiss(session: Session, guest: GuestArgument) -> Answer:
-    """End a link before its time: from then on it opens nothing."""
+    """Revoke a share link before it expires."""
     done = await guests.dismiss(session, guest)
-    return Answer({"guest": guest.hex(), **committed(done)}, f"guest {guest.hex()} reads no more")
+    return Answer({"guest": guest.hex(), **committed(done)}, f"guest {guest.hex()} no longer has access")
 
 
 @app.command(
@@ -141,30 +141,28 @@ def open_link(
     out: options.OutFolder,
     link: Annotated[
         str | None,
-        argument(
-            "LINK", "The link, or what stands behind `#/open/`.", show_default="read from standard input"
-        ),
+        argument("LINK", "The link, or the part after `#/open/`.", show_default="read from standard input"),
     ] = None,
     custodian: options.Custodian = None,
     passcode_file: Annotated[
         Path | None,
         option(
             "--passcode-file FILE",
-            "Where the passcode stands.",
+            "A file with the passcode.",
             show_default="the next line of standard input",
         ),
     ] = None,
 ) -> None:
-    """Read what a patient shared with you by a link. It takes no wallet.
+    """Read the records that a patient shared with you by link. No wallet is needed.
 
-    Nodes take five wrong passcodes for a link. The patient sees in the access log what you read.
+    Nodes allow five wrong passcodes per link. The patient's access log shows what you read.
     """
     from consilium.cli.records.read import keep_shared
 
     link = link or _typed("Link")
     share_link.secret_in(link)
     chosen = target(node)
-    passcode = _typed("Passcode, or nothing") if passcode_file is None else _read(passcode_file)
+    passcode = _typed("Passcode (leave empty if none)") if passcode_file is None else _read(passcode_file)
     opened = asyncio.run(_opened(chosen, link, passcode))
     keep_shared(report, chosen, custodian, opened, out)
 
@@ -180,14 +178,17 @@ def _read(file: Path) -> str:
 
 
 def _typed(what: str) -> str:
-    """A line of standard input, where somebody at a terminal is asked. Others of this machine can read arguments."""
+    """Read a line from standard input, prompting on a terminal.
+
+    Arguments are unsuitable because other users can see them.
+    """
     if sys.stdin.isatty():
         return str(typer.prompt(what, default="", show_default=False, err=True))
     return sys.stdin.readline(LINE_CHARS_MAX).strip()
 
 
 async def _portal(chosen: Node, report: Report) -> str:
-    """The address of the node's portal; nothing where it has none, and others have to be named."""
+    """Return the URL of the node's portal, or an empty string if it has none."""
     if not isinstance(chosen, Target):
         return ""
     if chosen.config is None:

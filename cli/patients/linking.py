@@ -1,4 +1,4 @@
-"""`consilium patients link`, `link-accept`, `links`, `unlink`: two accounts of one person."""
+"""`consilium patients link`, `link-accept`, `links` and `unlink`: link two accounts of the same patient."""
 
 from __future__ import annotations
 
@@ -46,29 +46,29 @@ STANDINGS: Final = {
     "linked": "linked",
     "pending": "not recorded in that account yet: link-accept",
     "ended": "ended from that account: unlink",
-    "unknown": "unknown: no custodian opened the document",
+    "unknown": "unknown: no custodian released the link document",
 }
 
 OwnWallets = Annotated[
-    list[Path] | None, variant(options.Wallet, "A wallet of the patient's, who is here; may be given again.")
+    list[Path] | None, variant(options.Wallet, "A wallet that the patient provides in person. Repeatable.")
 ]
 KeptWallets = Annotated[
     list[Path] | None,
     option(
         "--kept-wallet FILE|DIR/ID",
-        "An account's wallet that the node's institution keeps for the patient, or its folder and the account's "
-        "id; may be given again.",
+        "A wallet that the node's institution manages for the patient, as a file or as folder and account "
+        "id. Repeatable.",
     ),
 ]
 AccountWallet = Annotated[Path, variant(options.Wallet, "The account's wallet.")]
 OtherAccount = Annotated[
     bytes | None,
-    option("--account ID", "The other account, where its wallet is elsewhere.", parser=identity_id),
+    option("--account ID", "The other account, if you do not have its wallet.", parser=identity_id),
 ]
 
 
 def join(app: typer.Typer) -> None:
-    """Put the commands into a group."""
+    """Add the linking commands to a group."""
     app.command(
         "link",
         epilog=example(
@@ -101,17 +101,22 @@ def link(
     own: OwnWallets = None,
     kept: KeptWallets = None,
     account: OtherAccount = None,
-    reason: Annotated[str, option("--reason", "How it is known; readers of both charts see it.")] = "",
+    reason: Annotated[
+        str,
+        option(
+            "--reason", "The evidence that both accounts are the same person. Readers of both charts see it."
+        ),
+    ] = "",
     out: Annotated[
-        Path | None, variant(options.OutFile, "Where the link goes if somebody else must sign it.")
+        Path | None, variant(options.OutFile, "The file to write the link to if another party must sign it.")
     ] = None,
     custodian: options.Custodian = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> None:
-    """Link two accounts of one person: readers of one learn of the other, and a denial counts for both.
+    """Link two accounts of the same patient, so that readers of one see the other and denials apply to both.
 
-    The patient's word is enough, with the wallets of both. For accounts whose wallets institutions keep, two
-    institutions sign: the first writes a file, and the other accepts it.
+    A patient with both wallets can do this alone. If institutions manage the wallets, two institutions must sign:
+    the first writes a file, and the second accepts it.
     """
     held = _held(node, own, kept, passphrase_file)
     named = [one.wallet.identity for one in held] + ([] if account is None else [account])
@@ -122,7 +127,9 @@ def link(
         drawn = await linking.propose(session, named[0], named[1], reason)
         drawn = await linking.sign(session, drawn, held)
         if drawn.lacks is not None and out is None:
-            raise Refused("links.incomplete", f"it lacks {drawn.lacks}: say with --out where it goes")
+            raise Refused(
+                "links.incomplete", f"it lacks {drawn.lacks}: use --out to write it to a file for signing"
+            )
         return await _signed(session, known, drawn, held, out, write_new)
 
     _at_desk(report, node, custodian, run)
@@ -132,16 +139,16 @@ def link(
 def accept(
     report: Report,
     node: options.Node,
-    file: Annotated[Path, argument("FILE", "The link, as it was handed over.")],
+    file: Annotated[Path, argument("FILE", "The link file that you received.")],
     own: OwnWallets = None,
     kept: KeptWallets = None,
     custodian: options.Custodian = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> None:
-    """Sign a link that somebody else began, and record it in the accounts whose wallets are here.
+    """Sign a link that another party started, and record it in the accounts whose wallets you provide.
 
-    FILE is written anew with the signatures: give it back, so that the link is recorded in the other account too.
-    Without a wallet, the node's institution vouches that the two are one person.
+    FILE is updated with the new signatures. Return it, so that the link is recorded in the other account too.
+    Without a wallet, the node's institution attests that both accounts are the same person.
     """
     raw = read_edited(file, document.DOCUMENT_BYTES_MAX)
     drawn = document.read_link(raw)
@@ -164,7 +171,7 @@ async def _signed(
     out: Path | None,
     write: Callable[[Path, bytes, int], None],
 ) -> Answer:
-    """Keep what was signed for the others, and record it here if nothing is missing."""
+    """Write the signed link for the other parties, and record it in the local accounts if it is fully signed."""
     if out is not None:
         write(out, drawn.to_json(), files.SECRET_MODE)
     conditional = 0
@@ -180,20 +187,23 @@ async def _signed(
         "denials_with_conditions": conditional,
     }
     if drawn.lacks is not None:
-        said = f"signed; the link lacks {drawn.lacks}: hand {out} over"
+        said = f"signed; the link lacks {drawn.lacks}: send {out} to the other party"
     elif len(here) == 2:
         said = "the two accounts are linked"
     else:
         missing = [one.hex() for one in drawn.accounts if one not in here]
-        said = f"signed by all; hand {out} over for account {' and '.join(missing)}, then they are linked"
+        said = (
+            f"signed by all; to complete the link, {out} must be accepted for account {' and '.join(missing)}"
+        )
     if conditional:
         said += (
-            f"\n{conditional} denials have conditions, which nobody can copy: grant them on the other account"
+            f"\n{conditional} denials have conditions and cannot be copied: grant them again on the other "
+            "account"
         )
     return Answer(value, said)
 
 
-# --- looking --------------------------------------------------------------------------------------------------------
+# --- listing ----------------------------------------------------------------------------------------------------------
 
 
 @reported
@@ -202,14 +212,16 @@ def links(
     node: options.Node,
     wallet_file: AccountWallet,
     linked_wallet: LinkedWallet = None,
-    update: Annotated[bool, option("--update", "Bring the denials that were copied up to date.")] = False,
+    update: Annotated[
+        bool, option("--update", "Update the denials that were copied between the accounts.")
+    ] = False,
     custodian: options.Custodian = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> None:
-    """List the accounts that an account is linked with, and keep their denials in step.
+    """List an account's linked accounts, and optionally synchronise their denials.
 
-    Run it with --update after a consent of either account changed. Without the linked account's wallet, a denial there
-    of one sensitive class counts here for all sensitive ones.
+    Run it with --update after a consent of either account changes. Without the linked account's wallet, its denial
+    of one sensitive category applies here to all sensitive categories.
     """
     wallet = open_kept(node, wallet_file, passphrase_file)
     other = None if linked_wallet is None else open_kept(node, linked_wallet, passphrase_file)
@@ -242,7 +254,7 @@ def links(
 async def _documents(
     session: Session, found: Sequence[Linked], custodians: Sequence[RpcClient]
 ) -> Mapping[bytes, Sealed]:
-    """What the documents say, which the patient reads: none where no custodian opens them."""
+    """Fetch the link documents as the patient. The result is empty if no custodian releases them."""
     if not found or not custodians:
         return {}
     asked = await reading.request(session, "PATRQT", record_ids=[one.record for one in found])
@@ -272,7 +284,7 @@ def _link_value(linked: Linked, sealed: Sealed | None, granted: list[str] | None
     }
 
 
-# --- parting --------------------------------------------------------------------------------------------------------
+# --- unlinking --------------------------------------------------------------------------------------------------------
 
 
 @reported
@@ -282,23 +294,26 @@ def unlink(
     wallet_file: AccountWallet,
     linked_wallet: LinkedWallet = None,
     account: OtherAccount = None,
-    only_list: Annotated[bool, option("--list", "Only list what happened since; part nothing.")] = False,
+    only_list: Annotated[
+        bool, option("--list", "Only list the activity since linking, without unlinking.")
+    ] = False,
     answers_file: Annotated[
         Path | None,
         option(
             "--answers FILE",
-            'Whose each new record or bundle is, in JSON: {"ID": "stays", "ID": "moves"}.',
-            show_default="you are asked",
+            'A JSON file that says whether each new record or bundle stays or moves: {"ID": "stays", "ID": '
+            '"moves"}.',
+            show_default="prompt for each",
         ),
     ] = None,
-    keep_denials: Annotated[bool, option("--keep-denials", "Let the copied denials stand.")] = False,
+    keep_denials: Annotated[bool, option("--keep-denials", "Keep the denials that were copied.")] = False,
     custodian: options.Custodian = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> None:
-    """Part two accounts, after saying of each record that was made meanwhile whose it is.
+    """Unlink two accounts, assigning each record that was added since linking to one of them.
 
-    First it lists who read either chart since they were linked, and what was recorded. A record that belongs to the
-    other account is moved there. One side alone ends the link for everybody.
+    It first lists who read either chart and what was recorded while they were linked. Records that belong to the
+    other account are moved there. Either account can end the link for both.
     """
     if (linked_wallet is None) == (account is None):
         raise typer.BadParameter("give either --linked-wallet or --account")
@@ -331,7 +346,7 @@ def unlink(
         said = f"the accounts are no longer linked; records moved: {len(moved)}"
         return Answer({**value, "moved": [moved_value(one) for one in moved]}, said)
 
-    # Only moving takes an institution: a patient at home can do the rest.
+    # Only moving records needs an institution, so a patient can do the rest remotely.
     _at_desk(report, node, custodian, run, wallet if "://" in node else None)
 
 
@@ -341,14 +356,14 @@ def _answers(path: Path) -> dict[bytes, bool]:
     try:
         said = json.loads(raw)
         if not isinstance(said, dict) or not {*map(str, said.values())} <= {STAYS, MOVES}:
-            raise ValueError(f"it takes an object of record ids, each with {STAYS!r} or {MOVES!r}")
+            raise ValueError(f"expected an object that maps record ids to {STAYS!r} or {MOVES!r}")
     except (ValueError, RecursionError) as error:
         raise Refused("cli.bad_value", f"{path}: {error}") from None
     return {hexadecimal(one, ID_BYTES, "a record's id"): answer == MOVES for one, answer in said.items()}
 
 
 def _by_record(happened: Sequence[Meanwhile], answers: Mapping[bytes, bool]) -> dict[bytes, bool]:
-    """An answer for a bundle counts for each of its records that has none of its own."""
+    """Expand answers for bundles to their records. An answer for a single record takes precedence."""
     lines = [line for one in happened for line in one.written]
     return {
         line.record: answers[line.record if line.record in answers else line.bundle]
@@ -358,7 +373,7 @@ def _by_record(happened: Sequence[Meanwhile], answers: Mapping[bytes, bool]) -> 
 
 
 def _asked(happened: Sequence[Meanwhile]) -> dict[bytes, bool]:
-    """Ask whoever sits at the terminal: for each bundle, and for its records where they are not all one person's."""
+    """Ask the user whether each bundle stays or moves, and record by record if a bundle is mixed."""
     answers: dict[bytes, bool] = {}
     for one in happened:
         bundles: dict[bytes, list[bytes]] = {}
@@ -435,7 +450,7 @@ def _meanwhile_shown(one: Meanwhile, headers: Mapping[bytes, HeaderFields]) -> l
     ]
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- shared code ------------------------------------------------------------------------------------------------------
 
 
 def _held(
@@ -452,7 +467,7 @@ def _at_desk(
     run: Callable[[Session, Sequence[Custodian]], Awaitable[Answer]],
     signer: Wallet | None = None,
 ) -> None:
-    """Run with a session of the node's institution, or of another signer, and the custodians that answer."""
+    """Run a function with the available custodians and a session of `signer`, or else of the node's institution."""
     chosen = target(node)
     wallet = signer or chosen.institution()
     targets = custodian_targets(custodian)

@@ -1,4 +1,4 @@
-"""`consilium portal`: where patients open their page, and the page as a file."""
+"""`consilium portal`: show the patient portal's address, or save the portal as a single file."""
 
 from __future__ import annotations
 
@@ -27,24 +27,24 @@ def portal(
         Path | None,
         option(
             "--save FILE",
-            "Save the page as one file, to be opened from disk or served elsewhere, and say its SHA-256.",
+            "Save the portal as one file, to open from disk or host elsewhere, and print its SHA-256.",
         ),
     ] = None,
     check: Annotated[
         Path | None,
-        option("--check FILE", "Say whether a saved page is the one of this version, byte for byte."),
+        option("--check FILE", "Check that a saved portal file is identical to this release's."),
     ] = None,
 ) -> Answer:
-    """Say where patients open their records in a browser, and decide who reads them.
+    """Show the address of the portal in which patients view their records and manage consent.
 
-    The node serves the page itself. Other devices reach it by HTTPS, under a name.
+    The node serves the portal itself. Other devices need HTTPS and a host name to reach it.
     """
     from consilium.cli.context.nodes import node_config
     from consilium.config.portal_address import address
     from consilium.node.portal.pages import require_same, single_file
 
     if node is None and save is None and check is None:
-        raise Refused("cli.bad_value", "name a node's folder, or a file with --save or --check")
+        raise Refused("cli.bad_value", "give a node's folder, or a file with --save or --check")
     told = {}
     if check is not None:
         told = {"checked": str(check), "sha256": require_same(check)}

@@ -1,4 +1,4 @@
-"""`consilium patients deal` and `install`: institutions make the key behind the tags of official numbers."""
+"""`consilium patients deal` and `install`: generate the threshold OPRF key that hashes national identifiers."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from consilium.runtime import files
 
 
 def join(app: typer.Typer) -> None:
-    """Put the commands into a group."""
+    """Add the key generation commands to a group."""
     app.command(
         "deal",
         epilog=example(
@@ -38,35 +38,36 @@ def join(app: typer.Typer) -> None:
 @signed(by=lambda node: Signer(node.institution()))
 async def deal(
     session: Session,
-    member: Annotated[list[str], option("--member ID", "An institution, all of them in turn.")],
+    member: Annotated[list[str], option("--member ID", "A member institution. Give every member, in order.")],
     threshold: Annotated[
-        int, option("--threshold", "How many answer a question together.", min=1, max=CUSTODIANS_MAX)
+        int,
+        option("--threshold", "How many members are needed to answer a query.", min=1, max=CUSTODIANS_MAX),
     ],
-    out: Annotated[Path, variant(options.OutFile, "Where the deal goes.")],
+    out: Annotated[Path, variant(options.OutFile, "The deal file to write.")],
     fresh: Annotated[
-        bool, option("--fresh", "Make another secret: whoever is registered must be registered again.")
+        bool, option("--fresh", "Generate a new secret. All patients must then be registered again.")
     ] = False,
 ) -> Answer:
-    """Make this institution's part of the key behind the tags of numbers, for all members.
+    """Create this institution's contribution (deal) to the shared key for patient discovery.
 
-    For a first key every member deals; to change the members of a key, as many old ones as make a tag. Everybody then
-    installs the same deals. A deal is no secret.
+    For the first key, every member creates a deal. To change a key's members, a threshold of the old members must
+    do so. All members then install the same deals. A deal is not secret.
     """
     made = await patients.deal(session, [identity_id(one) for one in member], threshold, fresh=fresh)
     write_new(out, codec.encode(made))
     value = {"deal": str(out), "passes_on": made.plan.previous is not None}
-    return Answer(value, f"written to {out}: hand it to all members")
+    return Answer(value, f"written to {out}: send it to all members")
 
 
 @signed(by=lambda node: Signer(node.institution()))
 async def install(
     session: Session,
-    deals: Annotated[list[Path], argument("DEAL...", "The same at every member.")],
+    deals: Annotated[list[Path], argument("DEAL...", "The deal files. Every member must use the same ones.")],
     replace: Annotated[
-        bool, option("--replace", "In place of a key with another secret, whose tags are lost.")
+        bool, option("--replace", "Replace a key that has a different secret. Its registrations are lost.")
     ] = False,
 ) -> Answer:
-    """Give the institution's node the key that these deals make. Compare its name with the other members."""
+    """Install the patient discovery key from these deals on the node. Compare its digest with the other members."""
     read = [codec.decode(files.read_bounded(one, DEAL_BYTES_MAX), Deal, DEAL_BYTES_MAX) for one in deals]
     key = await patients.install(session, read, replace=replace)
     name = key.digest().hex()

@@ -1,4 +1,4 @@
-"""`consilium records import --check`: of which class each record would be, by which rule, and what nobody knows."""
+"""`consilium records import --check`: preview each record's sensitivity category, the rules used, and unknown codes."""
 
 from __future__ import annotations
 
@@ -23,17 +23,17 @@ from consilium.ingest.matching.journal import JOURNAL_FILE, IntakeJournal
 from consilium.ingest.validation.patient_identifiers import says_who
 
 ROWS_MAX: Final = 20
-"""So many unknown codes and systems are shown to people, the most frequent first; JSON has all."""
+"""The most unknown codes and systems that a table shows, most frequent first. JSON output has all of them."""
 
 
 def answer(report: Report, node: Target, files: Sequence[Checked]) -> None:
-    """Classify checked files as the import would, and tell the result. Nothing is sealed or sent."""
+    """Classify validated files as an import would, and print the result. Nothing is encrypted or submitted."""
     survey = complete(survey_of(report, node, files))
     report.result(value_of(survey, len(files)), lambda console: show(survey, console))
 
 
 async def survey_of(report: Report, node: Target, files: Sequence[Checked]) -> Survey:
-    """What becomes of the records of all files."""
+    """Classify the records of all files and return the statistics."""
     config = node.config
     journal = IntakeJournal((config.folder if config is not None else Path()) / JOURNAL_FILE)
     systems = () if config is None else config.intake.record_number_systems
@@ -52,7 +52,7 @@ async def survey_of(report: Report, node: Target, files: Sequence[Checked]) -> S
 
 
 def _patient(file: Checked, journal: IntakeJournal, systems: Sequence[str]) -> bytes:
-    """The account that the file's record number leads to; where there is none yet, what stands for it in this run."""
+    """Return the account that matches the file's medical record number, or a temporary key if there is none yet."""
     entry = file.bundle.patient
     keys = says_who(json.loads(entry.raw), entry.full_url, systems).keys
     known = {one.identity for key in keys for one in journal.known_by(key)}
@@ -60,7 +60,7 @@ def _patient(file: Checked, journal: IntakeJournal, systems: Sequence[str]) -> b
 
 
 def value_of(survey: Survey, files: int) -> dict[str, Any]:
-    """The result in JSON."""
+    """Return the classification statistics as JSON."""
     return {
         "files": files,
         "records": survey.records,
@@ -80,7 +80,7 @@ def value_of(survey: Survey, files: int) -> dict[str, Any]:
 
 
 def show(survey: Survey, console: Console) -> None:
-    """The result for people."""
+    """Print the classification statistics as tables."""
     rows = [
         (name, survey.classes[name], ", ".join(f"{rule} {n}" for rule, n in survey.rules[name].most_common()))
         for name in NAMES.values()
@@ -91,11 +91,11 @@ def show(survey: Survey, console: Console) -> None:
     )
     if survey.systems:
         found = survey.systems.most_common(ROWS_MAX)
-        console.print(table(f"systems that nobody knows: {len(survey.systems)}", ("system", "used"), found))
+        console.print(table(f"unknown code systems: {len(survey.systems)}", ("system", "used"), found))
     if survey.codes:
         codes = [
             (one.system, one.code, "its name" if one.named else "nothing", count)
             for one, count in survey.codes.most_common(ROWS_MAX)
         ]
-        title = f"codes that nobody knows: {len(survey.codes)}"
+        title = f"unknown codes: {len(survey.codes)}"
         console.print(table(title, ("system", "code", "classified by", "used"), codes))

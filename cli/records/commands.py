@@ -1,4 +1,4 @@
-"""`consilium records`: each of its larger commands is a module, which is imported once the command is run."""
+"""`consilium records`. Each larger command has its own module, which is imported on first use."""
 
 from __future__ import annotations
 

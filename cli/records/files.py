@@ -1,5 +1,7 @@
-"""`consilium records send`, and the files that `consilium records read` meets: of any size, in pieces, and once more
-from where they were cut off."""
+"""`consilium records send`, and the large-file part of `consilium records read`.
+
+Transfers are chunked and resumable.
+"""
 
 from __future__ import annotations
 
@@ -29,15 +31,18 @@ JSON_SUFFIX: Final = ".json"
 FILE_SUFFIX: Final = ".bin"
 
 charts = Subject()
-"""Commands of `consilium records`."""
+"""The commands that this module adds to `consilium records`."""
 
 
 def class_code(text: str) -> int:
-    """A `parser` for the name of a class. Raises Refused `cli.bad_value`."""
+    """Parse a sensitivity category's name into its code. Raises `Refused` (`cli.bad_value`) if it is unknown."""
     for code, name in NAMES.items():
         if name == text:
             return code
-    raise Refused("cli.bad_value", f"{text[:100]!r}: give {', '.join(NAMES.values())}")
+    raise Refused(
+        "cli.bad_value",
+        f"{text[:100]!r} is not a sensitivity category: use one of {', '.join(NAMES.values())}",
+    )
 
 
 @charts.command(
@@ -51,13 +56,13 @@ def class_code(text: str) -> int:
 async def send(
     session: Session,
     report: Report,
-    file: Annotated[Path, argument("FILE", "An image, a PDF, an export: any file.")],
+    file: Annotated[Path, argument("FILE", "Any file, such as an image, a PDF or an export.")],
     patient: options.Patient,
     kind: Annotated[
         int | None,
         option(
             "--class NAME",
-            f"What it is of: {', '.join(NAMES.values())}.",
+            f"Its sensitivity category: {', '.join(NAMES.values())}.",
             parser=class_code,
             autocompletion=completion.classes,
             show_default=NAMES[GENERAL],
@@ -65,13 +70,17 @@ async def send(
     ] = None,
     scratch: Annotated[
         Path | None,
-        option("--scratch DIR", "A folder with room for the file once more.", show_default="the file's own"),
+        option(
+            "--scratch DIR",
+            "A temporary folder with enough space for a copy of the file.",
+            show_default="the file's folder",
+        ),
     ] = None,
 ) -> Answer:
-    """Record a file of any size, as it is: seal it, store it at the node, anchor it. Limit: 60 GiB.
+    """Encrypt a file of up to 60 GiB, store it at the node, and anchor it as a record.
 
-    Given again after it was cut off, it goes on where it stopped. What is sensitive is sealed under all sensitive
-    classes: others than the patient need a permit for each.
+    Run the command again to resume an interrupted transfer. A sensitive file is encrypted under all sensitive
+    categories, so readers other than the patient need permission for each one.
     """
     with report.progress("sending") as bar:
         sent = await files.send(
@@ -93,11 +102,13 @@ async def send(
 
 
 def kept_decisions(report: Report, out: Path) -> KeptDecisions:
-    """Those of readings into a folder, which say why one is asked for again."""
+    """Return the output folder's saved access decisions, set up to report when one has to be requested again."""
 
     def tell(asked: Asked, why: Refused) -> None:
         begun = when(asked.decision.time_ms)
-        report.note(f"the decision of {begun} stands no more, and the ledger is asked again: {why.words}")
+        report.note(
+            f"the access decision of {begun} is no longer valid, so a new one is requested: {why.words}"
+        )
 
     return KeptDecisions(out, tell)
 
@@ -113,7 +124,7 @@ async def read_file(
     asker: Asker,
     progress: Progress,
 ) -> ReadFile:
-    """Read a record that does not fit into memory, to where `records read` writes records."""
+    """Stream a record that is too large for memory to a file in the output folder."""
     target = out / f"{record.hex()}{FILE_SUFFIX}"
     found = await files.read(
         session,
@@ -133,7 +144,7 @@ async def read_file(
 
 
 def file_value(found: ReadFile) -> dict[str, Any]:
-    """What `records read` says of each file, but for why it was written."""
+    """Describe a downloaded file as JSON, without its write reason."""
     fields = found.header.fields
     return {
         "record": found.record.hex(),

@@ -1,4 +1,4 @@
-"""`consilium records import`: what it is asked, and whether that fits together. `taking` does the rest."""
+"""`consilium records import`: parse and validate the options. `import_run` performs the import."""
 
 from __future__ import annotations
 
@@ -42,7 +42,8 @@ def import_(
     files: Annotated[
         list[Path],
         argument(
-            "FILE...", "FHIR R4 in JSON, NDJSON or XML, C-CDA or HL7 v2, packed or not; or folders of it."
+            "FILE...",
+            "Files or folders of FHIR R4 (JSON, NDJSON or XML), C-CDA or HL7 v2, optionally compressed.",
         ),
     ],
     node: options.Node,
@@ -51,13 +52,15 @@ def import_(
     ] = None,
     patients: Annotated[
         Path | None,
-        option("--patients DIR", "A folder of wallets, one for each patient; missing ones are made."),
+        option(
+            "--patients DIR", "A folder with one managed wallet per patient. Missing wallets are created."
+        ),
     ] = None,
     patient: Annotated[
         str | None,
         variant(
             options.Patient,
-            "Whose the files are: an account, whose wallet may be elsewhere; or `new`, with --patients.",
+            "The account that the files belong to (its wallet is not needed), or `new` with --patients.",
             parser=None,
         ),
     ] = None,
@@ -65,20 +68,21 @@ def import_(
         list[str] | None,
         option(
             "--same-patient OLD=ID",
-            "Records about Patient/OLD are about Patient/ID of the same file; may be given again.",
+            "Treat records about Patient/OLD as being about Patient/ID in the same file. Repeatable.",
         ),
     ] = None,
     confirm_person: Annotated[
         str | None,
         option(
-            "--confirm-person REASON", "It is the same person although something differs. The reason is kept."
+            "--confirm-person REASON",
+            "Confirm that it is the same person despite differing demographics. The reason is recorded.",
         ),
     ] = None,
     wallet_file: Annotated[
         Path | None,
         variant(
             options.Wallet,
-            "The practitioner who records, for the node's institution.",
+            "The wallet of the practitioner who records on behalf of the node's institution.",
             show_default="the institution itself",
         ),
     ] = None,
@@ -86,39 +90,42 @@ def import_(
         Agreed | None,
         option(
             "--found-by-number",
-            "Also let the patients be found by the official numbers in their files; who agreed to it.",
-            show_default="they are not",
+            "Also register the national identifiers in the files for patient discovery, and state who "
+            "agreed.",
+            show_default="do not register",
         ),
     ] = None,
     custodian: options.Custodian = None,
-    again: Annotated[bool, option("--again", "Import a file that was imported before once more.")] = False,
+    again: Annotated[bool, option("--again", "Import a file even if it was imported before.")] = False,
     partial: Annotated[
-        bool, option("--partial", "Leave out what has faults, list it, and import the rest.")
+        bool, option("--partial", "Skip and list invalid content, and import the rest.")
     ] = False,
     check: Annotated[
-        bool, option("--check", "Show what would be of which class, and import nothing.")
+        bool, option("--check", "Dry run: show the sensitivity categories without importing.")
     ] = False,
     speaks_for: options.As = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> None:
-    """Check, classify, seal, store and anchor what hospitals export, as the node's institution.
+    """Validate, classify, encrypt, store and anchor a hospital's exports, as the node's institution.
 
-    Every file is checked before the first is imported. Where one has a fault, all faults are listed and nothing is
-    sealed; with --partial the rest goes in. A file may be about several patients: each record goes to its own.
+    All files are validated first. If any has errors, they are all listed and nothing is imported, unless you use
+    --partial. A file may cover several patients; each record goes to its own patient's account.
 
-    A patient's account is opened when the first file comes: either the patient's own wallet, or one that the
-    institution keeps in a folder for now. Later files find it by the record number, if birth date, sex and name do not
-    speak against it. A laboratory, or whoever found the patient by a card, needs the id alone: --patient without a
-    wallet. Status 2: a file is bad, or it is not clear whose it is.
+    The first file for a patient creates the account, with the patient's own wallet or with one that the institution
+    manages in a folder. Later files are matched by medical record number, unless birth date, sex or name conflict.
+    If you know the account's id, as a laboratory does or after scanning a card, use --patient without a wallet.
+
+    Exit status 2 means that a file is invalid or its patient cannot be determined.
     """
     if patient_wallet is not None and (patients is not None or patient is not None):
         raise typer.BadParameter(
-            "--patient-wallet says whose the files are: leave --patients and --patient out"
+            "--patient-wallet already identifies the patient: leave --patients and --patient out"
         )
     if not check and patient_wallet is None and patients is None and patient in (None, NEW_PATIENT):
         raise typer.BadParameter(
-            "say whose the files are: --patients DIR finds or opens accounts by the record numbers, "
-            "--patient-wallet FILE is a patient's own wallet, --patient ID an account whose wallet is elsewhere"
+            "specify the patient: --patients DIR finds or creates accounts by medical record number, "
+            "--patient-wallet FILE is a patient's own wallet, and --patient ID is an account whose wallet "
+            "is elsewhere"
         )
     if confirm_person is not None and not confirm_person.strip():
         raise typer.BadParameter(
@@ -129,7 +136,7 @@ def import_(
         raise _for_one()
     named = None if patient in (None, NEW_PATIENT) else identity_id(str(patient))
     same = _same(same_patient or ())
-    # The table of FHIR and the words that classify take a while: only this command pays for them.
+    # The FHIR definitions and classification vocabulary load slowly, so import them only here.
     from consilium.cli.records import import_report, import_run, merge_assertions
     from consilium.ingest import intake
     from consilium.ingest.matching.patient_matching import Word
@@ -180,16 +187,16 @@ def import_(
 
 def _for_one() -> typer.BadParameter:
     return typer.BadParameter(
-        "--confirm-person and --patient new are for one file about one patient: import it by itself"
+        "--confirm-person and --patient new apply to one file about one patient: import that file separately"
     )
 
 
 def _same(given: list[str] | tuple[str, ...]) -> dict[str, str]:
-    """Which ids of patients mean another's, as references name them."""
+    """Parse `--same-patient` values into a mapping between Patient references."""
     found = {}
     for one in given:
         old, _, new = one.partition("=")
         if not old or not new:
-            raise typer.BadParameter(f"--same-patient takes OLD=ID, as in 2=12, and not {one!r}")
+            raise typer.BadParameter(f"--same-patient takes OLD=ID, as in 2=12, not {one!r}")
         found[f"Patient/{old.removeprefix('Patient/')}"] = f"Patient/{new.removeprefix('Patient/')}"
     return found

@@ -1,7 +1,7 @@
-"""What became of the files that `records import` was given: which go in, and what is told of the others.
+"""Decide which files `records import` accepts, and report the problems in the others.
 
-Without `--partial` one fault refuses all, and every file and every fault is listed. What is nobody's chart, such as a
-list of doctors or a README in a folder, is named and skipped.
+Without `--partial`, a single error rejects the whole import, and every error is listed. Files that contain no
+patient data, such as a list of doctors or a README, are reported and skipped.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from consilium.ingest.validation.problems import Problem, Problems
 from consilium.ledger.errors import Refused
 
 SHOWN_MAX: Final = 20
-"""So many of a file's faults, or kinds of oddities, people see; JSON lists more."""
+"""The most errors or kinds of warning that are printed per file. JSON output lists more."""
 NO_CHART: Final = frozenset({"bundle.empty", "bundle.not_bundle", "bundle.not_fhir"})
-"""Why a file of a folder is nobody's chart, when it was refused."""
+"""The error codes which mean that a file in a folder is not patient data."""
 
 
 @contextmanager
 def read(report: Report, paths: Sequence[Path], same: Mapping[str, str]) -> Iterator[Delivery]:
-    """Read and check all files. What was read is there until the end of the block."""
+    """Read and validate all files. The parsed data is available until the block ends."""
     reader = Reader(same)
     try:
         with report.progress("checking") as bar:
@@ -47,9 +47,10 @@ def accepted(
     is_named: bool,
     is_check: bool,
 ) -> list[Part]:
-    """What goes in; the rest is told. `is_named` is whether somebody said whose the files are.
+    """Return the parts to import, and report the rest. `is_named` is true if the user specified the patient.
 
-    Raises Refused `bundle.*` where something has faults and `partial` was not asked for, or where nothing is left.
+    Raises:
+        Refused: `bundle.*` if there are errors and `partial` is false, or if nothing is left to import.
     """
     if is_named and not is_check:
         _require_one_patient(delivery)
@@ -69,7 +70,7 @@ def accepted(
 
 
 def leave_out(report: Report, delivery: Delivery, part: Part, refusal: Refused) -> None:
-    """A part does not go in after all."""
+    """Record and report that a previously accepted part is skipped."""
     outcome = next(one for one in delivery.outcomes if one.path == part.path)
     outcome.records -= len(part.places)
     outcome.left_out.add(Problem(refusal.code, "", refusal.words))
@@ -77,8 +78,10 @@ def leave_out(report: Report, delivery: Delivery, part: Part, refusal: Refused) 
 
 
 def told(delivery: Delivery, taken: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
-    """What was imported, in JSON: with what was odd and left out beside the first of each file, and then the files of
-    which nothing went in."""
+    """Return the import results as JSON, followed by the files from which nothing was imported.
+
+    A file's warnings and skipped items are attached to its first result.
+    """
     values = [{**one, "warnings": [], "left_out": []} for one in taken]
     first = {one["file"]: one for one in reversed(values)}
     rest = []
@@ -92,7 +95,7 @@ def told(delivery: Delivery, taken: Sequence[dict[str, Any]]) -> list[dict[str, 
 
 
 def outcome_value(one: Outcome) -> dict[str, Any]:
-    """What became of a file, in JSON."""
+    """Return one file's validation outcome as JSON."""
     refusal = one.refusal
     return {
         "file": str(one.path),
@@ -121,18 +124,21 @@ def _problems(problems: Problems) -> list[dict[str, Any]]:
 
 
 def _require_one_patient(delivery: Delivery) -> None:
-    """Somebody said whose the files are: then none may be about two."""
+    """Check that no file covers more than one patient, because the user specified a single patient."""
     charts: dict[Path, set[int]] = {}
     for part in delivery.parts:
         charts.setdefault(part.path, set()).add(id(part.chart))
     for path, found in charts.items():
         if len(found) > 1:
-            way = "leave --patient and --patient-wallet out, and --patients DIR gives each their own account"
+            way = (
+                "leave --patient and --patient-wallet out, and use --patients DIR to give each their own "
+                "account"
+            )
             raise Refused("bundle.several_patients", f"{path} is about {len(found)} patients: {way}")
 
 
 def _whose(delivery: Delivery, *, is_named: bool) -> list[Part]:
-    """The parts of which it is known whose they are, or can be found out."""
+    """Return the parts whose patient is specified or can be identified from their content."""
     parts = []
     for part in delivery.parts:
         if is_named or part.chart.says_who:
@@ -140,7 +146,7 @@ def _whose(delivery: Delivery, *, is_named: bool) -> list[Part]:
             continue
         outcome = next(one for one in delivery.outcomes if one.path == part.path)
         told = (
-            f"{outcome.form or 'records'} without a patient: say whose it is, with --patient ID or "
+            f"{outcome.form or 'records'} without a patient: specify one with --patient ID or "
             "--patient-wallet FILE"
         )
         outcome.left_out.add(Problem("bundle.no_patient", "", told))
@@ -149,14 +155,14 @@ def _whose(delivery: Delivery, *, is_named: bool) -> list[Part]:
 
 
 def _is_faulty(one: Outcome, paths: Sequence[Path]) -> bool:
-    """Whether it has faults that only somebody's word leaves out. In a folder, what is no chart has none."""
+    """Return whether a file has errors that need `--partial`. A non-patient file found in a folder is not an error."""
     if one.refusal is not None:
         return one.path in paths or one.refusal.code not in NO_CHART
     return bool(one.left_out)
 
 
 def _refusal(told: Sequence[Outcome], *, nothing_left: bool) -> Refused:
-    """The first fault's code; of each file as much as fits."""
+    """Build one error with the first problem's code and as many of the messages as fit."""
     first = told[0]
     if first.refusal is not None:
         code = first.refusal.code
@@ -173,7 +179,7 @@ def _refusal(told: Sequence[Outcome], *, nothing_left: bool) -> Refused:
             words.append(f"{one.path}: {'; '.join(map(str, one.left_out.listed[:SHOWN_MAX]))}")
         else:
             words.append(f"{one.path}: no record in it is about a patient")
-    way = "" if nothing_left else " Nothing was imported; with --partial the rest is."
+    way = "" if nothing_left else " Nothing was imported; use --partial to import the rest."
     return Refused(code, _fitting(words, 1_900 - len(way)) + way)
 
 
@@ -183,7 +189,7 @@ def _fitting(words: Sequence[str], chars: int) -> str:
         if len(text) + len(word) > chars:
             cut = f"{text}{word[: max(chars - len(text), 0)]}…"
             left = len(words) - position - 1
-            return f"{cut} And {left} more files are like these." if left else cut
+            return f"{cut} And {left} more files have similar problems." if left else cut
         text += f"{word}{'' if word.endswith('.') else '.'} "
     return text.rstrip()
 
@@ -195,24 +201,24 @@ def _show(outcomes: Sequence[Outcome], console: Console) -> None:
 
 
 def _lines(one: Outcome) -> Iterator[str]:
-    """What is left out of a file, for people."""
+    """Yield one line for each item that was skipped in a file."""
     if one.refusal is not None:
         yield f"{one.path}: left out: {one.refusal.words}"
         return
     for problem in one.left_out.listed[:SHOWN_MAX]:
         yield f"{one.path}: left out: {problem}"
     if one.left_out.count > SHOWN_MAX:
-        yield f"{one.path}: {one.left_out.count - SHOWN_MAX} more faults like these; --json lists more"
+        yield f"{one.path}: {one.left_out.count - SHOWN_MAX} more errors; --json lists more"
     if one.nobodys:
         kinds = ", ".join(f"{count} {kind}" for kind, count in sorted(one.nobodys.items()))
         yield f"{one.path}: skipped, about no patient: {kinds}"
 
 
 def _oddities(one: Outcome) -> Iterator[str]:
-    """What is odd in a file, once for each kind, with the first place."""
+    """Yield one line for each kind of warning in a file, with its first location."""
     kinds: dict[tuple[str, str], list[Problem]] = {}
     for problem in one.remarks.listed:
         kinds.setdefault((problem.path, problem.reason), []).append(problem)
     for alike in list(kinds.values())[:SHOWN_MAX]:
         more = f" ({len(alike)} times)" if len(alike) > 1 else ""
-        yield f"{one.path}: taken as it is, though {alike[0]}{more}"
+        yield f"{one.path}: imported with a warning: {alike[0]}{more}"

@@ -1,5 +1,6 @@
-"""What `consilium records import` does once the files are checked. FHIR's models take a second to import: only that
-command imports this module.
+"""Import validated files for `consilium records import`.
+
+No other command loads this module, because it is slow to import.
 """
 
 from __future__ import annotations
@@ -48,11 +49,14 @@ async def import_files(
     agreed: Agreed | None = None,
     left_out: Callable[[Part, Refused], None] | None = None,
 ) -> list[Taken]:
-    """Import checked files one after the other, once all are known to be importable, and whose they are. `recorder` is
-    a practitioner of the institution who signs for it; `agreed` says who agreed that the patients are found by the
-    official numbers in their files. `left_out` is told what cannot be imported, where the rest shall be.
+    """Check that all files can be imported and matched to patients, then import them in order.
 
-    Raises Refused with the file's name, and how many were imported before it.
+    `recorder` is a practitioner who signs for the institution. `agreed` names who agreed to registering the files'
+    national identifiers. If `left_out` is given, it receives each part that must be skipped, and the rest is
+    imported.
+
+    Raises:
+        Refused: With the name of the failed file and the number of files imported before it.
     """
     institution = node.institution()
     folder = node.config.folder if node.config is not None else Path()
@@ -103,14 +107,14 @@ async def _findable(
 
 
 async def _recording(rpc: RpcClient, genesis: Genesis, recorder: Signer, institution: Wallet) -> Session:
-    """A session of who records, if they do so for the node's institution."""
+    """Return a session for the recording practitioner, who must work for the node's institution."""
     session = Session(rpc, genesis, recorder.wallet, sender=recorder.speaks_for)
     author = (await author_of(session)).institution
     if author != institution.identity:
         raise Refused(
             "cli.bad_value",
-            f"--wallet is of {session.identity.hex()}, who is no practitioner of this node's institution, "
-            f"{institution.identity.hex()}: record at the node of the own employer",
+            f"--wallet belongs to {session.identity.hex()}, who is not a practitioner of this node's "
+            f"institution, {institution.identity.hex()}: use the node of their employer",
         )
     return session
 
@@ -122,11 +126,13 @@ async def _importable(
     again: bool,
     left_out: Callable[[Part, Refused], None] | None,
 ) -> list[Part]:
-    """Those that can be imported, or all: before the first is. Whose they are is asked of all, so that a person sees
-    all that they must look at.
+    """Return the parts that can be imported. All are checked first, so that the user sees every unclear patient match
+    together.
 
-    What was imported before stops no other, so that a run that was cut off is finished by beginning it again. Raises
-    Refused `records.imported_before` where nothing else is there.
+    Parts that were already imported are skipped, so an interrupted run can simply be repeated.
+
+    Raises:
+        Refused: `records.imported_before` if all of them were already imported.
     """
     unclear: list[Refused] = []
     before: list[Refused] = []
@@ -160,26 +166,26 @@ async def _importable(
 def _together(refusals: Sequence[Refused]) -> str:
     told = " ".join(refusal.detail for refusal in refusals[:UNCLEAR_MAX])
     more = len(refusals) - UNCLEAR_MAX
-    return f"{told} {more} more files are like these." if more > 0 else told
+    return f"{told} {more} more files have similar problems." if more > 0 else told
 
 
 def said(refusal: Refused) -> str:
-    """A refusal's detail or cause as a sentence."""
+    """Return an error's message as a sentence with closing punctuation."""
     told = refusal.words
     return told if told.endswith((".", "!", "?")) else f"{told}."
 
 
 def unserved_note(taken: Taken) -> str:
-    """What is left to do where custodians have no share yet."""
+    """Tell the user how to deliver key shares to the custodians that do not have them yet."""
     named = ", ".join(custodian.hex() for custodian in taken.unserved)
     return (
-        f"{taken.path.name}: its sensitive records open only once further custodians have their shares: {named}. "
-        "Give them theirs from the patient's wallet: consilium keys deliver"
+        f"{taken.path.name}: its sensitive records cannot be read until these custodians have their key "
+        f"shares: {named}. Send them from the patient's wallet with: consilium keys deliver"
     )
 
 
 def show_taken(taken: Sequence[Taken], console: Console) -> None:
-    """The imported files, for people."""
+    """Print a table of the imported files."""
     rows = [
         (
             one.path.name,
@@ -205,11 +211,13 @@ def show_taken(taken: Sequence[Taken], console: Console) -> None:
         console.print(f"In {kept.parent}, {told}.", markup=False)
     for one in taken:
         if one.found_by:
-            console.print(f"{one.path.name}: the patient is found by {', '.join(one.found_by)}", markup=False)
+            console.print(
+                f"{one.path.name}: the patient can be found by {', '.join(one.found_by)}", markup=False
+            )
 
 
 def taken_value(taken: Taken) -> dict[str, Any]:
-    """An imported file in JSON."""
+    """Return an imported file's result as JSON."""
     done = taken.imported
     return {
         "file": str(taken.path),

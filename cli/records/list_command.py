@@ -1,4 +1,4 @@
-"""`consilium records list`: what is anchored for a patient."""
+"""`consilium records list`: list a patient's anchored records."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ app = group()
 async def list_(
     session: Session,
     patient: Annotated[bytes, variant(options.Patient, "The patient's id or did:key.")],
-    hidden: Annotated[bool, option("--hidden", "Also what the patient hid.")] = False,
+    hidden: Annotated[bool, option("--hidden", "Include records that the patient has hidden.")] = False,
 ) -> Answer:
-    """List a patient's records: ids and commitments. What they are about, only their readers know.
+    """List the ids and ledger metadata of a patient's records, without their content.
 
-    What somebody recorded without a reason comes last, and is not confirmed until the patient confirms it.
+    Records that were added without a reason are listed last, and are unconfirmed until the patient confirms them.
     """
     await require_known(session.rpc, patient)
     found = await records_of(session.rpc, patient)
@@ -46,7 +46,7 @@ async def list_(
     ]
     title = f"{len(lines)} records"
     if len(lines) < len(found):
-        title += f"; {len(found) - len(lines)} that were hidden are left out (--hidden)"
+        title += f"; {len(found) - len(lines)} hidden records are not shown (--hidden)"
     columns = ("record", "anchored", "author", "bundle", "place", "why")
     return Answer([_record_value(line) for line in lines], table(title, columns, rows))
 

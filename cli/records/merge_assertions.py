@@ -1,7 +1,7 @@
-"""What the imported files say of two patients: that they are one, or two after all, or that records changed hands.
+"""Report the patient merge, unmerge and record move assertions in imported files.
 
-A message alone links, parts and moves nothing. The clerk learns which accounts it is about, and the command that does
-it, for whoever knows the persons to decide.
+A message never changes accounts automatically. The user is shown the accounts involved and the command that would
+apply it, so that a person who knows the patients can decide.
 """
 
 from __future__ import annotations
@@ -21,8 +21,10 @@ SHOWN_MAX: Final = 20
 def tell(
     report: Report, node: Target, named: str, patients: Path | None, delivery: Delivery
 ) -> dict[str, list[Any]]:
-    """Tell the claims of all files, with the accounts that they are about. `named` is the node as the user wrote it,
-    `patients` the folder of wallets. Returns them by file, in JSON."""
+    """Report each assertion with its accounts and suggested command, and return them as JSON by file.
+
+    `named` is the `--node` value as typed, and `patients` is the folder of managed wallets.
+    """
     found: dict[str, list[Any]] = {}
     journal = IntakeJournal((node.config.folder if node.config is not None else Path()) / JOURNAL_FILE)
     systems = () if node.config is None else node.config.intake.record_number_systems
@@ -43,5 +45,5 @@ def tell(
             if shown <= SHOWN_MAX:
                 report.note(f"{outcome.path}: {claim.place} {SAID[claim.says]}. {told(claim, sides, typed)}")
     if shown > SHOWN_MAX:
-        report.note(f"{shown - SHOWN_MAX} more messages are about two patients: --json lists them.")
+        report.note(f"{shown - SHOWN_MAX} more messages concern two patients: --json lists them.")
     return found

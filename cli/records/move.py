@@ -1,4 +1,4 @@
-"""`consilium records move`: a record in the wrong class or account is sealed anew where it belongs."""
+"""`consilium records move`: re-encrypt a misfiled record under the correct sensitivity category or account."""
 
 from __future__ import annotations
 
@@ -46,21 +46,25 @@ def move(
         list[str] | None,
         option(
             "--to CLASS",
-            f"Its class, one of {', '.join(NAMES.values())}; may be given again.",
-            show_default="the classes that it has",
+            f"The new sensitivity category: {', '.join(NAMES.values())}. Repeatable.",
+            show_default="unchanged",
         ),
     ] = None,
     patient_wallet: Annotated[
         Path | None,
         option(
             "--patient-wallet FILE",
-            "The patient's wallet: needed for sensitive classes, and to erase the old record at once.",
+            "The patient's wallet. It is needed for sensitive categories, and to erase the old record "
+            "immediately.",
         ),
     ] = None,
     account: Annotated[
         bytes | None,
         option(
-            "--account ID", "Another account of the same person.", parser=identity_id, show_default="the same"
+            "--account ID",
+            "Another account of the same person.",
+            parser=identity_id,
+            show_default="unchanged",
         ),
     ] = None,
     account_wallet: Annotated[
@@ -70,18 +74,18 @@ def move(
     custodian: options.Custodian = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> None:
-    """Move a record to the class or account where it belongs, and list who read it where it was.
+    """Move a record to another sensitivity category or account, and list who had access to it.
 
-    It is recorded anew by the node's institution, under a new id, and the old record is erased: at once with the
-    patient's wallet, else after 30 days in which the patient may contest it. Until then it can be read where it was;
-    run the same command again when they are over. Status 1: the old record is still there.
+    The node's institution records it again under a new id and erases the old record. With the patient's wallet,
+    erasure is immediate. Otherwise, the patient has 30 days to contest it and the old record stays readable; run
+    the command again after that. Exit status 1 means that the old record still exists.
     """
     if account is not None and account_wallet is not None:
         raise typer.BadParameter("give either --account or --account-wallet")
     identifier = hexadecimal(record, ID_BYTES, "a record's id")
     codes = None if to is None else class_codes(to)
     if to is not None and codes is None:
-        raise typer.BadParameter("a record is of one class or several, not of all")
+        raise typer.BadParameter("--to needs one or more specific categories, not all")
     chosen = target(node)
     institution = chosen.institution()
     wallet = None if patient_wallet is None else open_kept(node, patient_wallet, passphrase_file)
@@ -111,8 +115,11 @@ def move(
 async def desk(
     node: Target, targets: Sequence[Target]
 ) -> AsyncIterator[tuple[RpcClient, Any, list[Custodian]]]:
-    """A client of the node with its network's genesis, and the custodians that answer: records are read from as many as
-    it takes. Raises Refused `rpc.unreachable` if some were named and none answers."""
+    """Yield a client of the node, the genesis, and the custodians that respond.
+
+    Raises:
+        Refused: `rpc.unreachable` if custodians were named and none responds.
+    """
     async with AsyncExitStack() as stack:
         rpc, genesis = await stack.enter_async_context(node.connect())
         known = await stack.enter_async_context(custodians(rpc, targets, silent=[]))
@@ -122,12 +129,12 @@ async def desk(
 
 
 def vaults_of(known: Sequence[Custodian], session: Session) -> list[RpcClient]:
-    """The custodians that take envelopes from here, but for the session's own node."""
+    """Return clients of the other institutions' custodians that accept envelopes from this command."""
     return [one.rpc for one in known if one.takes_envelopes and one.institution != session.identity]
 
 
 def moved_value(moved: Moved) -> dict[str, Any]:
-    """What became of a record, as JSON."""
+    """Return the result of a move as JSON."""
     return {
         "old": moved.old.hex(),
         "record": moved.record.hex(),
@@ -152,28 +159,28 @@ def _read_value(one: ReadBy) -> dict[str, Any]:
 
 
 def moved_words(moved: Moved) -> list[Any]:
-    """What became of a record, for people."""
-    told = f"record {moved.record.hex()} stands in the place of {moved.old.hex()}, "
+    """Describe the result of a move, and who had access to the old record."""
+    told = f"record {moved.record.hex()} replaces {moved.old.hex()}, "
     if moved.is_done:
         told += "which is erased"
     elif moved.erasure.outcome == "pending":
         told += (
-            f"which can still be read where it was: the patient may contest until {when(moved.erasure.due_ms)}; "
-            "then run this command again"
+            "which is still readable: the patient may contest its erasure until "
+            f"{when(moved.erasure.due_ms)}; then run this command again"
         )
     else:
         told += f"which is not erased: {moved.erasure.outcome}"
     if not moved.read_by:
-        return [told, "Nobody was allowed to read the old record."]
+        return [told, "No reader had access to the old record."]
     rows = [
         (
             when(one.time_ms),
             one.reader.hex(),
             one.purpose,
             one.basis,
-            "received something" if one.released else "",
+            "data released" if one.released else "",
         )
         for one in moved.read_by
     ]
     title = "Who was allowed to read the old record"
-    return [told, table(title, ("when", "reader", "purpose", "basis", "custodians say"), rows)]
+    return [told, table(title, ("when", "reader", "purpose", "basis", "custodians report"), rows)]

@@ -1,4 +1,4 @@
-"""`consilium records read`: ask the ledger to read, and write what it allows to files."""
+"""`consilium records read`: request access from the ledger, and write the released records to files."""
 
 from __future__ import annotations
 
@@ -46,18 +46,18 @@ EXAMPLE: Final = example(
 
 @dataclass(slots=True)
 class _Reading:
-    """What a reading brought so far."""
+    """The accumulated results of a read command."""
 
     requests: list[dict[str, Any]] = field(default_factory=list)
     files: list[dict[str, Any]] = field(default_factory=list)
     denied: list[str] = field(default_factory=list)
     linked: list[str] = field(default_factory=list)
     corrected: dict[str, str] = field(default_factory=dict)
-    """By record that was named: the version that was read in its place."""
+    """Maps each requested record to the newer version that was read instead."""
     said: dict[bytes, bytes] = field(default_factory=dict)
-    """By record what it says, in short: several hospitals may have recorded one document."""
+    """A fingerprint of each record's content, to detect a document that several hospitals have recorded."""
     code: str = "access.not_allowed"
-    """Of what was denied last."""
+    """The error code of the most recent denial."""
 
     def value(self) -> dict[str, Any]:
         return {
@@ -79,9 +79,9 @@ def read(
     node: options.Node,
     out: options.OutFolder,
     purpose: Annotated[
-        str, option("--purpose", "Why: a code of HL7's PurposeOfUse.", autocompletion=purposes)
+        str, option("--purpose", "An HL7 PurposeOfUse code.", autocompletion=purposes)
     ] = "TREAT",
-    record: Annotated[list[str] | None, option("--record ID", "A record; may be given again.")] = None,
+    record: Annotated[list[str] | None, option("--record ID", "A record to read. Repeatable.")] = None,
     patient: Annotated[
         str | None, variant(options.Patient, "All records of this patient.", parser=None)
     ] = None,
@@ -89,38 +89,44 @@ def read(
     wallet_file: Annotated[
         Path | None, variant(options.Wallet, "The reader's wallet.", show_default="the node's institution")
     ] = None,
-    application: Annotated[str | None, option("--application ID", "The program that asks.")] = None,
-    automated: Annotated[bool, option("--automated", "No person asks: a program by itself.")] = False,
-    hidden: Annotated[bool, option("--hidden", "With --patient: also what the patient hid.")] = False,
+    application: Annotated[
+        str | None, option("--application ID", "The client application that makes the request.")
+    ] = None,
+    automated: Annotated[
+        bool, option("--automated", "Mark the request as automated rather than made by a person.")
+    ] = False,
+    hidden: Annotated[
+        bool, option("--hidden", "With --patient, include records that the patient has hidden.")
+    ] = False,
     older: Annotated[
-        bool, option("--older", "What was corrected since, too; else its newest version.")
+        bool, option("--older", "Include superseded versions. By default, only the newest is read.")
     ] = False,
-    linked: Annotated[
-        bool, option("--linked", "With --patient: also the accounts that it is linked with.")
-    ] = False,
+    linked: Annotated[bool, option("--linked", "With --patient, include linked accounts.")] = False,
     own: Annotated[
         bool,
         option(
             "--own",
-            "What the node's institution recorded, without asking the ledger; --record chooses some of it.",
+            "Read the records that the node's institution authored, without a ledger decision. Use --record "
+            "to select some.",
         ),
     ] = False,
     speaks_for: options.As = None,
     passphrase_file: options.PassphraseFile = None,
 ) -> None:
-    """Ask the ledger to read, and fetch and open what it allows.
+    """Request access to records, then fetch and decrypt those that the ledger allows.
 
-    Every request is decided on the chain and stands in the patient's access log, allowed or not. Each record's bytes
-    are written, as its author sealed them, to a file of its own. Status 1: something was denied or withheld; what was
-    read stands all the same.
+    Every request is decided on the chain and appears in the patient's access log, whether or not it is allowed.
+    Each record is written to its own file, exactly as its author stored it. Exit status 1 means that something was
+    denied or withheld; the other files are still written.
 
-    With --own a practitioner reads at once what the own institution recorded. The node writes down who read what and
-    why before anything opens, and the patient sees it in the accounting.
+    With --own, a practitioner reads their own institution's records immediately. The node first logs the reader,
+    records and purpose, and the patient sees that in the accounting of disclosures.
     """
     if own:
         if patient is None or wallet_file is None or custodian or application or automated:
             raise typer.BadParameter(
-                "with --own give --patient and the practitioner's --wallet, no --custodian"
+                "--own needs --patient and the practitioner's --wallet, and excludes --custodian, "
+                "--application and --automated"
             )
         chosen = target(node)
         purpose_code(purpose)
@@ -152,7 +158,7 @@ def read(
 def keep_shared(
     report: Report, node: Target, custodian: list[str] | None, opened: guests.Opened, out: Path
 ) -> None:
-    """Read what a patient shared by a link, and write it to files as `records read` does."""
+    """Read the records behind a share link, and write them to files as `records read` does."""
     private_folder(out)
     shared = opened.shared
     places = [one.compartment for one in shared.compartments]
@@ -175,7 +181,7 @@ def keep_shared(
 
 
 def _tell(report: Report, found: _Reading, out: Path) -> None:
-    """What came out; status 1 where something did not."""
+    """Print the results, and exit with status 1 if anything was denied or withheld."""
     value = found.value()
     said = "; ".join(dict.fromkeys(found.denied))
     if found.denied:
@@ -260,7 +266,7 @@ async def _read(
                             file = await files.read_file(
                                 session, asked, purpose, large, out, slice_.asked, decisions, asker, bar
                             )
-                        except Refused as refusal:  # it keeps no other back
+                        except Refused as refusal:  # one failed file must not block the others
                             found.code = refusal.code
                             found.denied.append(f"record {large.hex()}: {refusal.words}")
                             is_whole = False
@@ -281,14 +287,14 @@ async def _read(
 
 
 async def _newest(session: Session, named: Sequence[bytes], found: _Reading) -> list[bytes]:
-    """The versions that count of the records that are named, each once."""
+    """Return the newest version of each requested record, without duplicates."""
     standing = await corrections.newest(session, named)
     found.corrected = {old.hex(): new.hex() for old, new in zip(named, standing, strict=True) if old != new}
     return list(dict.fromkeys(standing))
 
 
 def _write_index(found: _Reading, out: Path) -> None:
-    """Which file is what, for programs: what is not confirmed behind the others, and copies behind what they repeat."""
+    """Write the JSON index of the files, with hidden records, unconfirmed records and duplicates sorted last."""
     in_order = sorted(
         found.files,
         key=lambda one: (one["hidden"], one["confirmed"] is False, one.get("copy_of") is not None),
@@ -355,7 +361,10 @@ def _write(opened: Opened, out: Path) -> dict[str, Any]:
 
 
 def _show_reading(console: Console, found: _Reading, out: Path, *, denials: bool = False) -> None:
-    """What was allowed; and what was denied, unless the error that follows says it."""
+    """Print what was allowed, and also the denials if `denials` is set.
+
+    Otherwise, the error that follows reports them.
+    """
     for request in found.requests:
         for verdict in request["verdicts"]:
             if verdict["allow"] or denials:
@@ -368,13 +377,14 @@ def _show_reading(console: Console, found: _Reading, out: Path, *, denials: bool
             say(console, f"{Path(one['file']).name} is {one['why']}")
     for notice in dict.fromkeys(one["notice"] for one in found.files if one["notice"]):
         count = sum(one["notice"] == notice for one in found.files)
-        say(console, f"Of {count} of them, marked in {INDEX_FILE}: {notice}")
+        say(console, f"{count} of them have a notice in {INDEX_FILE}: {notice}")
     for old, new in found.corrected.items():
-        say(console, f"record {old} was corrected: this is {new}. --older reads the old version")
+        say(console, f"record {old} was corrected, so {new} was read instead. --older reads the old version")
     repeated = sum(one.get("copy_of") is not None for one in found.files)
     if repeated:
         say(
-            console, f"{repeated} of them repeat what another institution recorded: `copy_of` in {INDEX_FILE}"
+            console,
+            f"{repeated} of them duplicate another institution's records: see `copy_of` in {INDEX_FILE}",
         )
     for account in found.linked:
         say(console, f"the same person has account {account}: --linked reads both")

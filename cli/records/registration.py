@@ -1,4 +1,4 @@
-"""Letting imported patients be found by the official numbers in their files, where they agreed."""
+"""Register imported patients for discovery by the national identifiers in their files, with their agreement."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ _FORMER: Final = frozenset({"old", "temp"})
 async def register(
     session: Session, bundle: Bundle, patient: bytes, members: Sequence[Member], agreed: Agreed
 ) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Register a bundle's patient, as the institution that enrolled them. Returns the kinds of numbers by which they
-    are found, and what a person should know of the others. A number is never repeated.
+    """Register a bundle's patient for discovery, as the institution that enrolled them.
 
-    The records stand by now, so nothing that goes wrong here is refused.
+    Returns the identifier schemes that were registered and notes about any failures; neither contains an
+    identifier. The records are already imported, so errors become notes and are not raised.
     """
     kinds: dict[str, None] = {}
     notes = []
@@ -36,9 +36,9 @@ async def register(
                 kinds[number.scheme] = None
         except Refused as refusal:
             why = f"{refusal.entry.cause.rstrip('.')} ({refusal.detail or refusal.code})"
-            notes.append(f"the patient is not found by the number of {system}: {why}")
+            notes.append(f"the {system} identifier was not registered for patient discovery: {why}")
     if not kinds and not notes:
-        notes.append("it has no official number by which the patient could be found")
+        notes.append("it has no national identifier by which the patient could be found")
     return tuple(kinds), tuple(notes)
 
 

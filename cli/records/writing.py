@@ -1,4 +1,6 @@
-"""`consilium records order`, `confirm`, `hide`, and `consilium governance stop`, `unfounded`: the right to write."""
+"""Commands about the right to add records: `records order`, `confirm`, `hide`, `correct`; `governance stop`,
+`unfounded`.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +16,11 @@ from consilium.client.operations.records import corrections, writing
 from consilium.client.session import Session
 
 charts = Subject()
-"""Commands of `consilium records`."""
+"""The commands that this module adds to `consilium records`."""
 network = Subject()
-"""Commands of `consilium governance`."""
+"""The commands that this module adds to `consilium governance`."""
 
-Record = Annotated[bytes, argument("RECORD", "One of its records.", parser=identifier("a record's id"))]
+Record = Annotated[bytes, argument("RECORD", "Any record of the bundle.", parser=identifier("a record's id"))]
 
 
 @charts.command(
@@ -30,13 +32,16 @@ async def order(
     session: Session,
     patient: options.Patient,
     author: Annotated[
-        bytes, option("--author ID", "Who is to record: a laboratory, say.", parser=identity_id)
+        bytes,
+        option(
+            "--author ID", "The institution that will add records, such as a laboratory.", parser=identity_id
+        ),
     ],
     until: options.Until,
 ) -> Answer:
-    """Order something from another institution, or refer a patient to it: until then it has a reason to record.
+    """Place an order or referral, which gives another institution a reason to add records for up to a year.
 
-    By the patient, or by an institution that has a reason itself, and its staff. At most a year ahead.
+    The patient can sign it, as can an institution that has a reason of its own, or that institution's staff.
     """
     made, done = await writing.order(session, patient, author, until)
     value = {"order": made.hex(), "not_after_ms": until, **committed(done)}
@@ -48,8 +53,7 @@ async def order(
 )
 @signed(by=anybody)
 async def confirm(session: Session, record: Record) -> Answer:
-    """Confirm what somebody recorded without a reason, with its whole bundle: by the patient, or who speaks for
-    them."""
+    """Confirm a bundle of records that was added without a reason, as the patient or a representative."""
     done = await writing.confirm(session, record)
     return Answer({"record": record.hex(), **committed(done)}, f"record {record.hex()} is confirmed")
 
@@ -57,9 +61,9 @@ async def confirm(session: Session, record: Record) -> Answer:
 @charts.command("hide", epilog=example("consilium records hide 31c4… --node demo/node-0 --wallet ada.wallet"))
 @signed(by=anybody)
 async def hide(session: Session, record: Record) -> Answer:
-    """Hide what somebody recorded without a reason, with its whole bundle: by the patient, or who speaks for them.
+    """Hide a bundle of records that was added without a reason, as the patient or a representative.
 
-    It is left out of ordinary listings, and its author is told. `records confirm` brings it back.
+    Normal listings omit it, and its author is notified. `records confirm` restores it.
     """
     done = await writing.hide(session, record)
     return Answer({"record": record.hex(), **committed(done)}, f"record {record.hex()} is hidden")
@@ -72,26 +76,26 @@ async def hide(session: Session, record: Record) -> Answer:
 @signed(by=anybody)
 async def correct(
     session: Session,
-    record: Annotated[bytes, argument("RECORD", "What is outdated.", parser=identifier("a record's id"))],
+    record: Annotated[bytes, argument("RECORD", "The outdated record.", parser=identifier("a record's id"))],
     by: Annotated[
-        bytes, option("--by ID", "The record that takes its place.", parser=identifier("a record's id"))
+        bytes, option("--by ID", "The record that replaces it.", parser=identifier("a record's id"))
     ],
 ) -> Answer:
-    """Have a record take the place of another, and tell who read that: by the institution that recorded both.
+    """Replace a record with a corrected one and notify its past readers, as the institution that authored both.
 
-    Readers get the newest version, and the others with `records read --older`. An erasure of one erases all.
-    `records import` does this by itself where a file has a new version of what was imported before.
+    Readers get the newest version unless they use `records read --older`. Erasing one version erases all of them.
+    `records import` does this automatically if a file contains a new version of an imported resource.
     """
     told = (await corrections.correct(session, {by: record}))[record]
     readers = sorted({one.reader.hex() for one in told})
     value = {"record": by.hex(), "outdated": record.hex(), "told": readers}
-    return Answer(value, f"record {by.hex()} takes its place; readers who are told: {len(readers)}")
+    return Answer(value, f"record {by.hex()} replaces it; readers notified: {len(readers)}")
 
 
 @network.command("unfounded", epilog=example("consilium governance unfounded --node demo/node-0"))
 @unsigned
 async def unfounded(session: Session) -> Answer:
-    """List the institutions that recorded without a reason lately, and what patients made of it."""
+    """List the institutions that recently added records without a reason, and how patients responded."""
     lines = await writing.unfounded(session.rpc)
     value = [
         {
@@ -115,7 +119,7 @@ async def unfounded(session: Session) -> Answer:
         )
         for line in lines
     ]
-    columns = ("institution", "bundles", "confirmed", "hidden", "to be stopped by", "stopped until")
+    columns = ("institution", "bundles", "confirmed", "hidden", "votes to stop", "stopped until")
     return Answer(value, table(f"{len(lines)} institutions recorded without a reason", columns, rows))
 
 
@@ -125,9 +129,9 @@ async def stop(
     session: Session,
     author: Annotated[bytes, argument("ID", "The institution.", parser=identity_id)],
 ) -> Answer:
-    """Say, as the node's institution, that another is to record nothing without a reason for 90 days.
+    """Vote, as the node's institution, to bar another from adding records without a reason for 90 days.
 
-    It takes effect with a quorum of the validators. What has a reason is still recorded.
+    The bar takes effect with a quorum of the validators. Records that have a reason are not affected.
     """
     done = await writing.stop(session, author)
-    return Answer({"institution": author.hex(), **committed(done)}, f"counted against {author.hex()}")
+    return Answer({"institution": author.hex(), **committed(done)}, f"vote counted against {author.hex()}")

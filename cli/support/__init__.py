@@ -1,8 +1,8 @@
-"""What `consilium support` gathers: what helps with a node's fault, and nothing that is secret or about a person.
+"""`consilium support`: collect diagnostics about a node without secrets or personal data.
 
-Nothing is searched for secrets: what is not known to be harmless stays out. Numbers come with names that this program
-gives them; a text comes as far as it stands in this program's own source (`known_messages`); each key or id
-is called by a mark that means the same in the whole bundle, and nothing outside it (`redaction`).
+Redaction uses an allowlist: anything not known to be safe is omitted. A number is kept only under a known field
+name, and text only as far as it matches a message in this program's source (`known_messages`). Each key or id is
+replaced by an alias that is consistent within the bundle and meaningless outside it (`redaction`).
 
-`parts` has what is looked at, each by itself: one that fails keeps none of the others back. `bundle` writes them.
+`parts` has the collectors, each of which can fail independently, and `bundle` writes the archive.
 """

@@ -1,4 +1,7 @@
-"""The bundle: a part that fails says so in its place, and the others are there all the same."""
+"""Assemble the support bundle.
+
+If a collector fails, its file contains the error, and the other files are unaffected.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ FILE_MODE: Final = 0o600
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """A file of the bundle, what it has, and why it has nothing: a code, or what was raised."""
+    """One file of the bundle. `problem` is the error code or exception name if its collector failed."""
 
     name: str
     what: str
@@ -31,7 +34,7 @@ class Part:
 
 
 def gather(node: Node, progress: Callable[[int, int], None] = lambda done, total: None) -> list[Part]:
-    """All parts, whatever is the matter with the node."""
+    """Run every collector, recording failures instead of raising them."""
     parts: list[Part] = []
     acquaint(node)
     for number, (name, look) in enumerate(PARTS.items()):
@@ -46,7 +49,7 @@ def gather(node: Node, progress: Callable[[int, int], None] = lambda done, total
 
 
 def packed(parts: list[Part]) -> bytes:
-    """The parts as a tar.gz, which names neither this machine nor who made it."""
+    """Pack the parts into a tar.gz archive without host or user names."""
     buffer = io.BytesIO()
     with (
         gzip.GzipFile(filename="", mode="wb", fileobj=buffer, mtime=0) as zipped,

@@ -1,4 +1,4 @@
-"""`consilium support`: what helps others with a node's fault, in one file."""
+"""`consilium support`: write a node's diagnostics to one redacted archive."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def support(
     report: Report,
     # If the folder is another user's, the command gathers what it can read.
     folder: Annotated[
-        Path, argument("[NODE]", "The node's folder.", show_default="the one where you are", readable=False)
+        Path, argument("[NODE]", "The node's folder.", show_default="the current folder", readable=False)
     ] = Path(),
     out: Annotated[
         Path | None,
@@ -49,10 +49,10 @@ def support(
         ),
     ] = None,
 ) -> None:
-    """Gather what helps others with a node's fault: versions, settings, status, findings, metrics, the end of the log.
+    """Collect a node's versions, settings, status, doctor findings, metrics and recent log into one file.
 
-    No secret and no person is in it: keys and ids are numbered, and texts are left out but for the program's own. It
-    works while the node runs and when it does not start, and sends nothing.
+    The file contains no secrets or personal data: keys and ids are replaced by numbers, and only the program's own
+    messages are kept. It works whether or not the node is running, and sends nothing.
     """
     with ExitStack() as stack:
         from consilium.cli.support import bundle
@@ -88,23 +88,23 @@ def _log(path: Path | None, stack: ExitStack) -> BinaryIO | None:
 
 
 def _write(path: Path, raw: bytes) -> None:
-    """A new file, there whole or not at all."""
+    """Write a new file, and remove it if the write fails."""
     try:
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, MODE)
     except OSError as error:
-        raise Refused("cli.unwritable", f"{path}: {error.strerror}; name another place with --out") from None
+        raise Refused("cli.unwritable", f"{path}: {error.strerror}; choose another path with --out") from None
     try:
         with open(descriptor, "wb") as file:
             file.write(raw)
     except OSError as error:
         path.unlink(missing_ok=True)
-        raise Refused("cli.unwritable", f"{path}: {error.strerror}; name another place with --out") from None
+        raise Refused("cli.unwritable", f"{path}: {error.strerror}; choose another path with --out") from None
 
 
 def _show(path: Path, parts: list[Part], console: Console) -> None:
     rows = [(one.name, one.what, len(one.raw), one.problem) for one in parts]
-    console.print(table("What it has", ("file", "what", "bytes", "missing, because"), rows))
+    console.print(table("Contents", ("file", "what", "bytes", "problem"), rows))
     say(console, f"{path}: nothing was sent. Read it before you send it:")
-    # Before a colon, tar looks for a machine's name.
+    # tar treats the text before a colon as a host name.
     named = f"./{path}" if ":" in str(path) and not path.is_absolute() else str(path)
     console.print(f"  {shlex.join(['tar', '-xOzf', named])}", markup=False, soft_wrap=True)

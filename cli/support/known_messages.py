@@ -1,8 +1,8 @@
-"""The sentences and names that stand in this program's source: what it can have said by itself.
+"""Extract the message templates and names from this program's source, as the allowlist for redaction.
 
-A message such as `disk of /srv/anna is nearly full` was made from `disk of {folder} is nearly full`. So the latter's
-words are the program's, and what stands in between came from elsewhere. The source is read as text: nothing need be
-kept up to date, and a program without its source says less.
+A message such as `disk of /srv/anna is nearly full` matches the template `disk of {folder} is nearly full`. The
+template's words are safe; the inserted values are not. Scanning the source means that there is no list to maintain.
+If the source is missing, more text is redacted.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ FOLDERS: Final = (
     "testkit/cluster",
 )
 WITHOUT: Final = frozenset({"tests", "demo", "cli", "golden"})
-"""What has examples, and so names that people have."""
+"""The folders that are skipped because their examples contain personal names."""
 LETTERS_MIN: Final = 4
 _DOCUMENTED: Final = re.compile(r'""".*?"""', re.DOTALL)
 _LITERALS: Final = re.compile(r'f?"(?:[^"\\\n]|\\.)*"(?:\s*f?"(?:[^"\\\n]|\\.)*")*')
@@ -44,13 +44,13 @@ _FIELD: Final = re.compile(r"\b([a-z][a-z0-9_]*)\s*(?:=|:)")
 
 
 class Sentence(NamedTuple):
-    """The pieces between which something was put in."""
+    """A message template: the literal pieces between its placeholders."""
 
     pieces: tuple[str, ...]
     longest: str
 
     def slots(self, text: str) -> list[str] | None:
-        """What was put in, if this is how the text was made."""
+        """Return the inserted values if the text matches this template, and otherwise None."""
         first, *others = self.pieces
         if not text.startswith(first):
             return None
@@ -72,7 +72,9 @@ class Sentence(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class OwnWords:
-    """`sentences`: the longest first. `names` are single words in lower case: events, kinds, members, fields."""
+    """The allowlist: message templates (longest first), lowercase identifiers such as event and field names, and
+    module paths.
+    """
 
     sentences: tuple[Sentence, ...]
     names: frozenset[str]
@@ -81,7 +83,7 @@ class OwnWords:
 
 @cache
 def own_words() -> OwnWords:
-    """Of the program that runs."""
+    """Build the allowlist from the running program's source."""
     root = Path(consilium.__file__).parent
     sentences: set[Sentence] = set()
     names: set[str] = set()
@@ -108,7 +110,7 @@ def _sources(root: Path) -> Iterator[Path]:
 
 
 def _sentence(said: str) -> Sentence | None:
-    """None where too few words are the program's to tell the sentence from another."""
+    """Parse a string literal into a template, or return None if it has too little literal text to be distinctive."""
     pieces = (*_SLOT.split(said),)
     letters = sum(one.isalpha() for piece in pieces for one in piece)
     if letters < LETTERS_MIN or (len(pieces) == 1 and not _WORDS.search(said)):

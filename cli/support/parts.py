@@ -1,4 +1,4 @@
-"""What is looked at, each part by itself. All of it goes through `Harmless`, or is made of numbers alone."""
+"""The collectors of the support bundle. Their output either passes through `Harmless` or consists only of numbers."""
 
 from __future__ import annotations
 
@@ -35,11 +35,11 @@ from consilium.node.stores.disk import CHAIN_FOLDER, FOLDERS, PROMISE_FOLDER
 
 PACKAGE: Final = "consilium"
 LOG_BYTES_MAX: Final = 2 * 1024 * 1024
-"""Of the log's end."""
+"""The most bytes that are read from the end of the log."""
 LOG_LINES_MAX: Final = 5_000
 METRICS_BYTES_MAX: Final = 1024 * 1024
 FILES_MAX: Final = 100_000
-"""Of a store, of which the sizes are added."""
+"""The most files whose sizes are summed per store."""
 HOSTS: Final = frozenset({"localhost", "127.0.0.1", "::1", "::", "0.0.0.0"})
 SYSTEMS: Final = frozenset({"Linux", "Darwin"})
 MACHINES: Final = frozenset({"x86_64", "aarch64", "arm64"})
@@ -52,7 +52,7 @@ _LINE: Final = re.compile(r"(\d\d:\d\d:\d\d)  (.*)")
 
 @dataclass
 class Node:
-    """The node that the bundle is about, and where its log is, if it is not in its folder."""
+    """The node that the bundle describes, and its log if that is not in its folder."""
 
     folder: Path
     log: BinaryIO | None = None
@@ -60,18 +60,20 @@ class Node:
 
     @cached_property
     def examined(self) -> Examined:
-        """As the doctor sees it."""
+        """The doctor's view of the node."""
         return Examined(self.folder)
 
     @property
     def config(self) -> Config:
-        """Raises Refused `config.*`."""
+        """The node's configuration. Raises `Refused` (`config.*`)."""
         return self.examined.config
 
 
 def acquaint(node: Node) -> None:
-    """Have nodes called by their places among all that this one knows, in the order of their keys: every node of a
-    network calls them alike. Where nothing can be read, they are ids among others."""
+    """Assign aliases to the known nodes in key order, so that every node's bundle uses the same ones.
+
+    If the configuration is unreadable, nodes get generic id aliases.
+    """
     with suppress(Refused):
         names = {one.key.hex(): one.name for one in node.config.p2p.peers}
         with suppress(Refused):
@@ -81,7 +83,7 @@ def acquaint(node: Node) -> None:
 
 
 def about(node: Node) -> dict[str, Any]:
-    """Versions of the program, its rules and its packages; the system, its memory and its limits."""
+    """Program, contract and package versions; system, memory and limits."""
     import resource
 
     required = (_REQUIRED.match(one) for one in metadata.requires(PACKAGE) or ())
@@ -106,7 +108,7 @@ def about(node: Node) -> dict[str, Any]:
 
 
 def configuration(node: Node) -> dict[str, Any]:
-    """Numbers, switches and choices. Of a text, whether it is the default; of a list, how many items it has."""
+    """The settings, with text values and list contents omitted."""
     said: dict[str, Any] = {}
     for name, kind in SECTIONS.items():
         section = getattr(node.config, name)
@@ -117,21 +119,21 @@ def configuration(node: Node) -> dict[str, Any]:
 
 
 def status(node: Node) -> dict[str, Any]:
-    """What the node says of itself, where it runs; agreement and validators among it."""
+    """The running node's status, including consensus and validators."""
     said = node.examined.status
     if said is None:
-        raise Refused("rpc.unreachable", "it does not run, or does not answer")
+        raise Refused("rpc.unreachable", "the node is not running, or does not respond")
     for one in said["validators"]:
         node.harmless.call(f"institution of {node.harmless.mark(one['key'])}", one["institution"])
     return node.harmless.members(said)
 
 
 def chain(node: Node) -> dict[str, Any]:
-    """Of a stopped node: its newest block, and the votes that it keeps."""
+    """A stopped node's latest block and vote log position."""
     if node.examined.runs:
         return {"runs": True}
     if node.examined.machine.user != node.examined.machine.user_of(node.config.key_path):
-        raise Refused("store.no_rights", "the stores are opened by the node's own user alone")
+        raise Refused("store.no_rights", "only the user who owns this node may open its stores")
     found = blocks.stored(node.config, None)["value"]
     header = found["block"]["header"]
     votes: dict[str, Any] = {}
@@ -151,7 +153,7 @@ def chain(node: Node) -> dict[str, Any]:
 
 
 def doctor(node: Node) -> list[dict[str, Any]]:
-    """What `consilium doctor` finds: codes and causes."""
+    """The findings of `consilium doctor`, with codes and causes."""
     return [
         {"code": one.code, "detail": node.harmless.text(one.detail), "cause": one.value["cause"]}
         for one in examine(node.examined)
@@ -159,7 +161,7 @@ def doctor(node: Node) -> list[dict[str, Any]]:
 
 
 def stores(node: Node) -> dict[str, Any]:
-    """How large each store is, and the disk below it."""
+    """The size of each store and of its disk."""
     said: dict[str, Any] = {}
     data = node.config.data_dir
     for name in (*FOLDERS, "gateway", "emergency", "."):
@@ -183,7 +185,7 @@ def stores(node: Node) -> dict[str, Any]:
 
 
 def series(node: Node) -> str:
-    """The node's metrics, where it runs."""
+    """The running node's metrics."""
     raw = asyncio.run(_metrics(node.config))
     return "".join(
         f"{line}\n" for one in raw.decode("utf-8", "replace").splitlines() if (line := _series(node, one))
@@ -191,13 +193,13 @@ def series(node: Node) -> str:
 
 
 def log(node: Node) -> str:
-    """The end of the log, a JSON object a line."""
+    """The end of the log, one JSON object per line."""
     if node.log is not None:
         raw = _end_of(node.log)
     else:
         path = node.folder / LOG_FILE
         if not path.exists():
-            raise Refused("cli.unreadable", "the node's folder has no log: name it with --log")
+            raise Refused("cli.unreadable", "the node's folder has no log: specify one with --log")
         with path.open("rb") as file:
             raw = _end_of(file)
     lines = raw.decode("utf-8", "replace").splitlines()[-LOG_LINES_MAX:]
@@ -216,18 +218,18 @@ PARTS: Final[Mapping[str, Callable[[Node], Any]]] = {
     "metrics.txt": series,
     "log.ndjson": log,
 }
-"""In this order: the status says whose institution is whose."""
+"""The collectors, in order. `status` must run early because it assigns the institutions' aliases."""
 
 
 def _version(name: str) -> str | None:
     try:
         return _numbers(metadata.version(name))
     except metadata.PackageNotFoundError:
-        return None  # it is for other systems
+        return None  # a dependency for another platform
 
 
 def _numbers(text: str) -> str:
-    """A version's numbers: what follows them, somebody may have chosen."""
+    """Return only the numeric part of a version, because a suffix may contain identifying text."""
     found = _NUMBERS.match(text)
     return found[0] if found else LEFT_OUT
 
@@ -243,12 +245,12 @@ def _setting(value: Any, kind: Any, default: Any) -> Any:
 
 
 def _is_choice(kind: Any) -> bool:
-    """Whether a type is one word of several."""
+    """Return whether a type is a `Literal` with a fixed set of values."""
     return get_origin(kind) is Literal or any(get_origin(one) is Literal for one in get_args(kind))
 
 
 def _votes(file: BinaryIO) -> dict[str, Any]:
-    """How far its word goes; {} where it never voted."""
+    """Return the height and view of the validator's last vote, or {} if it has never voted."""
     try:
         votes = files.inspect(file)["value"]["votes"]
     except Refused as refusal:
@@ -263,7 +265,7 @@ def _sizes(folder: Path) -> Iterator[int]:
         try:
             yield path.lstat().st_size
         except OSError:
-            continue  # taken away meanwhile
+            continue  # deleted during the scan
 
 
 async def _metrics(config: Config) -> bytes:
@@ -276,7 +278,7 @@ async def _metrics(config: Config) -> bytes:
 
 
 def _series(node: Node, line: str) -> str:
-    """A line of the metrics; "" for what is none of this program's."""
+    """Redact one metrics line, or return an empty string if it is not one of this program's metrics."""
     found = _SERIES.fullmatch(line)
     if found is None or found[1] not in SERIES:
         return ""
@@ -295,7 +297,7 @@ def _is_bound(label: str, value: str) -> bool:
 
 
 def _end_of(file: BinaryIO) -> bytes:
-    """The last bytes, from the beginning of a line; of a pipe, which has no end to go to, all but these are dropped."""
+    """Read the last LOG_BYTES_MAX bytes of a file or pipe, starting at a line boundary."""
     if file.seekable():
         length = file.seek(0, os.SEEK_END)
         file.seek(max(0, length - LOG_BYTES_MAX))
@@ -309,7 +311,7 @@ def _end_of(file: BinaryIO) -> bytes:
 
 
 def _logged(harmless: Harmless, line: str) -> dict[str, Any]:
-    """A line of the log: its members, or the sentence that people read on a terminal. {}: nothing of it is known."""
+    """Redact one JSON or plain-text log line. Returns {} if nothing in it is safe."""
     try:
         members = json.loads(line)
     except (ValueError, RecursionError):

@@ -1,7 +1,7 @@
-"""What of a value may leave the institution: see the package.
+"""Redact values for a support bundle, keeping only what is known to be safe.
 
-Ids of patients are persons, and nothing tells them from other ids: so all keys and ids become marks. Validators are
-counted in the order of their keys, so that bundles of two nodes call them alike.
+Patient ids are personal data and look like any other id, so every key and id becomes an alias. Validators are
+numbered in key order, so that two nodes' bundles use the same aliases.
 """
 
 from __future__ import annotations
@@ -21,28 +21,28 @@ TEXT_CHARS_MAX: Final = 4_000
 DEPTH_MAX: Final = 6
 ITEMS_MAX: Final = 200
 SMALL: Final = 1_000
-"""Smaller numbers are nobody's: so many of something, a status, a port's error."""
+"""Numbers below this, such as counts and status codes, cannot identify a person."""
 ID_DIGITS_MIN: Final = 12
-"""So many digits of an id are enough to call it the same."""
+"""The length of the prefix by which two ids are treated as the same."""
 PUBLIC: Final = frozenset({"chain_id", "tip_hash"})
-"""Of the network as a whole: with them two bundles can be compared."""
+"""Network-wide values that are kept, so that two bundles can be compared."""
 COUNTED: Final = re.compile(
     r"(?:.*_)?(?:ms|s|bytes|height|heights|floor|top|view|lines|lowest|sequence|pending|batches|transactions|"
     r"blocks|certificates|receipts|state|trie|history|events|chain|promise|vault|p2p|rpc|port|connections|"
     r"envelopes|compartments|records|letters|releases|shares|files|free|total|dropped|unsaid|rows|snapshots|memory)"
 )
-"""Members whose numbers count or measure something."""
+"""The names of fields whose numbers are counts or measurements."""
 WORDS: Final = frozenset(
     {"event", "logger", "level", "role", "phase", "part", "memory", "code", "verdict", "outcome", "store", "lane",
      "method", "direction", "is"}
 )  # fmt: skip
-"""Members that say one word of a short list."""
+"""The names of fields whose values come from a short fixed list."""
 _TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?(?:Z|\+00:00)")
 _VERSION: Final = re.compile(r"\d{1,4}(?:\.\d{1,4}){1,3}(?:\.?(?:dev|rc|post|a|b)\d{1,4})?")
 _RULES: Final = re.compile(r"[a-z]{1,32}=\d{1,4}:[0-9a-f]{16}(?: [a-z]{1,32}=\d{1,4}:[0-9a-f]{16}){0,31}")
 _ID: Final = re.compile(r"([0-9a-f]{12,128})(?:…|\.\.\.)?")
 _SYSTEM: Final = re.compile(r"\[Errno (\d{1,3})\].*", re.DOTALL)
-"""What the operating system says, with the name of a file behind it."""
+"""An operating system error message, which may end with a file name."""
 _FAILURES: Final = frozenset(os.strerror(number) for number in errno.errorcode)
 _FRAME: Final = re.compile(r'File "[^"\n]*?/consilium/([\w/]+\.py)", line (\d{1,5})')
 _RAISED: Final = re.compile(r"^([\w.]+)(?:: (.*))?$", re.MULTILINE)
@@ -52,7 +52,7 @@ _ERRORS: Final = frozenset(
 
 
 class Harmless:
-    """Marks are given as ids are met; `call` gives one before. One for each bundle."""
+    """The redactor of one support bundle. It assigns an alias to each id on first sight, unless `call` has set one."""
 
     def __init__(self) -> None:
         self._marks: dict[str, str] = {}
@@ -61,17 +61,17 @@ class Harmless:
         self._codes = load_all(skip_broken=True)
 
     def call(self, mark: str, identifier: str, name: str = "") -> None:
-        """What an id is to be called, and who bears that name."""
+        """Set the alias of an id, and optionally of the name that belongs to it."""
         self._marks.setdefault(identifier[:ID_DIGITS_MIN], mark)
         if name:
             self._names.setdefault(name, self._marks[identifier[:ID_DIGITS_MIN]])
 
     def mark(self, identifier: str) -> str:
-        """The mark of an id, or of its first digits."""
+        """Return the alias of an id or id prefix."""
         return self._marks.setdefault(identifier[:ID_DIGITS_MIN], f"id {len(self._marks) + 1}")
 
     def members(self, value: Mapping[str, Any], depth: int = DEPTH_MAX) -> dict[str, Any]:
-        """An object: members that have a name of this program's."""
+        """Redact a mapping, dropping keys that do not occur in this program's source."""
         return {
             str(name): self.value(str(name), one, depth)
             for name, one in value.items()
@@ -79,7 +79,7 @@ class Harmless:
         }
 
     def value(self, name: str, value: Any, depth: int = DEPTH_MAX) -> Any:
-        """What a member of this name says."""
+        """Redact the value of the field with this name."""
         if value is None or isinstance(value, bool):
             return value
         if isinstance(value, int | float):
@@ -108,13 +108,13 @@ class Harmless:
         return self.text(text)
 
     def text(self, text: str) -> str:
-        """A sentence, with what this program did not say by itself left out."""
+        """Redact a message, keeping only the parts that match this program's own templates."""
         if text not in self._texts:
             self._texts[text] = self._said(text[:TEXT_CHARS_MAX], DEPTH_MAX)
         return self._texts[text]
 
     def trace(self, text: str) -> str:
-        """Where something was raised in this program, and what: no other line, and no path."""
+        """Reduce a traceback to this program's module locations and known exception types, without paths."""
         lines = [f"{module}:{line}" for module, line in _FRAME.findall(text) if module in own_words().modules]
         for kind, said in _RAISED.findall(text):
             known = kind.rpartition(".")[2]

@@ -1,4 +1,4 @@
-"""A log for people: the time, a sentence where the event has one, else its name and fields."""
+"""The human-readable log format: the time, then the event's sentence if it has one, or else its name and fields."""
 
 from __future__ import annotations
 
@@ -9,37 +9,37 @@ from typing import Any, Final
 from structlog.typing import EventDict, WrappedLogger
 
 SENTENCES: Final[Mapping[str, str]] = {
-    "node.started": "started at height {height}; nodes reach it at port {p2p}, programs at port {rpc}",
-    "node.waiting": "waits for {whom}: {reachable} of {validators} answer, {needed} are needed",
-    "node.deciding": "{reachable} of {validators} validators reachable: the network decides",
+    "node.started": "started at height {height}; p2p port {p2p}, RPC port {rpc}",
+    "node.waiting": "waiting for {whom}: {reachable} of {validators} validators reachable, {needed} are needed",
+    "node.deciding": "{reachable} of {validators} validators reachable: the network has a quorum",
     "node.stopping": "stopping",
-    "node.key_taken": "goes on with another key: {key}",
-    "node.wallet_taken": "signs for the institution with another key: {key}",
-    "node.wallet_not_taken": "the wallet's file was changed and does not open, so the old one stays in use: {problem}",
-    "node.reloaded": "configuration read again",
-    "restart.memory": "validates from height {floor} on",
-    "snapshot.taken": "took a snapshot of height {height} for nodes that begin",
+    "node.key_taken": "switched to a new node key: {key}",
+    "node.wallet_taken": "switched to the institution's new signing key: {key}",
+    "node.wallet_not_taken": "the changed wallet file cannot be opened, so the previous key stays in use: {problem}",
+    "node.reloaded": "configuration reloaded",
+    "restart.memory": "voting from height {floor} on",
+    "snapshot.taken": "saved a snapshot of height {height} for joining nodes",
     "node.removed": "{reason}",
     "key.doubled": "{reason}",
     "inviting.progress": "{told}",
     "node.halted": "halted: {reason}",
-    "node.part_failed": "{part} failed, and is tried again; the node goes on: {reason}",
-    "node.part_recovered": "{part} works again",
-    "p2p.dial_failed": "{peer_name} is away: {error} ({address})",
+    "node.part_failed": "{part} failed and will be retried; the node keeps running: {reason}",
+    "node.part_recovered": "{part} has recovered",
+    "p2p.dial_failed": "{peer_name} is unreachable: {error} ({address})",
     "p2p.peer_back": "{peer_name} is connected",
-    "p2p.link_ended": "{peer_name} has gone: {reason}",
-    "log.lines_dropped": "{lines} lines are missing here: nobody took them, or the disk was full",
+    "p2p.link_ended": "{peer_name} disconnected: {reason}",
+    "log.lines_dropped": "{lines} log lines were dropped: the log was not being read, or the disk was full",
 }
-"""An event's own words, with the names of its fields. Where one is not there, the event is shown by its name."""
+"""The message template of each event. If a field is missing, the event is shown by its name instead."""
 OWN: Final = ("event", "level", "logger", "timestamp", "exception", "stack")
 KEY_CHARS: Final = 64
-"""Keys and digests are cut to their first SHORT_CHARS characters: who needs them whole reads JSON."""
+"""Values of this length (keys and digests) are shortened to SHORT_CHARS. The JSON format shows them in full."""
 SHORT_CHARS: Final = 12
 _COLOURS: Final = {"warning": "33", "error": "31", "critical": "1;31"}
 
 
 def for_people(*, colours: bool) -> Callable[[WrappedLogger, str, EventDict], str]:
-    """The last processor: makes a line, and what was raised beneath it."""
+    """Return the final structlog processor, which renders an event as one line followed by any traceback."""
 
     def render(_logger: WrappedLogger, _method: str, event: EventDict) -> str:
         level = str(event.get("level", "info"))
@@ -55,7 +55,7 @@ def for_people(*, colours: bool) -> Callable[[WrappedLogger, str, EventDict], st
 
 
 def _clock(timestamp: Any) -> str:
-    """The time of day where the terminal stands."""
+    """Format a timestamp as the local time of day."""
     try:
         return datetime.fromisoformat(str(timestamp)).astimezone().strftime("%H:%M:%S")
     except ValueError:
@@ -79,7 +79,7 @@ def _columns(event: Mapping[str, Any]) -> str:
 
 
 def _printable(text: str) -> str:
-    """What others wrote must not steer the terminal."""
+    """Escape control characters, so that untrusted text cannot control the terminal."""
     return "".join(one if one.isprintable() or one == "\n" else ascii(one)[1:-1] for one in text)
 
 

@@ -1,10 +1,8 @@
-"""Structured logs on standard error: one JSON object a line, or lines for people where a terminal shows them.
+"""Set up structured logging to standard error, as JSON lines or as readable text on a terminal.
 
-Nobody who logs waits for whoever reads (`log_writer`), and what happens again and again is said ever less often.
-
-What must never be in a log is taken out here as well, for the day somebody forgets: fields whose name says *secret*
-lose their value, bytes become short hexadecimal, long text is cut, and tracebacks show no local variables.
-Standard output stays free: it belongs to what a command prints.
+Logging never blocks on the reader (`writer`), and repeated lines are throttled. As a safety net, fields with
+secret-sounding names are redacted, bytes and long text are truncated, and tracebacks omit local variables. Standard
+output is reserved for command results.
 """
 
 from __future__ import annotations
@@ -29,7 +27,7 @@ TRACE_CHARS_MAX: Final = 20_000
 BYTES_SHOWN_MAX: Final = 32
 DEPTH_MAX: Final = 6
 SAID_AT_ONCE: Final = 10
-"""So often the very same line is written; then seldom."""
+"""How many identical lines are written before throttling starts."""
 REDACTED: Final = "[redacted]"
 
 SECRET_WORDS: Final = frozenset(
@@ -54,7 +52,7 @@ SECRET_WORDS: Final = frozenset(
         "words",
     }
 )
-"""A field is redacted where one of these is among the words of its name, `api_token` and `tokenValue` alike."""
+"""A field is redacted if its name contains one of these words, as in `api_token` or `tokenValue`."""
 
 
 _log = structlog.get_logger("consilium.log")
@@ -62,10 +60,10 @@ _writer: LogWriter | None = None
 
 
 def configure_logging(level: str = "info", style: str = "auto", stream: TextIO | None = None) -> None:
-    """Set up structlog and the standard library's logging (aiohttp's, asyncio's) alike. For the process's start.
+    """Configure structlog and standard library logging (aiohttp, asyncio). Call this at process start.
 
-    `style` is `json`, `console`, or `auto`: whichever fits standard error. A `stream` is written to at once, by whoever
-    logs.
+    `style` is `json`, `console`, or `auto`, which chooses `console` on a terminal. If `stream` is given, lines are
+    written to it synchronously.
     """
     chain: list[Any] = [
         structlog.contextvars.merge_contextvars,
@@ -106,8 +104,10 @@ def configure_logging(level: str = "info", style: str = "auto", stream: TextIO |
 
 
 def log_uncaught() -> None:
-    """Have the process log what threads and destructors fail with. Python itself would write it to standard error, and
-    wait there."""
+    """Log uncaught exceptions from threads and destructors.
+
+    Python's default writes them to standard error and can block.
+    """
 
     def in_thread(failed: threading.ExceptHookArgs) -> None:
         name = "" if failed.thread is None else failed.thread.name
@@ -125,24 +125,24 @@ def log_uncaught() -> None:
 
 
 def log_state() -> LogState:
-    """How the process's log is."""
+    """Return the log writer's health."""
     return LogState() if _writer is None else _writer.state()
 
 
 def reopen_log() -> None:
-    """Go on in the file that now has the log's name, where it is a file. Does not wait."""
+    """Reopen the log file after rotation, without blocking. Does nothing if the log is not a file."""
     if _writer is not None:
         _writer.reopen()
 
 
 def flush_log(timeout_s: float) -> None:
-    """Wait until all lines have left, at most so long."""
+    """Wait up to `timeout_s` for all queued lines to be written."""
     if _writer is not None:
         _writer.flush(timeout_s)
 
 
 def _own_writer() -> LogWriter:
-    """The one of standard error: a second thread would mix its lines with the first one's."""
+    """Return the single writer for standard error. A second one would interleave its lines with the first."""
     global _writer
     if _writer is None:
         try:
@@ -165,14 +165,14 @@ def _exception(error: BaseException | None, trace: TracebackType | None) -> Base
 
 
 class _Handler(logging.Handler):
-    """Hands lines to the writer."""
+    """A logging handler that queues lines for the writer thread."""
 
     def __init__(self, writer: LogWriter) -> None:
         super().__init__()
         self._writer = writer
 
     def emit(self, record: logging.LogRecord) -> None:
-        """As logging.Handler. A line that cannot be made is no reason to fail either."""
+        """Queue a record. If it cannot be formatted, queue an error line instead of raising."""
         try:
             line = self.format(record)
         except (TypeError, ValueError, KeyError, RecursionError) as error:
@@ -182,12 +182,12 @@ class _Handler(logging.Handler):
         self._writer.put(line)
 
     def flush(self) -> None:
-        """As logging.Handler: at the process's end."""
+        """Wait for queued lines. The logging module calls this at exit."""
         self._writer.flush()
 
 
 class _Repeated(logging.Filter):
-    """Lets the very same line pass a few times, and then seldom, with how often it was left out."""
+    """A filter that throttles identical lines, and reports how many were suppressed."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -195,7 +195,7 @@ class _Repeated(logging.Filter):
         self._lock = threading.Lock()
 
     def filter(self, record: logging.LogRecord) -> bool:
-        """As logging.Filter."""
+        """Return whether the record should be logged now."""
         event = record.msg
         said = (
             sorted((name, repr(value)) for name, value in event.items() if name != "timestamp")
@@ -210,8 +210,8 @@ class _Repeated(logging.Filter):
 
 
 def redact(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
-    """The processor that takes out what must not be logged."""
-    # Names that start with an underscore are structlog's own, and are gone before anything is written.
+    """Redact secret fields and truncate long values (a structlog processor)."""
+    # Names with a leading underscore are internal to structlog, and are removed before output.
     return {
         name: value if name.startswith("_") else _field(name, value, DEPTH_MAX)
         for name, value in event.items()
@@ -222,12 +222,12 @@ _called: Final[dict[str, str]] = {}
 
 
 def know(names: Mapping[bytes, str]) -> None:
-    """Nodes and institutions, by key and id, that logs are to name. A patient is never among them."""
+    """Register the names of nodes and institutions, by key or id, for use in logs. Never register a patient."""
     _called.update({one.hex(): cleaned(name) for one, name in names.items() if cleaned(name)})
 
 
 def call_by_name(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
-    """The processor that puts `peer_name` behind `peer`, and so on, where the name is known."""
+    """Add a `<field>_name` for each field that holds a known key or id (a structlog processor)."""
     named: EventDict = {}
     for field, value in event.items():
         named[field] = value
@@ -237,7 +237,7 @@ def call_by_name(_logger: WrappedLogger, _method: str, event: EventDict) -> Even
 
 
 def is_secret(name: str) -> bool:
-    """Whether a field of this name is redacted."""
+    """Return whether a field with this name is redacted."""
     word = ""
     for character in f"{name}_":
         if character.isalpha() and not (character.isupper() and word and word[-1].islower()):

@@ -1,6 +1,8 @@
-"""When to say again what goes on: at once the first time, then ever less often, with how often it happened meanwhile.
+"""Throttle recurring log messages: log the first occurrence, then at growing intervals with a count of those
+suppressed.
 
-A peer that is away for a month is dialled every other second, and a line for each would be some gigabyte.
+A peer that is down for a month is dialled every two seconds, which would otherwise produce about a gigabyte of
+logs.
 """
 
 from __future__ import annotations
@@ -13,17 +15,17 @@ from consilium.runtime.clock import stopwatch_s
 AGAIN_FIRST_S: Final = 600.0
 AGAIN_MAX_S: Final = 12 * 3_600.0
 MATTERS_MAX: Final = 1_024
-"""So many are remembered. What was said least recently is forgotten first."""
+"""The most keys that are tracked. The least recently seen one is evicted first."""
 
 
 class _Said:
-    """What is said of one matter."""
+    """The throttling state of one key."""
 
     __slots__ = ("due_s", "last_s", "left", "unsaid", "wait_s")
 
     def __init__(self, now_s: float, left: int) -> None:
         self.left = left
-        """So often it is still said at once."""
+        """How many more occurrences are logged without throttling."""
         self.last_s = now_s
         self.wait_s = AGAIN_FIRST_S
         self.due_s = now_s + AGAIN_FIRST_S
@@ -31,8 +33,10 @@ class _Said:
 
 
 class LogThrottle:
-    """See the module. The first `at_once` times are said; what has not happened for as long as it would stay unsaid
-    begins anew. One thread at a time."""
+    """Throttles log messages by key, after the first `at_once` occurrences. It is not thread-safe.
+
+    A key is reset if it has not occurred for longer than its current interval.
+    """
 
     def __init__(self, at_once: int = 1, clock: Callable[[], float] = stopwatch_s) -> None:
         self._at_once = at_once
@@ -40,7 +44,7 @@ class LogThrottle:
         self._said: dict[Hashable, _Said] = {}
 
     def due(self, matter: Hashable) -> int | None:
-        """It happened. Returns None where it is not to be said now, else how often it was not since it last was."""
+        """Record an occurrence. Return None to suppress it, or else the number suppressed since it was last logged."""
         now_s = self._clock()
         said = self._said.pop(matter, None)
         if said is None or now_s - said.last_s > said.wait_s:
@@ -61,5 +65,5 @@ class LogThrottle:
         return unsaid
 
     def over(self, matter: Hashable) -> None:
-        """It has ended: the next time is a first time."""
+        """Reset a key, so that its next occurrence is logged immediately."""
         self._said.pop(matter, None)

@@ -1,8 +1,7 @@
-"""How a log leaves the process: by a thread of its own, which alone waits for whoever takes the lines.
+"""Write log lines from a dedicated thread, so that a slow reader never blocks the process.
 
-A pipe that nobody reads, a terminal that was stopped with Ctrl-S and a full disk hold up this thread and nothing else.
-What waits is bounded. What finds no room, or is refused by the disk, is dropped and counted; once lines leave again,
-the log says how many it lacks.
+An unread pipe, a terminal paused with Ctrl-S or a full disk blocks only this thread. The queue is bounded. Lines
+that do not fit or cannot be written are dropped and counted, and the count is logged once writing resumes.
 
 Sources: pipe(7), a full pipe; proc(5), /proc/pid/fd; fcntl(2) of macOS, F_GETPATH.
 """
@@ -24,10 +23,10 @@ from typing import Final
 from consilium.runtime.clock import stopwatch_s
 
 WAITING_BYTES_MAX: Final = 1024 * 1024
-"""Some thousand lines. More than that nobody reads who has not read for so long."""
+"""The queue's size limit, which is a few thousand lines."""
 FLUSH_TIMEOUT_S: Final = 1.0
 STUCK_S: Final = 2.0
-"""A line that is not taken for so long is said in the status."""
+"""A write that blocks for this long is reported in the node's status."""
 LOG_MODE: Final = 0o600
 STANDARD_OUTPUT: Final = 1
 
@@ -37,15 +36,17 @@ _PATH_BYTES: Final = 1_024
 
 @dataclass(frozen=True, slots=True)
 class LogState:
-    """`dropped` lines since the start, and what is wrong with the log at the moment; empty where nothing is."""
+    """The number of lines dropped since start-up, and the log's current problem, if any."""
 
     dropped: int = 0
     problem: str = ""
 
 
 class LogWriter:
-    """Writes lines to a descriptor, None where there is none. `recovered` is called, in the writer's thread, with the
-    number of lines that are missing, when lines leave again."""
+    """Writes lines to a file descriptor from a background thread, or drops them if the descriptor is None.
+
+    When writing resumes after a loss, that thread calls `recovered` with the number of dropped lines.
+    """
 
     def __init__(
         self,
@@ -60,17 +61,17 @@ class LogWriter:
         self._path = None if descriptor is None else path_of(descriptor)
         self._changed = threading.Condition()
         self._waiting: deque[bytes | None] = deque()
-        """None: open the file anew."""
+        """The queued lines. None is a request to reopen the file."""
         self._waiting_bytes = 0
         self._since_s: float | None = None
-        """Since when the thread is busy with what it took last."""
+        """When the thread started its current write."""
         self._error = "" if descriptor is not None else "standard error is closed"
         self._dropped = self._missing = 0
         self._torn = False
         threading.Thread(target=self._run, name="log", daemon=True).start()
 
     def put(self, line: str) -> None:
-        """Have a line written soon, or dropped. Never waits for the reader."""
+        """Queue a line, or drop it if the queue is full. Never blocks on the reader."""
         raw = f"{line}\n".encode("utf-8", "backslashreplace")
         with self._changed:
             if self._descriptor is None or self._waiting_bytes + len(raw) > self._waiting_bytes_max:
@@ -82,27 +83,30 @@ class LogWriter:
             self._changed.notify_all()
 
     def reopen(self) -> None:
-        """Behind the lines that wait, go on in the file that now has the log's name, if it is a file. Does not wait."""
+        """Reopen the log file after the queued lines are written, without blocking.
+
+        Does nothing if the log is not a file.
+        """
         if self._path is not None:
             with self._changed:
                 self._waiting.append(None)
                 self._changed.notify_all()
 
     def flush(self, timeout_s: float = FLUSH_TIMEOUT_S) -> bool:
-        """Wait until all lines have left, at most so long. False where some have not."""
+        """Wait up to `timeout_s` for all queued lines to be written, and return whether they were."""
         with self._changed:
             return self._changed.wait_for(lambda: not self._waiting and self._since_s is None, timeout_s)
 
     def state(self) -> LogState:
-        """How the log is."""
+        """Return the number of dropped lines and the current problem."""
         with self._changed:
             problem, since_s, waiting = self._error, self._since_s, len(self._waiting)
             dropped = self._dropped
         if since_s is not None and (stuck_s := stopwatch_s() - since_s) >= STUCK_S:
-            problem = f"nobody has taken a line for {stuck_s:.0f} s; {waiting + 1} wait"
+            problem = f"the log has not been read for {stuck_s:.0f} s; {waiting + 1} lines are waiting"
         return LogState(dropped, problem)
 
-    # In the thread
+    # The methods below run in the writer thread.
 
     def _run(self) -> None:
         while True:
@@ -121,7 +125,7 @@ class LogWriter:
             except (
                 OSError,
                 ValueError,
-            ) as error:  # a full disk, a terminal that is gone, a reader that has ended
+            ) as error:  # a full disk, a closed terminal or a closed pipe
                 with self._changed:
                     self._error = getattr(error, "strerror", None) or str(error)
                     self._dropped += 1
@@ -141,14 +145,14 @@ class LogWriter:
         while left:
             try:
                 written = os.write(self._descriptor, left)
-            except BlockingIOError:  # somebody who shares it made it so
+            except BlockingIOError:  # another process that shares the descriptor made it non-blocking
                 select.select([], [self._descriptor], [])
                 continue
             left = left[written:]
             self._torn = bool(left)
 
     def _open_anew(self) -> None:
-        """A log that was moved away stays where it is; the next line begins a file of the old name."""
+        """Reopen the log's original path, so that a rotated file is left alone and a new one is started."""
         if self._path is None or self._descriptor is None:
             return
         try:
@@ -167,7 +171,7 @@ class LogWriter:
 
 
 def path_of(descriptor: int) -> str | None:
-    """The name of the file that a descriptor writes to; None where it is a pipe or a terminal, or nobody can say."""
+    """Return the path of the file behind a descriptor, or None if it is a pipe or terminal, or the path is unknown."""
     try:
         if not stat.S_ISREG(os.fstat(descriptor).st_mode):
             return None

@@ -1,4 +1,4 @@
-"""Closing a connection at once, whatever the other end has done meanwhile."""
+"""Abort a connection immediately, in whatever state the peer has left it."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from contextlib import suppress
 
 
 def cut(transport: asyncio.BaseTransport | None) -> None:
-    """Abort a transport, if there is one still. Whatever it had left to send is lost."""
+    """Abort a transport, if there is one. Unsent data is lost."""
     if isinstance(transport, asyncio.WriteTransport):
         # Up to 3.11.2, Python raises this for a TLS transport that the other end has closed.
         with suppress(AttributeError):

@@ -1,9 +1,8 @@
-"""The certificate that the RPC shows: read when the node starts, and again whenever its files change, or when somebody
-says that they have.
+"""A server's TLS certificate, reloaded when its files change or on request.
 
-Certificates are renewed every few weeks, and by programs that know nothing of this node. Files are taken once they have
-stood still for a moment, so that one that is half written is not: what was cut between two certificates would load. A
-pair that does not fit is left alone, and the one before is shown until a better one comes.
+External programs renew certificates without notifying the node. Changed files are loaded only after they have been
+stable for one poll, because a chain that is truncated between two certificates would load without error. If the new
+pair is invalid, the previous certificate stays in use.
 """
 
 from __future__ import annotations
@@ -25,14 +24,17 @@ _log = structlog.get_logger("rpc")
 
 
 class Certificate:
-    """A PEM chain and its key, as a section of the configuration names them. `clients` is a file of certificates of
-    which callers must show one, or one that it signed. Raises Refused `config.invalid_value` where they do not load."""
+    """A PEM chain and private key from a configuration section. Raises `Refused` (`config.invalid_value`) if they do
+    not load.
+
+    If `clients` names a file of certificates, clients must present one of them or a certificate signed by one.
+    """
 
     def __init__(self, chain: str, key: str, section: str = "rpc", clients: str = "") -> None:
         self._files = (chain, key)
         self._clients = clients
         self.problem = ""
-        """Why the files as they stand now are not shown; empty where they are."""
+        """Why the current files could not be loaded, or empty if they are in use."""
         try:
             self._taken: list[Mark] | None = self._marks()
             self._seen = self._taken
@@ -41,24 +43,26 @@ class Certificate:
             raise Refused("config.invalid_value", f"[{section}] tls_certificate, tls_key: {error}") from None
 
     def take(self, chain: str, key: str) -> None:
-        """Take these files at once: somebody says that they are whole. Where they are not, the certificate before
-        stays, and `watch` takes them once they are."""
+        """Load these files immediately. If that fails, the previous certificate stays in use and `watch` retries."""
         if self._files != (chain, key):
             self._files = (chain, key)
             self._taken = None
-        with contextlib.suppress(OSError, ValueError):  # `look` meets it too, and says it
+        with contextlib.suppress(OSError, ValueError):  # `look` hits the same error and reports it
             self._seen = self._marks()
         self.look()
 
     async def watch(self) -> None:
-        """Look at the files for ever, in a thread: a disk that hangs holds up nobody else."""
+        """Poll the files until cancelled.
+
+        The check runs in a thread, so that a hung disk does not block the event loop.
+        """
         while True:
             await asyncio.sleep(LOOK_EVERY_S)
-            with contextlib.suppress(OSError):  # too much waits for threads: the next look is soon
+            with contextlib.suppress(OSError):  # the thread queue is full; the next poll follows soon
                 await asyncio.to_thread(self.look)
 
     def look(self) -> None:
-        """Take the files if they have changed, and stand still since the last look."""
+        """Reload the files if they have changed and have been stable since the previous poll."""
         try:
             marks = self._marks()
             if marks == self._taken:
@@ -69,7 +73,7 @@ class Certificate:
                 return
             context = self._load()
             if self._marks() != marks:
-                return  # written while they were read
+                return  # the files changed while they were being read
         except (OSError, ValueError) as error:
             self._say(str(error) or type(error).__name__)
             return

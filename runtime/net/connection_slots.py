@@ -1,9 +1,9 @@
-"""Places for callers of whom nothing but an address is known yet, and who gives way when all are taken.
+"""Limit unauthenticated connections, and choose which one to evict if all slots are taken.
 
-A newcomer is never turned away: if it were, whoever holds the places and says nothing would keep members out. One of
-those inside goes instead, drawn by lot from the address that holds most. By lot, for who always sends the oldest away
-sends everybody away as soon as strangers come fast enough; a member that loses dials again, and may win. It holds its
-place from TCP until TLS has shown its key, which takes it two round trips; from then on it is counted by its key.
+A new connection is never rejected, because idle attackers could then lock members out. Instead, a random connection
+from the address with the most is evicted. Evicting the oldest would let a fast enough flood evict everyone, whereas
+with random eviction a member can redial and succeed. A member holds a slot for the two round trips until TLS proves
+its key, and is then counted by key.
 """
 
 from __future__ import annotations
@@ -13,14 +13,16 @@ from collections.abc import Callable, Hashable, Sequence
 from typing import Final, Generic, TypeVar
 
 NEIGHBOURS_PREFIX_BITS: Final = 64
-"""What one customer is given of IPv6 at least (RFC 6177 section 2): as many addresses as it likes."""
+"""The smallest IPv6 allocation per customer (RFC 6177 section 2), within which addresses are unlimited."""
 
 Caller = TypeVar("Caller", bound=Hashable)
 
 
 class Places(Generic[Caller]):
-    """Who is inside, by address. Hosts with no more than `fair` inside all count as equally full: a member needs two
-    places at once, for its two lanes, and must not be the first to go beside strangers that come one by one.
+    """The connection slots in use, by host.
+
+    Hosts with at most `fair` connections count as equally loaded. A member needs two at a time, one per channel,
+    and must not be evicted before attackers that use one per address.
     """
 
     def __init__(
@@ -41,7 +43,7 @@ class Places(Generic[Caller]):
         return len(self._host_of)
 
     def enter(self, address: str, newcomer: Caller) -> Caller | None:
-        """Give the newcomer a place. Returns who has lost its own for it, if anybody."""
+        """Give a new connection a slot, and return the connection that was evicted for it, if any."""
         host = neighbourhood(address)
         gone: Caller | None = None
         if len(self._inside.get(host, ())) >= self._per_host_max:
@@ -55,7 +57,7 @@ class Places(Generic[Caller]):
         return gone
 
     def leave(self, caller: Caller) -> None:
-        """Give a place back; nothing if it was given back before."""
+        """Release a slot. Does nothing if it was already released."""
         host = self._host_of.pop(caller, None)
         if host is not None:
             self._inside[host].discard(caller)
@@ -63,7 +65,7 @@ class Places(Generic[Caller]):
                 del self._inside[host]
 
     def _crowd(self, newcomers: str) -> list[Caller]:
-        """Those inside from the hosts that hold most, once the newcomer is in."""
+        """Return the eviction candidates: the connections of the most loaded hosts, counting the new connection."""
         held = {host: max(self._fair, len(inside)) for host, inside in self._inside.items()}
         held[newcomers] = max(self._fair, len(self._inside.get(newcomers, ())) + 1)
         most = max(held.values())
@@ -71,7 +73,7 @@ class Places(Generic[Caller]):
 
 
 def neighbourhood(address: str) -> str:
-    """Whom an IP address is counted with: itself in IPv4, its network of 64 bits in IPv6."""
+    """Return the key under which an IP address is counted: the address itself for IPv4, or its /64 network for IPv6."""
     host = ipaddress.ip_address(address)
     if isinstance(host, ipaddress.IPv4Address):
         return str(host)

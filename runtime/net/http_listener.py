@@ -1,8 +1,8 @@
-"""From a TCP connection to the first request: callers of whom nothing is known yet, few at a time, and not for long.
+"""Accept HTTP connections, limiting how many may wait before their first request and for how long.
 
-One deadline covers the handshake of TLS and the headers of the first request, and a caller counts from the first
-packet on. A newcomer always gets a place: one of those who have said nothing goes for it
-(`runtime.net.connection_slots`). So whoever connects and never speaks keeps nobody out, with TLS or without.
+One deadline covers the TLS handshake and the first request's headers. A new connection always gets a slot, by
+evicting a silent one if needed (`runtime.net.connection_slots`), so idle connections cannot lock others out, with
+or without TLS.
 """
 
 from __future__ import annotations
@@ -23,33 +23,33 @@ from consilium.runtime.net.listener import Door
 OPENING_MAX: Final = 128
 OPENING_FAIR: Final = 4
 OPENING_TIMEOUT_S: Final = 10.0
-"""A connection that has not sent a whole first request's headers by then is closed."""
+"""A connection is closed if it has not sent its first request's headers within this time."""
 
 _Task = asyncio.Task[None]
 
 
 class Entrance:
-    """The port of the RPC, for plain HTTP where there is no certificate. Raises OSError where the port is taken."""
+    """An HTTP listener, with TLS if it has a certificate. Raises OSError if the port is in use."""
 
     def __init__(self, server: web.Server, host: str, port: int, certificate: Certificate | None) -> None:
         self._server = server
         self.certificate = certificate
-        """Of connections that come; the open ones keep theirs."""
+        """The certificate for new connections. Open connections keep theirs."""
         self._door = Door("rpc", host, port)
         self.port: int = self._door.port
         self._places: Places[_Task] = Places(OPENING_MAX, OPENING_MAX, OPENING_FAIR, self._choose)
         self._opening: dict[_Task, sockets.socket] = {}
-        """Whose sockets nobody has taken over yet are closed with their tasks."""
+        """The sockets that no transport owns yet. They are closed when their tasks are cancelled."""
         self._silent: dict[object, asyncio.Future[None]] = {}
-        """By aiohttp's protocols: done when the first request has come."""
+        """A future per aiohttp protocol, which completes when its first request arrives."""
         self._accepting: _Task | None = None
 
     def open(self) -> None:
-        """Let callers in."""
+        """Start accepting connections."""
         self._accepting = asyncio.create_task(self._door.run(self._let_in), name="rpc.accept")
 
     async def close(self) -> None:
-        """Let nobody in any more, and give up those who have asked nothing yet."""
+        """Stop accepting, and close the connections that have not sent a request yet."""
         tasks = [*self._opening, *([self._accepting] if self._accepting is not None else [])]
         for task in tasks:
             task.cancel()
@@ -57,14 +57,14 @@ class Entrance:
         self._door.close()
 
     def heard(self, protocol: object) -> None:
-        """A request has come over a connection."""
+        """Record that a request has arrived on a connection."""
         spoke = self._silent.get(protocol)
         if spoke is not None and not spoke.done():
             spoke.set_result(None)
 
     @property
     def silent(self) -> int:
-        """How many have not sent a whole first request yet."""
+        """The number of connections that have not sent a complete first request."""
         return len(self._opening)
 
     def _let_in(self, raw: sockets.socket, host: str) -> None:
@@ -100,6 +100,6 @@ class Entrance:
             del self._silent[protocol]
 
     def _choose(self, callers: Sequence[_Task]) -> _Task:
-        """Who goes: somebody who has hung up, or else whom the lot finds."""
+        """Choose a connection to evict: one that is already closed, or else a random one."""
         gone = [task for task in callers if self._opening[task].fileno() < 0]
         return (gone or [random.choice(callers)])[0]

@@ -1,7 +1,7 @@
-"""Listening at one port, of IPv4 and of IPv6, and accepting by hand: callers are counted before they cost anything.
+"""Listen on one port over IPv4 and IPv6, accepting manually so that connections are counted before they use resources.
 
-Each family has a socket of its own, so that a caller of IPv4 is known by its plain address, and a machine that has one
-family alone is served too. Where the port is the system's choice, both get the same.
+Each family has its own socket, so IPv4 clients have plain addresses and single-stack machines work. If the system
+chooses the port, both sockets get the same one.
 
 Source: socket(7), ipv6(7) (IPV6_V6ONLY).
 """
@@ -19,25 +19,25 @@ from typing import Final
 from consilium.runtime.logging.throttle import LogThrottle
 
 ANY_ADDRESS: Final = "::"
-"""Every address of this machine, of both families. `0.0.0.0` is every one of IPv4."""
+"""All IPv4 and IPv6 addresses of this machine. `0.0.0.0` means all IPv4 addresses."""
 LOOPBACK: Final = "localhost"
-"""This machine alone, whatever its own table of names says (RFC 6761 section 6.3)."""
+"""The loopback addresses, regardless of the hosts file (RFC 6761 section 6.3)."""
 BOTH_FAMILIES: Final = {ANY_ADDRESS: ("0.0.0.0", "::"), LOOPBACK: ("127.0.0.1", "::1")}
 BACKLOG: Final = 128
 ACCEPTS_PER_TURN_MAX: Final = 16
-"""So that strangers who come fast do not fill the system's backlog while the event loop is busy."""
+"""Several connections are accepted per loop iteration, so that a flood does not fill the backlog of a busy loop."""
 ACCEPT_PAUSE_S: Final = 0.5
-"""How long to wait when the system has no descriptor left for another connection."""
+"""How long to pause after running out of file descriptors."""
 PORTS_TRIED_MAX: Final = 16
 ABSENT: Final = frozenset({errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL})
-"""What the system says where it has no such address, or none of that family."""
+"""The errors which mean that this machine lacks an address or its family."""
 
 LetIn = Callable[[sockets.socket, str], None]
-"""Takes over a connection, and is told from which address."""
+"""A callback that takes ownership of an accepted socket and receives the client's address."""
 
 
 def is_loopback(host: str) -> bool:
-    """Whether an address, or the name of one, is this machine's alone."""
+    """Return whether a host is a loopback address or `localhost`."""
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
@@ -45,7 +45,7 @@ def is_loopback(host: str) -> bool:
 
 
 def is_address(host: str) -> bool:
-    """Whether a host is given by its address, and not by a name, which may mean another one elsewhere."""
+    """Return whether a host is an IP address rather than a name, which may resolve differently elsewhere."""
     try:
         ipaddress.ip_address(host)
     except ValueError:
@@ -54,10 +54,10 @@ def is_address(host: str) -> bool:
 
 
 def addresses_of(host: str) -> list[tuple[sockets.AddressFamily, str]]:
-    """What a configured host means: one address, or those of a name, IPv4 first. Raises OSError for an unknown name."""
+    """Resolve a configured host to its addresses, IPv4 first. Raises OSError for an unknown name."""
     if host in BOTH_FAMILIES:
         return list(zip((sockets.AF_INET, sockets.AF_INET6), BOTH_FAMILIES[host], strict=True))
-    with contextlib.suppress(ValueError):  # an address needs no name server, which may be silent
+    with contextlib.suppress(ValueError):  # skip DNS for an IP address, because the resolver may hang
         family = sockets.AF_INET if ipaddress.ip_address(host).version == 4 else sockets.AF_INET6
         return [(family, host)]
     found = sockets.getaddrinfo(host, None, type=sockets.SOCK_STREAM, flags=sockets.AI_PASSIVE)
@@ -66,7 +66,7 @@ def addresses_of(host: str) -> list[tuple[sockets.AddressFamily, str]]:
 
 
 def listen(host: str, port: int) -> list[sockets.socket]:
-    """A listening socket for each address. Raises OSError where the port is taken at one, or the host has none here."""
+    """Open a listening socket on each of a host's addresses. Raises OSError if the port is in use or none is local."""
     addresses = addresses_of(host)
     for left in reversed(range(PORTS_TRIED_MAX)):
         opened: list[sockets.socket] = []
@@ -102,7 +102,7 @@ def _open(
 
 
 class Door:
-    """The sockets of one port. Raises OSError as `listen`. `name` is for the log."""
+    """The listening sockets of one port. `name` is used in logs. Raises OSError as `listen` does."""
 
     def __init__(self, name: str, host: str, port: int) -> None:
         self._name = name
@@ -111,9 +111,10 @@ class Door:
         self.port: int = self._sockets[0].getsockname()[1]
 
     async def run(self, let_in: LetIn) -> None:
-        """Accept until cancelled.
+        """Accept connections until cancelled.
 
-        Reader callbacks, not `sock_accept`: that loses a connection unclosed when it is cancelled in the wrong moment.
+        This uses reader callbacks, because `sock_accept` can leak a connection if it is cancelled at the wrong
+        moment.
         """
         loop = asyncio.get_running_loop()
         while True:
@@ -126,14 +127,14 @@ class Door:
                 for one in self._sockets:
                     loop.remove_reader(one)
             if (unsaid := self._throttle.due(error.errno)) is not None:
-                import structlog  # commands import this module for its addresses, and log nothing
+                import structlog  # imported late, because commands use this module without logging
 
                 log = structlog.get_logger("consilium.door")
                 log.warning(f"{self._name}.accept_failed", error=str(error), unsaid=unsaid)
             await asyncio.sleep(ACCEPT_PAUSE_S)
 
     def close(self) -> None:
-        """Stop listening. `run` has ended before."""
+        """Close the sockets. `run` must have ended first."""
         for one in self._sockets:
             one.close()
 

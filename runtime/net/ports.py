@@ -1,9 +1,9 @@
-"""Free ports of this machine, asked from the system, and held until a node has taken them.
+"""Find free local ports, and reserve them until a node listens on them.
 
-A port that was asked for and let go can be given to the next program that asks. A reservation stays bound, with
-SO_REUSEADDR and without listening: the system gives the port to nobody else, neither to a listener that asks for any
-port nor to an outgoing connection, and a node (which sets SO_REUSEADDR too) can still listen on it. Where a system
-does not allow this second binding, the reservation is let go just before the node starts.
+A released port could be given to another program. A reservation therefore stays bound with SO_REUSEADDR, without
+listening. The system then assigns the port to no other listener or outgoing connection, but a node that also sets
+SO_REUSEADDR can listen on it. On systems that forbid the second bind, the reservation is released just before the
+node starts.
 
 Source: socket(7), SO_REUSEADDR.
 """
@@ -25,7 +25,7 @@ TRIED_MAX: Final = 200
 
 
 class Reservation:
-    """Some ports of one address. A context manager; `release` may be called twice."""
+    """A context manager that reserves free ports on one address. `release` is idempotent."""
 
     def __init__(self, count: int, host: str = LOOPBACK) -> None:
         self._sockets: list[socket.socket] = []
@@ -38,12 +38,12 @@ class Reservation:
         self.ports: tuple[int, ...] = tuple(held.getsockname()[1] for held in self._sockets)
 
     def yield_to_nodes(self) -> None:
-        """Let the nodes listen now."""
+        """Allow nodes to listen on the ports, releasing them if the system cannot share a reservation."""
         if not SHARES_RESERVED:
             self.release()
 
     def release(self) -> None:
-        """Give the ports back to the system."""
+        """Release the ports."""
         while self._sockets:
             self._sockets.pop().close()
 
@@ -58,8 +58,10 @@ class Reservation:
 
 @contextlib.contextmanager
 def held_for_nodes(places: Iterable[tuple[str, int]]) -> Iterator[None]:
-    """Reserve these ports again while their nodes start, which takes seconds: any connection of this machine could be
-    given one meanwhile. What cannot be held is left: the node's start says who has it."""
+    """Reserve the nodes' ports while they start, so that no outgoing connection takes one.
+
+    A port that cannot be reserved is skipped; the node reports the conflict when it starts.
+    """
     with contextlib.ExitStack() as stack:
         for host, port in places if SHARES_RESERVED else ():
             with contextlib.suppress(OSError):
@@ -69,8 +71,11 @@ def held_for_nodes(places: Iterable[tuple[str, int]]) -> Iterator[None]:
 
 @contextlib.contextmanager
 def chosen_and_held(host: str, wanted: int) -> Iterator[int]:
-    """A port for a process that starts in the block, reserved at each of the host's addresses: the `wanted` one, or
-    the system's choice where that is 0 or taken. 0 where none is found: the process then asks the system itself."""
+    """Reserve a port on all of a host's addresses for a process that starts in the block.
+
+    Yields `wanted`, or a free port if that is 0 or in use. Yields 0 if none is found, so that the process chooses
+    its own.
+    """
     for asked in (wanted, *[0] * PORTS_TRIED_MAX):
         with contextlib.ExitStack() as stack:
             port = asked
@@ -91,7 +96,7 @@ def chosen_and_held(host: str, wanted: int) -> Iterator[int]:
 
 
 def bound(host: str, port: int) -> socket.socket:
-    """A socket that holds a port without listening. Raises OSError where the port is taken."""
+    """Return a socket that is bound to a port without listening. Raises OSError if the port is in use."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     held = socket.socket(family, socket.SOCK_STREAM)
     try:
@@ -104,7 +109,7 @@ def bound(host: str, port: int) -> socket.socket:
 
 
 def is_free(host: str, port: int) -> bool:
-    """Whether a node could listen there now."""
+    """Return whether a node could listen on this host and port now."""
     with contextlib.suppress(OSError):
         for _, address in addresses_of(host):
             try:
@@ -117,7 +122,7 @@ def is_free(host: str, port: int) -> bool:
 
 
 def is_here(host: str) -> bool:
-    """Whether a configured host is this machine: one of its addresses, or a name of one."""
+    """Return whether a host is an address or name of this machine."""
     with contextlib.suppress(OSError):
         for _, address in addresses_of(host):
             with contextlib.suppress(OSError):
@@ -127,7 +132,9 @@ def is_here(host: str) -> bool:
 
 
 def first_free(host: str, port: int, besides: Collection[int] = ()) -> int:
-    """The first port from `port` on where a node could listen, and that none of `besides` is. `port` itself where there
-    is none within reach: the node's start says who has it."""
+    """Return the first free port from `port` upwards that is not in `besides`.
+
+    If none is found within TRIED_MAX, return `port`; the node reports the conflict when it starts.
+    """
     reach = range(port, port + TRIED_MAX)
     return next((one for one in reach if one not in besides and is_free(host, one)), port)
