@@ -638,7 +638,7 @@ class LoginSection(Section, frozen=True):
     demo: Annotated[
         bool,
         Meta(
-            description="Use a demo login page without passwords instead of the provider. It works only on this machine."
+            description="Use a demo login page without passwords instead of the provider. Only on this machine."
         ),
     ] = False
 

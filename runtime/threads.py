@@ -72,7 +72,7 @@ _whose: ContextVar[str] = ContextVar("whose threads", default="")
 
 @contextlib.contextmanager
 def own_threads(part: str) -> Iterator[None]:
-    """Send the `asyncio.to_thread` calls of this task and its children to the named component's pool during the block."""
+    """Use the named component's pool for the `asyncio.to_thread` calls of this task and its children."""
     token = _whose.set(part)
     try:
         yield

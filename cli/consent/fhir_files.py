@@ -232,7 +232,7 @@ async def _are_conditions(session: Session, granted: GrantConsent, conditions: S
 def _people(
     resource: dict[str, Any], names: dict[str, bytes], whose: bytes, signer: bytes
 ) -> tuple[dict[str, bytes], list[str]]:
-    """Map the file's patient and performer references to identities, with a note for each one that had to be assumed."""
+    """Map the file's patient and performer references to identities, with a note for each assumption."""
     found, notes = {**identities_in(resource), **names}, []
     performers = resource.get("performer")
     people = [(resource.get("patient"), whose), *((one, signer) for one in performers or [])]

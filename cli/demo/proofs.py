@@ -193,7 +193,7 @@ class Demo:
         purpose: str = PURPOSE,
         wanted: Sequence[bytes] = (),
     ) -> int:
-        """Request records (all by default) in batches, fetch them if allowed, and return how many match the originals."""
+        """Request records (all by default) in batches, fetch them if allowed, and count those that are intact."""
         chosen = wanted or patient.records
         original = dict(zip(patient.records, patient.originals, strict=True))
         custodians = [self._cluster.clients[one] for one in (patient.home, *beside(patient.home))]

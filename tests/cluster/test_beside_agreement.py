@@ -67,7 +67,7 @@ async def test_a_node_decides_and_answers_and_ends_whatever_is_stuck(tmp_path: P
             async with asyncio.timeout(COMMIT_S):
                 while not (status := await cluster.clients[0].status())["log"]["problem"]:  # noqa: ASYNC110
                     await asyncio.sleep(0.1)
-            assert "nobody has taken a line" in status["log"]["problem"]
+            assert "the log has not been read" in status["log"]["problem"]
             assert status["healthy"]
             began_s = time.monotonic()
             await cluster.stop_node(0)

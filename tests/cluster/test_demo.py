@@ -70,7 +70,7 @@ def test_the_story_and_the_commands_that_it_suggests(home: Path) -> None:
 
     again = run(home, "consilium demo")
     assert again.returncode == 0
-    assert "here already" in again.stdout
+    assert "already exists" in again.stdout
     assert suggested == re.findall(r"^ +(consilium (?:.*\\\n)*.*)$", again.stdout, flags=re.MULTILINE)
     assert len(processes_below(home)) >= 4
 

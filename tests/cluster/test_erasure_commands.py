@@ -149,7 +149,7 @@ async def test_who_is_who_is_destroyed_when_the_whole_patient_is_erased_and_not_
         for file in folder.rglob("*"):  # nor does anything else of the node know the person
             assert not file.is_file() or person.encode() not in file.read_bytes()
         assert (await run(*unlink))["person"] is False
-        assert "nothing here says whose" in await shown(*unlink)
+        assert "has no data that identifies" in await shown(*unlink)
 
         # Who comes again is a stranger.
         (again,) = await run(*bring)

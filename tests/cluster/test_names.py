@@ -60,5 +60,5 @@ async def test_a_consent_is_granted_by_name(tmp_path: Path, monkeypatch: pytest.
         book.call(impostor, "ST ANNA")
         told = await desk.run(*grant, "St. Anna", *ward, status=2)
         assert told["error"]["code"] == "cli.unconfirmed"
-        assert f"others are called that too: {anna.hex()[:8]}" in told["error"]["detail"]
+        assert f"others have the same name: {anna.hex()[:8]}" in told["error"]["detail"]
         assert (await desk.run(*grant, anna.hex()[:8], *ward))["grantee"] == anna.hex()

@@ -138,7 +138,7 @@ def test_joining_without_a_card_is_said_and_joining_again_adds_it() -> None:
     assert run(*join)["without_address"] == [named]
     people = CliRunner().invoke(app, [*join])
     assert people.exit_code == 0
-    assert f"no address of validator {named['key']}" in people.stderr
+    assert f"no address for validator {named['key']}" in people.stderr
     again = run(*join, "bert/card.json")
     assert (again["peers"], again["without_address"]) == (1, [])
     assert run(*join, "anna/card.json")["peers"] == 1

@@ -88,7 +88,7 @@ def rendered(columns: tuple[str, ...], row: list[str]) -> str:
 def test_no_word_is_broken(place: str, columns: tuple[str, ...]) -> None:
     row = [LONG.get(name, "12" if name in SHORT else ID) for name in columns]
     shown = rendered(columns, row)
-    told = f"What there is left out, for want of room: (--json has all) … {' '.join([*columns, *row])}"
+    told = f"What there is columns omitted to fit the terminal: (use --json to see all) … {' '.join([*columns, *row])}"
     words = {word.strip(":,") for word in told.split()}
     found = {word.strip(":,") for word in shown.split() if set(word) != {"─"}}
     assert found <= words, place
@@ -100,7 +100,7 @@ def test_no_word_is_broken(place: str, columns: tuple[str, ...]) -> None:
 
 def test_what_has_no_room_is_left_out() -> None:
     shown = rendered(("when", "reader", "transaction", "verdict"), [LONG["when"], ID, KEY, "DENY"])
-    assert "left out, for want of room: transaction (--json has all)" in shown
+    assert "columns omitted to fit the terminal: transaction (use --json to see all)" in shown
     assert ID in shown
     assert "DENY" in shown
 

@@ -28,5 +28,5 @@ def test_a_folder_of_wallets_is_one_too_and_other_files_in_it_are_none(tmp_path:
 def test_what_is_no_id_is_named(tmp_path: Path) -> None:
     path = tmp_path / "patients.txt"
     path.write_text(f"{ADA}\nBen\n")
-    with pytest.raises(Refused, match=r"'Ben' in .* is no patient's id"):
+    with pytest.raises(Refused, match=r"'Ben' in .* is not a patient id"):
         patients_in(path)

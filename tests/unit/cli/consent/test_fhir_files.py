@@ -118,7 +118,7 @@ async def test_a_file_of_a_hospital_is_imported_with_the_names_that_are_given(
     assert (held.provisions[0].actors, held.provisions[0].not_after) == ([care.south.identity], FOREVER)
     assert held.provisions[0].purposes == ["TREAT"]
     assert any("default for patient-privacy" in note for note in done.value["notes"])
-    assert any("Patient/12 in the file is taken for" in note for note in done.value["notes"])
+    assert any("Patient/12 in the file is assumed to be" in note for note in done.value["notes"])
 
 
 @pytest.mark.parametrize(

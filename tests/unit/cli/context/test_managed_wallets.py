@@ -36,7 +36,7 @@ def test_an_account_is_named_by_its_folder_and_id(tmp_path: Path, monkeypatch: p
         managed_wallets.open_kept(str(tmp_path), patients / made.identity.hex(), None).identity
         == made.identity
     )
-    with pytest.raises(Refused, match="has no wallet of account"):
+    with pytest.raises(Refused, match="has no wallet for account"):
         managed_wallets.open_kept(str(tmp_path), patients / ("0" * 32), None)
 
     words, own = tmp_path / "words", wallet_of("ada")

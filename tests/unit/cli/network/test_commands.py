@@ -50,7 +50,7 @@ def test_founders_name_issuers_authorities_and_settings(cards: list[str], tmp_pa
 def test_without_issuers_it_says_what_cannot_be_done(cards: list[str], tmp_path: Path) -> None:
     done = CliRunner().invoke(app, ["network", "found", *cards, "--out", str(tmp_path / "g.json")])
     assert done.exit_code == 0
-    assert "nobody issues credentials" in done.output
+    assert "has no credential issuer" in done.output
 
 
 @pytest.mark.parametrize(

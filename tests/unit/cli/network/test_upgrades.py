@@ -74,6 +74,6 @@ def test_who_approves_takes_the_proposed_time() -> None:
         _time(None, None, NOW_MS)
     for wrong_ms in (NOW_MS, NOW_MS + 400 * DAY_MS):
         with pytest.raises(
-            Refused, match=r"rules\.bad_time.*UTC; for the network it is 1970-01-01 00:00:00 UTC"
+            Refused, match=r"rules\.bad_time.*UTC; the network's time is 1970-01-01 00:00:00 UTC"
         ):
             _time(wrong_ms, None, NOW_MS)

@@ -39,9 +39,9 @@ def test_a_screen_has_who_is_there_and_what_fails() -> None:
         console.print(view(SAID, Pace()))
     lines = [" ".join(line.split()) for line in shown.get().splitlines()]
     assert lines[0] == "west, height 38, 2 of 3 connected, waits for north: 2 of 4 answer, 3 are needed"
-    assert "east connected primary another program" in lines
+    assert "east connected primary different software" in lines
     assert "north away" in lines
-    assert "room on the disk 3.0 GiB" in lines
+    assert "free disk space 3.0 GiB" in lines
     assert "failing: log nobody takes it" in lines
 
 

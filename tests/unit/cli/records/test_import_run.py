@@ -13,13 +13,13 @@ FOLDER = ("--patients", "patients")
 @pytest.mark.parametrize(
     ("arguments", "told"),
     [
-        (("a.json",), "say whose the files are"),
-        (("a.json", "--patient", "new"), "say whose the files are"),
+        (("a.json",), "specify the patient"),
+        (("a.json", "--patient", "new"), "specify the patient"),
         (("a.json", "--patient-wallet", "w", "--patient", "00" * 16), "leave --patients and --patient out"),
         (("a.json", "--patient-wallet", "w", *FOLDER), "leave --patients and --patient out"),
         (("a.json", *FOLDER, "--confirm-person", "  "), "needs a reason"),
-        (("a.json", "b.json", *FOLDER, "--confirm-person", "passport seen"), "import it by itself"),
-        (("a.json", "b.json", *FOLDER, "--patient", "new"), "import it by itself"),
+        (("a.json", "b.json", *FOLDER, "--confirm-person", "passport seen"), "import that file separately"),
+        (("a.json", "b.json", *FOLDER, "--patient", "new"), "import that file separately"),
     ],
 )
 def test_a_word_that_says_too_much_or_too_little(arguments: tuple[str, ...], told: str) -> None:

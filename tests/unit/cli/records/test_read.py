@@ -25,4 +25,4 @@ def test_the_notice_of_substance_use_stands_in_the_index_and_on_the_terminal(tmp
     assert [one["notice"] for one in index] == [None, part2_notice.NOTICE, part2_notice.NOTICE]
     said = io.StringIO()
     records._show_reading(Console(file=said, width=200), found, tmp_path)
-    assert f"Of 2 of them, marked in index.json: {part2_notice.NOTICE}" in said.getvalue()
+    assert f"2 of them have a notice in index.json: {part2_notice.NOTICE}" in said.getvalue()

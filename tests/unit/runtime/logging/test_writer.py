@@ -60,7 +60,7 @@ def test_a_reader_that_stands_still_holds_up_nobody(
         log.put(line)
     dropped = log.state().dropped
     assert 85 <= dropped <= 100
-    until(lambda: "nobody has taken a line" in log.state().problem)
+    until(lambda: "the log has not been read" in log.state().problem)
     read = 0
     while read < in_pipe + (100 - dropped) * 1_000:
         read += len(os.read(reader, 65_536))

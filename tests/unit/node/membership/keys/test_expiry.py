@@ -152,5 +152,5 @@ async def test_the_status_says_so_until_the_first_search_has_told(monkeypatch: p
         await asyncio.gather(task, return_exceptions=True)
     # also between the end of the search and the look that lists what it found
     assert [(one["searching"], len(one["soon"])) for one in seen] == [*[(True, 0)] * 3, (False, 1)]
-    assert line(seen[0]).endswith("healthy; still searches for credentials that end soon")
+    assert line(seen[0]).endswith("healthy; still scanning for credentials that expire soon")
     assert line(seen[-1]).endswith("healthy")
