@@ -1,0 +1,68 @@
+# scripts/site builds this site in strict mode. scripts/_site.py adds the pages that are outside docs/, and the SDK reference.
+site_name: Consilium
+site_description: A permissioned ledger for health records
+site_dir: build/site
+use_directory_urls: false
+hooks: [scripts/_site.py]
+
+theme:
+  name: material
+  font: false
+  features: [navigation.tabs, navigation.top, content.code.copy]
+
+plugins:
+  - search
+  - mkdocstrings:
+      handlers:
+        python:
+          paths: [src]
+          options:
+            show_source: false
+            show_root_heading: false
+            show_root_toc_entry: false
+            separate_signature: true
+            show_signature_annotations: true
+            members_order: source
+            filters: ["!^_"]
+            docstring_options: {warnings: false}
+
+markdown_extensions:
+  - tables
+  - toc:
+      permalink: true
+      slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}}
+  - pymdownx.superfences:
+      custom_fences:
+        - {name: mermaid, class: mermaid, format: !!python/name:pymdownx.superfences.fence_code_format ""}
+
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+
+# An entry that ends in a slash lists every page in that folder.
+nav:
+  - Home: index.md
+  - Tutorials: tutorials/
+  - How-to guides:
+      - Users: guides/users/
+      - Operators: guides/operators/
+      - Integrators: guides/integrators/
+  - Applications: applications/
+  - Concepts:
+      - concepts/
+      - SECURITY.md
+  - Reference:
+      - reference/
+      - Python API: api/
+      - CHANGELOG.md
+  - Internals:
+      - architecture.md
+      - performance.md
+      - internals/
+      - CONTRIBUTING.md
+      - compiled/
+      - web/
+      - tests/
+      - Decision records: adr/

@@ -1,0 +1,97 @@
+"""MkDocs hooks that add the pages outside `docs/` and the SDK reference to the documentation site.
+
+The Markdown files link to each other by their paths in the repository, so that they also work in a checkout. These
+hooks translate those links into paths in the site.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Iterator
+from functools import cache
+from pathlib import Path
+from typing import Any, Final
+
+from mkdocs.config.defaults import MkDocsConfig
+from mkdocs.exceptions import PluginError
+from mkdocs.structure.files import File, Files
+from mkdocs.structure.pages import Page
+
+from consilium import sdk
+from consilium.appkit import plugins
+
+ROOT: Final = Path(__file__).resolve().parents[1]
+OUTSIDE_DOCS: Final = (
+    "*.md",
+    "applications/**/README.md",
+    "compiled/README.md",
+    "tests/scenarios/README.md",
+    "web/portal/README.md",
+)
+LINK: Final = re.compile(r"(?s:```.*?```)|(!?\[[^\]]*\])\(([^)\s#:]+)(#[^)\s]*)?\)")
+
+
+def on_files(files: Files, config: MkDocsConfig) -> Files:
+    """Add the pages outside `docs/` and the SDK reference, and expand the folders in the navigation."""
+    for path, source in _outside_pages().items():
+        files.append(File.generated(config, path, abs_src_path=str(ROOT / source)))
+    for path, text in _sdk_pages():
+        files.append(File.generated(config, path, content=text))
+    pages = [file.src_uri for file in files.documentation_pages()]
+    config.nav = _expand(config.nav, sorted(pages, key=lambda path: path.removesuffix("README.md")))
+    return files
+
+
+def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Files) -> str:
+    """Translate a page's links. A link to a source file becomes plain text, because the site has no source files."""
+    here = page.file.src_uri
+    source = _outside_pages().get(here, f"docs/{here}")
+
+    def translate(link: re.Match[str]) -> str:
+        if link[2] is None:
+            return link[0]
+        target = posixpath.normpath(posixpath.join(posixpath.dirname(source), link[2]))
+        if not (ROOT / target).exists():
+            raise PluginError(f"{source} links to {link[2]}, which does not exist")
+        if (ROOT / target / "README.md").is_file():
+            target += "/README.md"
+        if files.get_file_from_path(_site_path(target)) is None:
+            return link[1].strip("![]")
+        return f"{link[1]}({posixpath.relpath(_site_path(target), posixpath.dirname(here) or '.')}{link[3] or ''})"
+
+    return LINK.sub(translate, markdown)
+
+
+def _site_path(source: str) -> str:
+    return "index.md" if source == "README.md" else source.removeprefix("docs/")
+
+
+@cache
+def _outside_pages() -> dict[str, str]:
+    """Map the site path of each page outside `docs/` to its path in the repository."""
+    sources = [path.relative_to(ROOT).as_posix() for pattern in OUTSIDE_DOCS for path in ROOT.glob(pattern)]
+    return {_site_path(source): source for source in sources}
+
+
+def _sdk_pages() -> Iterator[tuple[str, str]]:
+    """Yield the path and text of one page for each SDK module and core class. mkdocstrings fills them in."""
+    for name in (*sdk.SUBJECTS, *plugins.names()):
+        yield f"api/{name}.md", f"# sdk.{name}\n\n::: {getattr(sdk, name).__name__}\n"
+    for item in (sdk.connect, sdk.Session, sdk.RpcClient, sdk.Wallet, sdk.EventCursor, sdk.Refused):
+        yield f"api/_{item.__name__}.md", f"# sdk.{item.__name__}\n\n::: {item.__module__}.{item.__name__}\n"
+
+
+def _expand(entries: Any, pages: list[str]) -> list[Any]:
+    """Replace each navigation entry that ends in a slash with the pages in that folder."""
+    expanded: list[Any] = []
+    for entry in [entries] if isinstance(entries, str) else entries:
+        if isinstance(entry, dict):
+            ((title, below),) = entry.items()
+            is_page = isinstance(below, str) and not below.endswith("/")
+            expanded.append(entry if is_page else {title: _expand(below, pages)})
+        elif entry.endswith("/"):
+            expanded += [page for page in pages if page.startswith(entry)]
+        else:
+            expanded.append(entry)
+    return expanded
