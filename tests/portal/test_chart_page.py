@@ -69,21 +69,21 @@ async def test_a_chart_is_found_asked_for_and_read(
         begun = time.monotonic()
         await page.keyboard.type("a-1001\n")
         await page.locator("input[name=born]:focus").wait_for()
-        await page.get_by_label("Born on").fill("1966-02-01")
+        await page.get_by_label("Date of birth").fill("1966-02-01")
         await page.keyboard.press("Enter")
         await page.get_by_text("Penicillin").first.wait_for()
         print(f"another institution's chart is open after {time.monotonic() - begun:.1f} s")
         await page.get_by_role("heading", name="Ada Lovelace").wait_for()
         await visitor.loaded()
         assert await page.title() == "A L · Consilium"
-        await page.get_by_text("Something may be missing").wait_for()
+        await page.get_by_text("This chart may be incomplete").wait_for()
         await visitor.look("chart")
 
         await visitor.turn_to("patients")
         await page.get_by_role("link", name="Ben Olsen").click()
         await page.get_by_text("You may not read this chart now.").wait_for()
-        await page.get_by_text("Something may be missing").wait_for()
-        await page.get_by_role("button", name="Ask the patient").click()
+        await page.get_by_text("This chart may be incomplete").wait_for()
+        await page.get_by_role("button", name="Request the patient's consent").click()
         link = await page.locator(".asked a").get_attribute("href")
         assert link is not None
         await visitor.look("chart-asked")
@@ -107,6 +107,6 @@ async def test_a_chart_is_found_asked_for_and_read(
         await dialog.get_by_role("button", name="Take back").click()
         await page.get_by_text("You may no longer read this chart").wait_for()
         assert await page.get_by_text("Penicillin").count() == 0
-        await page.get_by_role("button", name="Ask the patient").wait_for()
+        await page.get_by_role("button", name="Request the patient's consent").wait_for()
         assert all(DENIED in one for one in visitor.complaints)
         visitor.complaints.clear()

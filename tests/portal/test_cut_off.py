@@ -56,11 +56,11 @@ async def test_a_code_runs_out_while_both_wait(
         await own.get_by_text("Leave this page open until then.").wait_for()
 
         await cluster.pass_time(minutes=CODE_MINUTES)
-        await page.get_by_text("The code is no longer good, and nothing was opened.").wait_for()
-        await own.get_by_text("its ten minutes are over").wait_for()
+        await page.get_by_text("The code has expired, and the chart was not opened.").wait_for()
+        await own.get_by_text("it expired after ten minutes").wait_for()
         assert await own.get_by_text("Leave this page open until then.").count() == 0
         await sign(colleague, kim, tmp_path)
-        await colleague.get_by_text("its ten minutes are over").wait_for()
+        await colleague.get_by_text("it expired after ten minutes").wait_for()
 
         await page.get_by_role("button", name="A life is in danger").click()
         fresh = await page.locator(".passcode").inner_text()
@@ -110,11 +110,11 @@ async def test_the_hospital_ends_a_login_while_somebody_types(
                 await window.go(cluster, 1)
                 await enter(window)
             await other.turn_to(f"chart/{who}")
-            await other.page.get_by_role("button", name="Ask the patient").click()
-            await other.page.get_by_text("The patient is asked.").wait_for()
+            await other.page.get_by_role("button", name="Request the patient's consent").click()
+            await other.page.get_by_text("The request has been sent to the patient.").wait_for()
             await visitor.turn_to(f"note/{who}")
             await page.get_by_role("textbox").fill("Slept well.")
-            await page.get_by_text("Kept.").wait_for()
+            await page.get_by_text("Draft saved.").wait_for()
 
             now_s = int(time.time())
             claims = {"iss": provider.issuer, "aud": "consilium", "sub": "Dr Lee", "iat": now_s, "jti": "j-1"}
@@ -131,7 +131,7 @@ async def test_the_hospital_ends_a_login_while_somebody_types(
             await other.page.get_by_text("You were logged out.").wait_for()
 
             await enter(visitor)
-            await page.get_by_role("link", name="Go on with your note").click()
+            await page.get_by_role("link", name="Continue your note").click()
             await expect(page.get_by_role("textbox")).to_have_value("Slept well.")
             forgive(visitor, 401, 403)
 
@@ -151,7 +151,7 @@ async def test_two_windows_have_two_patients(consilium_cluster: Any, visitor: Vi
         for words in ("Of {}. ", "Slept well. ", "{} has no fever."):
             for window, name in zip(windows, ("Ada", "Ben"), strict=True):
                 await window.page.get_by_role("textbox").press_sequentially(words.format(name))
-        await windows[1].page.get_by_text("Kept.").wait_for()
+        await windows[1].page.get_by_text("Draft saved.").wait_for()
 
         # Somebody goes to the other patient in the middle of a word, and comes back. What is asked about the one is
         # answered when the other is there.
@@ -206,15 +206,15 @@ async def test_two_windows_with_one_patient_undo_nothing(consilium_cluster: Any,
             await window.turn_to(f"note/{who}")
         first, second = (window.page for window in windows)
         await first.get_by_role("textbox").fill("Slept well.")
-        await first.get_by_text("Kept.").wait_for()
+        await first.get_by_text("Draft saved.").wait_for()
         await second.get_by_role("textbox").fill("No fever.")
         await second.get_by_text("You also wrote about this patient").wait_for()
         await windows[1].turn_to("patients")  # somebody does not mind
-        await second.get_by_role("link", name="Go on with your note").wait_for()
+        await second.get_by_role("link", name="Continue your note").wait_for()
 
         await first.get_by_role("button", name="Record in the chart").click()
         await first.get_by_text("You also wrote about this patient").wait_for()
-        await first.get_by_role("button", name="Put both texts together").click()
+        await first.get_by_role("button", name="Merge both drafts").click()
         await expect(first.get_by_role("textbox")).to_have_value("Slept well.\n\nNo fever.")
         await first.get_by_role("button", name="Record in the chart").click()
         await first.get_by_text("Recorded in the chart of").wait_for()

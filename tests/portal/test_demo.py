@@ -59,8 +59,8 @@ async def test_a_new_user_sees_who_read(visitor: Visitor, address: str) -> None:
 
     # The address is used up, and the patient is invented: the page still lets this tab back in.
     await page.reload()
-    await page.get_by_role("button", name="Go on as Ada").click()
+    await page.get_by_role("button", name="Continue as Ada").click()
     await page.locator("h1:focus").wait_for()
     await visitor.loaded()
     await page.get_by_role("button", name="Lock").click()
-    await page.get_by_role("button", name="Go on as Ada").wait_for()
+    await page.get_by_role("button", name="Continue as Ada").wait_for()

@@ -145,8 +145,8 @@ async def test_a_patient_shares_by_a_link(consilium_cluster: Any, visitor: Visit
     await visitor.look("links")
     await page.get_by_role("button", name="End it now").click()
     await dialog.get_by_role("button", name="End it now").click()
-    await page.get_by_text("Nobody at the moment.").wait_for()
-    await phone.get_by_text("Whoever sent it to you ended it").wait_for()
+    await page.get_by_text("No one at the moment.").wait_for()
+    await phone.get_by_text("The sender ended it").wait_for()
     assert await phone.locator("cs-entry").count() == 0
     await doctor.look("open-ended")
 
@@ -182,8 +182,8 @@ async def test_a_patient_shares_by_a_link(consilium_cluster: Any, visitor: Visit
             await sdk.consent.revoke(ada, one.consent)
     await visitor.turn_to("access")
     await visitor.turn_to("links")
-    await page.get_by_text("Nobody at the moment.").wait_for()
+    await page.get_by_text("No one at the moment.").wait_for()
 
     await sdk.erasure.request(ada, "consent-withdrawn")
-    await phone.get_by_text("Whoever sent it to you ended it").wait_for()
+    await phone.get_by_text("The sender ended it").wait_for()
     assert await phone.locator("cs-entry").count() == 0

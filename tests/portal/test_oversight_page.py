@@ -49,7 +49,7 @@ async def test_an_auditor_an_operator_and_somebody_with_a_receipt(visitor: Visit
         async with endpoint_with(cluster, REVIEWER, Wallet.create("Kim", "practitioner")):
             await log_in(visitor, cluster, REVIEWER, "Kim")
             await page.get_by_role("link", name="Reviews").click()
-            await page.get_by_label("Decide what it was").select_option("unclear")
+            await page.get_by_label("Decide whether it was justified").select_option("unclear")
             await page.get_by_text(f"consilium emergency review {glass.hex()}").wait_for()
             await visitor.look("reviews-staff")
 
@@ -89,10 +89,10 @@ async def test_an_auditor_an_operator_and_somebody_with_a_receipt(visitor: Visit
     await drop(visitor, tmp_path, {"genesis.json": genesis, "card.json": card})
     await page.get_by_text("in order to read the records of Patient").wait_for()
     await page.get_by_text("signed by").and_(page.get_by_text("node-2")).first.wait_for()
-    await page.get_by_text("Everybody who asked for records of Patient").wait_for()
+    await page.get_by_text("Everyone who asked for records of Patient").wait_for()
     await page.get_by_text("ordered it on").wait_for()
     await page.get_by_text("This file was changed, damaged or cut off").wait_for()
-    await page.get_by_text("This is no file of this network").wait_for()
+    await page.get_by_text("This file is not from this network").wait_for()
     await visitor.look("proofs")
 
 

@@ -71,7 +71,7 @@ async def test_a_patient_shares_and_sees_who_read(consilium_cluster: Any, visito
     await page.get_by_role("button", name="Take back").click()
     await dialog.get_by_text("They can then no longer read your general records for treatment.").wait_for()
     await dialog.get_by_role("button", name="Take back").click()
-    await page.get_by_text("Nobody so far.").wait_for()
+    await page.get_by_text("No one so far.").wait_for()
     assert await read() == 0
 
 
@@ -97,7 +97,7 @@ async def test_a_node_that_leaves_out_a_line_is_caught(consilium_cluster: Any, v
 
     await visitor.intercept("**/rpc", lie)
     await visitor.turn_to("access")
-    await page.get_by_text("left out or changed a line of this list").wait_for()
+    await page.get_by_text("left out or changed an entry in this list").wait_for()
     assert await page.get_by_text("Checked on this device").count() == 0
     await visitor.look("access-lie")
 
@@ -113,16 +113,16 @@ async def test_a_page_that_was_closed_says_what_became_of_a_decision(
             await route.continue_()
 
     await visitor.intercept("**/rpc", silent)
-    await page.get_by_role("button", name="Keep somebody out").click()
+    await page.get_by_role("button", name="Block someone").click()
     dialog = page.get_by_role("dialog")
     await dialog.get_by_label("Who?").select_option(label="node-2")
     async with page.expect_request(lambda one: "transaction.wait" in (one.post_data or "")):
-        await dialog.get_by_role("button", name="Keep them out").click()
+        await dialog.get_by_role("button", name="Block them").click()
     await page.unroute("**/rpc")
     await page.reload()
     await page.get_by_label("Passphrase").fill(PASSPHRASE)
     await page.keyboard.press("Enter")
-    await page.get_by_text("Your decision stands.").wait_for()
+    await page.get_by_text("Your change was saved.").wait_for()
     await page.get_by_text("node-2 may not read anything").wait_for()
 
 
@@ -151,7 +151,7 @@ async def test_a_mother_looks_after_her_child(consilium_cluster: Any, visitor: V
     await sdk.charts.read_chart(clinician, consilium_cluster.clients, emergency.PURPOSE, child.identity)
 
     await visitor.log_in(consilium_cluster, mother.wallet, "access")
-    await page.get_by_text("Nobody has asked for them so far.").wait_for()
+    await page.get_by_text("No one has asked for them so far.").wait_for()
     await page.get_by_label("Whose records?").select_option(index=1)
     await page.get_by_text("Opened in an emergency").wait_for()
     await page.get_by_text("The reason given: danger to life.").wait_for()
@@ -164,13 +164,13 @@ async def test_a_mother_looks_after_her_child(consilium_cluster: Any, visitor: V
     assert await page.get_by_text("You may read").count() == 0
     await visitor.turn_to("sharing")
     assert await page.get_by_label("Whose records?").locator(":checked").inner_text() == "Ada"
-    await page.get_by_role("button", name="Keep somebody out").click()
+    await page.get_by_role("button", name="Block someone").click()
     dialog = page.get_by_role("dialog")
     await dialog.get_by_label("Who?").select_option(
-        label=f"Somebody at node-1 ({dora.id.hex()[:4]} {dora.id.hex()[4:8]})"
+        label=f"Someone at node-1 ({dora.id.hex()[:4]} {dora.id.hex()[4:8]})"
     )
     await visitor.look("sharing-child-block")
-    await dialog.get_by_role("button", name="Keep them out").click()
+    await dialog.get_by_role("button", name="Block them").click()
     await page.get_by_text("may not read anything for any purpose until").wait_for()
     await visitor.look("sharing-child")
 
@@ -182,6 +182,6 @@ async def test_a_mother_looks_after_her_child(consilium_cluster: Any, visitor: V
     await dialog.get_by_text("the records of: Ada").wait_for()
     await page.get_by_label("I understand").check()
     await page.get_by_role("button", name="Erase everything for ever").click()
-    await page.get_by_text("Erased: nobody can open it any more").wait_for()
+    await page.get_by_text("Erased: no one can open it any more").wait_for()
     await visitor.turn_to("records")
     await page.get_by_text("There is nothing here that you can read.").wait_for()

@@ -71,14 +71,14 @@ async def test_two_break_the_glass_and_no_note_is_lost(
 
         await page.get_by_role("link", name="Write a note").click()
         await page.get_by_role("textbox").fill("Slept well.")
-        await page.get_by_text("Kept.").wait_for()
+        await page.get_by_text("Draft saved.").wait_for()
         await visitor.look("note")
         await page.get_by_role("textbox").press_sequentially(" No fever.")
         await page.get_by_role("button", name="Lock").click()
         assert await page.evaluate("() => localStorage.length + sessionStorage.length") == 0
 
         await log_in(visitor, cluster, 1, "Dr Lee")
-        await page.get_by_role("link", name="Go on with your note about Ada Byron").click()
+        await page.get_by_role("link", name="Continue your note about Ada Byron").click()
         await expect(page.get_by_role("textbox")).to_have_value("Slept well. No fever.")
         await page.get_by_role("button", name="Record in the chart").click()
         await page.get_by_text("Recorded in the chart of Ada Byron").wait_for()

@@ -92,7 +92,7 @@ def test_records_are_told_in_plain_words(words: Words) -> None:
     said = english(words, pressure, medicine, prescription, allergy)
     assert said[0] == {
         "date": "May 2024",
-        "kind": "Measurement or finding",
+        "kind": "Test result or measurement",
         "title": "Blood pressure",
         "value": "121.2 over 79.6 mmHg",
         "lines": [["Careful", "it is not final"]],

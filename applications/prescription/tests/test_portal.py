@@ -88,7 +88,7 @@ async def _fetched(
         await mine.keyboard.press("Enter")
 
     await add(f"{ramipril[:-1]}{'7' if ramipril[-1] != '7' else '8'}")
-    await mine.get_by_text("not the code of a prescription").wait_for()
+    await mine.get_by_text("not a prescription code").wait_for()
     await add(ramipril.lower().replace("-", " "))
     await mine.get_by_text("One in the morning.").wait_for()
     await mine.get_by_text("60 tablets, until").wait_for()

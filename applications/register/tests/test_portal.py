@@ -32,7 +32,7 @@ async def test_a_journalist_checks_a_trial(consilium_cluster: Any, visitor: Visi
     await consilium_cluster.clients[0].wait(done.id, certified=True)
 
     await visitor.go(consilium_cluster)
-    await page.get_by_role("link", name="What was said of a trial").click()
+    await page.get_by_role("link", name="A trial's registration history").click()
     await page.get_by_label("The trial's number").fill("nct 99000001")
     await page.get_by_role("button", name="Look").click()
     await page.get_by_role("heading", name=TITLE).wait_for()
@@ -42,7 +42,7 @@ async def test_a_journalist_checks_a_trial(consilium_cluster: Any, visitor: Visi
     assert "before: Pain on a 0-10 scale [12 weeks]" in shown
     assert "approved it, from 5 January 2022 on" in shown
     assert shown.count("No approval by an ethics committee.") == 2
-    assert "Not open yet: its owner will publish it later" in shown
+    assert "Not published yet. When its owner publishes it" in shown
     await visitor.look("trials")
     await page.get_by_label("The trial's number").fill("NCT00000000")
     await page.get_by_role("button", name="Look").click()

@@ -60,8 +60,8 @@ async def test_somebody_earns_on_their_phone(consilium_cluster: Any, visitor: Vi
     await page.get_by_role("button", name="I was admitted").click()
     typed = page.get_by_label("The code that you got when you came")
     for wrong, says in (
-        (own, "This is not the code that is asked for"),
-        (codes.new_kept(), "It was not seen yet"),
+        (own, "This is not the right type of code"),
+        (codes.new_kept(), "This has not been recorded yet"),
     ):
         await typed.fill(wrong)
         await page.get_by_role("button", name="Earn a voucher").click()

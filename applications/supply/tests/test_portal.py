@@ -49,7 +49,7 @@ async def test_a_patient_scans_a_pack(consilium_cluster: Any, visitor: Visitor, 
         await visitor.look("packs")
         await ask(f"https://id.gs1.org/01/{GTIN}/21/1002", "has not handed it out yet")
         await ask(code(9999), "Its maker does not know this pack")
-        await ask("(01)04150123456782(21)1", "Nobody in this network makes it")
+        await ask("(01)04150123456782(21)1", "Its manufacturer is not in this network")
         await ask(GTIN, "no serial number")
         (lot,) = await mine.lots(GTIN)
         done = await client.recall(maker.session, lot.id, "patients")

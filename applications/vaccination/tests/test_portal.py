@@ -58,8 +58,8 @@ async def test_ada_shows_what_a_door_has_to_know(
     await door.page.get_by_role("heading", name="Ada Example is completely vaccinated: COVID-19").wait_for()
     shown = await door.page.locator("main").inner_text()
     assert "North Hospital certified that on" in shown
-    assert "It stands, as of" in shown
-    assert "is it Ada Example who shows it?" in shown
+    assert "It is valid as of" in shown
+    assert "is this person Ada Example?" in shown
     assert "FF8871" not in shown
     await door.look("vaccinated")
 
@@ -69,7 +69,7 @@ async def test_ada_shows_what_a_door_has_to_know(
 
     await door.page.context.set_offline(True)
     await check()
-    await door.page.get_by_text("taken back since, nobody can say without a connection").wait_for()
+    await door.page.get_by_text("cannot check whether it has been corrected").wait_for()
     await door.page.context.set_offline(False)
     visitor.complaints.clear()  # of the network that was away
     done = await client.withdraw(hospital, certificate.signing_key(issued.certificate).public)

@@ -206,7 +206,7 @@ async def earn(ada: Visitor, cluster: Any) -> None:
     await accounts.transfer(clinic, usd, [Part(programme, 50_00, None)])
     page = ada.page
     await page.get_by_role("link", name="Get a reward for it").click()
-    await page.get_by_text("First, somebody has to admit you").wait_for()
+    await page.get_by_text("A clinic must first admit you").wait_for()
     await page.get_by_role("button", name="Make a code of my own").click()
     card = page.locator(".code", has_text="JOIN")
     done = await rewards.admit(clinic, programme, codes.read_card(await card.inner_text()))

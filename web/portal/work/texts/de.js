@@ -16,7 +16,7 @@ export default {
   "patients.nobody": "Auf dieser Liste steht niemand.",
   "chart.title": "Akte",
   "chart.lead": "Was Sie über diese Person lesen dürfen.",
-  "chart.why": "Sie lesen",
+  "chart.why": "Zweck des Zugriffs:",
   "person.whose": "Wessen Akte das ist",
   "person.nameless": "Name unbekannt",
   "person.born": "geboren am {date}",
@@ -80,7 +80,7 @@ export default {
 
   "handover.nav": "Übergabe",
   "handover.title": "Übergabe",
-  "handover.lead": "Was die nächste Person über alle wissen muss. Es bleibt im Haus und ist nach drei Tagen weg.",
+  "handover.lead": "Schreiben Sie auf, was die nächste Schicht wissen muss. Übergaben bleiben in Ihrer Einrichtung und werden nach drei Tagen gelöscht.",
   "handover.give": "Ihre Patienten",
   "handover.how": "Eine Zeile für alle, die Sie übergeben. Die anderen lassen Sie leer. Was in der Akte bleiben muss, schreiben Sie als Notiz.",
   "handover.nobody": "Hier stehen alle, deren Akten Sie geöffnet haben.",
