@@ -1,6 +1,7 @@
 // The pharmacy's counter: scan a slip, compare the name, give all or a part. What was ordered from afar waits below.
 
 import { html, nothing } from "lit";
+import { guard } from "lit/directives/guard.js";
 import { Staffroom } from "consilium-web/client/staffroom.js";
 import { t } from "consilium-web/portal/parts/language.js";
 import { Page } from "consilium-web/portal/parts/page.js";
@@ -48,7 +49,7 @@ class Fill extends Page {
 
   view() {
     if (this.shown) {
-      return html`<cs-filling .session=${this.session} .shown=${this.shown} .act=${this.#act} @next=${() => this.#next()}></cs-filling>`;
+      return html`<cs-filling .session=${this.session} .shown=${guard([this.shown], () => this.shown)} .act=${this.#act} @next=${() => this.#next()}></cs-filling>`;
     }
     return html`<form @submit=${(event) => this.#typed(event)}>
         <label>${t("fill.slip")}<input name="slip" class="slip" required autocomplete="off" spellcheck="false" ?disabled=${this.isBusy}></label>

@@ -95,10 +95,11 @@ class Filling extends Part {
       [this.done, this.hasGiven] = [said(this.shown), name === "fill"];
     } catch (error) {
       this.problem = error;
-      const { slip, number } = this.shown;
+      const { slip } = this.shown;
       this.shown = await this.act("look", { slip }).catch(() => this.shown); // as it stands
       // It may be the answer alone that got lost: nobody is to give the same twice.
-      const mayBeGiven = name === "fill" && isAway(error) && this.shown.is_last && this.shown.number !== number;
+      const isUncertain = isAway(error) || error.code === "prescription.given_meanwhile";
+      const mayBeGiven = name === "fill" && isUncertain && this.shown.is_last && this.shown.number !== asked.number;
       if (mayBeGiven) [this.done, this.problem, this.hasGiven] = [t("fill.perhaps"), null, true];
     }
     this.isBusy = false;

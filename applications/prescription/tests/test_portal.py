@@ -25,6 +25,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 PRACTICE, LINDEN, _, BOARD = range(4)
 FILL = "**/staff/desk/prescription/fill"
+LOOK = "**/staff/desk/prescription/look"
 MEDICINES = (("Ramipril 5 mg", "60 tablets"), ("Ibuprofen 400 mg", "20 tablets"))
 
 
@@ -114,9 +115,24 @@ async def _fetched(
     await counter.unroute(FILL)
     await counter.keyboard.type(f"consilium:slip/{ramipril}\n")
     await counter.get_by_text("Give a part").click()
-    await counter.get_by_label("How much, in tablets?").fill("7")
+    await counter.get_by_label("How much, in tablets?").fill("3")
+    # Both the response and the page's refresh are lost, so the pharmacist presses again.
+    await pharmacist.intercept(FILL, _lose)
+    await pharmacist.intercept(LOOK, _lose)
+    async with counter.expect_event("requestfailed", lambda request: request.url.endswith("/look")):
+        await counter.keyboard.press("Enter")
+    await counter.unroute(FILL)
+    await counter.unroute(LOOK)
+    await counter.get_by_role("button", name="Give this much").click()
+    await counter.get_by_text("51 tablets left of 60 tablets").wait_for()
+    await counter.get_by_text("some of it was given here").wait_for()
+    assert await counter.get_by_role("button", name="Give").count() == 0
+    pharmacist.complaints.clear()
+    await counter.keyboard.type(f"consilium:slip/{ramipril}\n")
+    await counter.get_by_text("Give a part").click()
+    await counter.get_by_label("How much, in tablets?").fill("4")
     await counter.keyboard.press("Enter")
-    await counter.get_by_text("7 tablets given. Any pharmacy can give the rest.").wait_for()
+    await counter.get_by_text("4 tablets given. Any pharmacy can give the rest.").wait_for()
     await counter.get_by_role("button", name="Next prescription").click()
 
     await patient.turn_to(f"medicines/{ibuprofen}")  # as a practice's link has it
