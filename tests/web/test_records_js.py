@@ -95,7 +95,7 @@ def test_records_are_told_in_plain_words(words: Words) -> None:
         "kind": "Test result or measurement",
         "title": "Blood pressure",
         "value": "121.2 over 79.6 mmHg",
-        "lines": [["Careful", "it is not final"]],
+        "lines": [["Please note", "it is not final"]],
     }
     assert said[2] == {
         "date": "May 12, 2024",  # the day that it was where it was written
@@ -104,7 +104,7 @@ def test_records_are_told_in_plain_words(words: Words) -> None:
         "value": "",
         "lines": [["How to take it", "0.5 tablet, 2 times a day, only if needed"]],
     }
-    assert (said[3]["title"], said[3]["lines"]) == ("Peanut", [["Careful", "it can be dangerous"]])
+    assert (said[3]["title"], said[3]["lines"]) == ("Peanut", [["Warning", "it can be dangerous"]])
 
 
 def test_numbers_in_other_units_are_drawn_in_the_newest(words: Words) -> None:
@@ -299,7 +299,7 @@ def test_results_keep_their_digits_comparators_and_meaning(words: Words) -> None
 
 def test_an_order_not_to_take_a_medication_keeps_its_warning(words: Words) -> None:
     [record] = english(words, {"resourceType": "MedicationRequest", "doNotPerform": True})
-    assert record["lines"] == [["Careful", "do not take this"]]
+    assert record["lines"] == [["Warning", "do not take this"]]
 
 
 def test_the_table_of_a_series_shows_the_recorded_values(words: Words) -> None:
