@@ -1,7 +1,7 @@
-"""What holds for every test, in `tests` and beside each application: each run tries the same examples.
+"""Shared pytest configuration for `tests` and the applications' tests. Every run tries the same examples.
 
-Hypothesis also draws constants that it reads in whatever modules of the project are loaded. Then another order of the
-tests means other examples, and so does a number that changed in a file which a test has nothing to do with.
+Hypothesis normally also draws constants from the loaded modules. That is disabled, because the examples would then
+depend on the test order and on unrelated files.
 """
 
 from __future__ import annotations
@@ -16,8 +16,7 @@ from typing import TYPE_CHECKING
 import pytest
 import pytest_asyncio
 
-# pytest compiles tests, and hypothesis, in a way of its own, for half a minute. Whoever comes after the first process
-# finds it done.
+# pytest's assertion rewriting takes half a minute. Cache its bytecode, so that only the first process pays for it.
 sys.dont_write_bytecode = False
 
 from hypothesis import HealthCheck, settings  # noqa: E402
@@ -42,21 +41,24 @@ if PROFILE == "ci":
     none = providers.Constants()
     providers._get_local_constants = lambda: none
 
-# A program builds its commands once. A test runs many in one process, and would build all of them for each.
+# Tests run many commands in one process, so build the command tree only once.
 testing._get_command = cache(testing._get_command)
 
-# A passphrase is stretched on purpose at some cost. A test types the same one for each command, and pays once.
+# Key stretching is slow by design, and tests reuse one passphrase, so cache the result.
 argon2id.kdf = cache(argon2id.kdf)
 
 LONG_S = 300.0
 BROWSERS = "browsers"
 NETWORK = "_consilium_network"
-"""The cluster that all tests of a worker share who take `consilium_cluster`."""
+"""The fixture for the cluster that a worker shares between tests that use `consilium_cluster`."""
 
 
 @pytest_asyncio.fixture(scope="session", loop_scope="session")
 async def browsers() -> AsyncIterator[Browsers]:
-    """Those that all tests of a worker share. A browser belongs to an event loop, so these tests share that as well."""
+    """Provide the browsers that a worker's tests share.
+
+    A browser is bound to an event loop, so these tests share one.
+    """
     from playwright.async_api import async_playwright
 
     from tests.portal.browsers import Browsers
@@ -68,8 +70,7 @@ async def browsers() -> AsyncIterator[Browsers]:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Whoever may take longest begins first: at the end nobody is waited for alone. Those who share a cluster stand
-    together."""
+    """Start the longest tests first, and keep the tests that share a cluster together."""
     for item in items:
         if BROWSERS in getattr(item, "fixturenames", ()):
             item.add_marker(pytest.mark.asyncio(loop_scope="session"), append=False)
@@ -77,15 +78,13 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 def pytest_collection_finish() -> None:
-    """Thousands of tests, and the modules that they are made of, stay until the end: nobody looks for cycles among
-    them again."""
+    """Exclude the collected tests and modules from garbage collection, because they live until the end."""
     gc.freeze()
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Iterator[None]:
-    """The shared cluster ends where the next test does not take it: four nodes that wait for minutes cost more than a
-    start."""
+    """Stop the shared cluster if the next test does not use it. Idle nodes cost more than a restart."""
     try:
         return (yield)
     finally:
@@ -98,7 +97,7 @@ def _shares(item: pytest.Item) -> bool:
 
 
 def _allowed_s(item: pytest.Item) -> float:
-    """How long a test says that it may take, where that is long."""
+    """Return a test's timeout if it exceeds LONG_S, and 0 otherwise."""
     marker = item.get_closest_marker("timeout")
     allowed_s = float(marker.args[0]) if marker is not None and marker.args else 0.0
     return allowed_s if allowed_s > LONG_S else 0.0

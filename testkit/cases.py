@@ -1,9 +1,9 @@
-"""How an application answers cases with known answers: an adapter in `applications/<name>/tests/replay.py`, called
-`Replay`.
+"""The interface through which `scripts/cases` replays test cases against an application.
 
-A folder of cases says step by step who does what, and what a correct ledger answers. `scripts/cases` reads it, lets a
-test network come to the time of each step, and hands the step to the adapter, which does it with the application's own
-client. The answers stay with `scripts/cases`: an adapter sees what is asked and never what is expected.
+A folder of cases lists who does what in each step, and what a correct ledger answers. `scripts/cases` advances a
+test network to the time of each step and passes the step to the adapter `Replay` in
+`applications/<name>/tests/replay.py`. The adapter performs it with the application's client, and never sees the
+expected answer.
 
     class Replay(Adapter):
         called = frozenset({"prescription", "prescriptions"})
@@ -12,9 +12,9 @@ client. The answers stay with `scripts/cases`: an adapter sees what is asked and
         async def do_claim(self, step: Step) -> None:
             await client.claim(self.network.session(1), ...)
 
-A function of the client that refuses raises Refused, and the adapter lets it through: what the ledger decided comes as
-RefusedByLedger, everything else was said by the acting party's own client. What the other party's client says when it
-opens a document is raised under `with reading():` (`client/transactions/error_origin.py`).
+The adapter lets Refused propagate. RefusedByLedger means that the ledger rejected the step, and any other Refused
+comes from the acting party's client. Wrap the recipient's checks of a document in `with reading():` to attribute
+errors to the recipient.
 """
 
 from __future__ import annotations
@@ -36,32 +36,33 @@ FILE_BYTES_MAX: Final = 64 * 1024 * 1024
 
 
 class NotReplayable(Exception):
-    """This case cannot be tried here, and why: what it asks for is none of the application's business."""
+    """The case cannot be replayed, for example because it is outside the application's scope."""
 
 
 class Network(Protocol):
-    """The network that cases are tried on, as `LocalCluster` is one. Its sessions know what time it is there."""
+    """The network on which cases run, such as a `LocalCluster`. Its sessions use the network's clock."""
 
     clients: list[RpcClient]
 
     @property
     def genesis(self) -> Genesis:
-        """Its genesis document."""
+        """The network's genesis document."""
 
     def institution(self, index: int) -> Wallet:
-        """The wallet of the institution that runs a node."""
+        """Return the wallet of the institution that runs a node."""
 
     def session(self, index: int, wallet: Wallet | None = None) -> Session:
-        """A session with a node, of a wallet or of the node's own institution."""
+        """Return a session with a node, by default with the wallet of that node's institution."""
 
 
 @dataclass(frozen=True, eq=False, repr=False)
 class Case:
-    """One case, without its answers and its name. `about` is what the whole file says (parties, rules), `said` what the
-    case does (`regime`); `setting` is what an input file says beside its steps. `notes` are the adapter's own.
+    """One test case, without its name and expected answers.
 
-    Nobody writes it out: with an adapter's notes it may be as long as all of a network's things together, and asyncio
-    writes out what its main task returns."""
+    `about` has the fields of the whole file (parties, rules), `said` the case's own fields (such as `regime`), and
+    `setting` the fields of an input file other than its steps. The adapter may use `notes` freely. The class has no
+    repr, because the notes can be very large and asyncio formats the result of its main task.
+    """
 
     folder: Path
     about: Mapping[str, Any]
@@ -71,24 +72,29 @@ class Case:
     notes: dict[str, Any] = field(default_factory=dict)
 
     def find(self, name: str) -> Path:
-        """Where a file is that the case names. Raises NotReplayable where there is none, or it lies outside of the
-        folder."""
+        """Return the path of a file that the case names.
+
+        Raises NotReplayable if the file is missing or outside the folder.
+        """
         path = (self.folder / name).resolve()
         if not path.is_relative_to(self.folder.resolve()):
-            raise NotReplayable(f"{name} lies outside of the folder")
+            raise NotReplayable(f"{name} is outside the folder")
         if not path.is_file():
             raise NotReplayable(f"{name} is missing: put it into {self.folder}")
         return path
 
     def read(self, name: str) -> bytes:
-        """What a file has that the case names. Raises NotReplayable, Refused `config.*`."""
+        """Return the content of a file that the case names. Raises NotReplayable or Refused `config.*`."""
         return read_bounded(self.find(name), FILE_BYTES_MAX)
 
 
 @dataclass(frozen=True, eq=False)
 class Step:
-    """One thing that somebody does: `said` is the step as its file has it (`op`, `by`, `entry`, `file`; or a line of a
-    large file), without the answer. `number` is how its file counts it. `at_ms` is None where it says no time."""
+    """One action in a case.
+
+    `said` has the step's fields (`op`, `by`, `entry`, `file`, or one line of a large file) without the expected
+    answer. `number` is its position in the file. `at_ms` is None if the step has no time.
+    """
 
     case: Case
     number: int
@@ -97,61 +103,77 @@ class Step:
 
 
 class Adapter:
-    """See the module. One adapter replays all cases of a folder, on one network."""
+    """The base class of an application's replay adapter. One instance replays all cases of a folder on one network."""
 
     called: ClassVar[Collection[str]] = frozenset()
-    """What files call the application, in their field `application`."""
+    """The values of a case file's `application` field that this adapter accepts."""
     whys: ClassVar[Mapping[str, Collection[str]]] = {}
-    """The application's codes, with the words of the files (`why`) that mean the same. Another code is no verdict but a
-    failure: a node that cannot be reached has not refused anything."""
+    """Maps the application's error codes to the equivalent `why` values in case files.
+
+    Any other code, such as an unreachable node, counts as a failure of the replay.
+    """
     whole_ms: ClassVar[int] = 1
-    """Answers are the same within so long: a step happens at its beginning, so that a slow network changes nothing."""
+    """The time granularity of the expected answers.
+
+    A step runs at the start of its interval, so a slow network does not change the result.
+    """
     at_once: ClassVar[int] = 64
-    """Of a large file, steps about so many things go at the same time."""
+    """The number of entities in a large file whose steps run concurrently."""
     nodes: ClassVar[int] = 4
-    """How many institutions, with a node each, the cases need."""
+    """The number of institutions, each with a node, that the cases need."""
 
     def __init__(self, network: Network) -> None:
         self.network = network
 
     @classmethod
     def takes(cls, about: Mapping[str, Any]) -> bool:
-        """Whether a file is for this application, by what it says of itself."""
+        """Return whether a case file is for this application."""
         return str(about.get("application", "")).lower() in cls.called
 
     @classmethod
     def steps(cls, case: Case) -> Sequence[Mapping[str, Any]] | None:
-        """The steps of a case whose files have a form of their own; None to have them read as all others. What they
-        `expect` is taken out before the adapter acts, and so are `why` and `answer`."""
+        """Parse the steps of a case that has a custom file format, or return None to use the standard reader.
+
+        The fields `expect`, `why` and `answer` are removed before the adapter runs a step.
+        """
         return None
 
     @classmethod
     def time_ms(cls, step: Step) -> int | None:
-        """When a step happened that says no time itself, by the documents that it names; None if they do not tell: then
-        it follows the step before it."""
+        """Derive the time of an undated step from its documents. None means that it follows the previous step."""
         return None
 
     @classmethod
     def lasts_ms(cls, step: Step) -> int | None:
-        """Until when (exclusive) a step of a large file could happen as well, because it is answered the same: then the
-        clock need not move for each. None: on its day."""
+        """Return the exclusive end of the period in which a step of a large file has the same answer.
+
+        The runner uses it to advance the clock less often. None means the step's own day.
+        """
         return None
 
     @classmethod
     def thing(cls, step: Step) -> Hashable:
-        """What a step is about. Steps about one thing go one after the other; of a large file, others go at the same
-        time."""
+        """Return the entity that a step concerns.
+
+        Steps on one entity run in order; in a large file, others run concurrently.
+        """
         return step.case
 
     async def begin(self, cases: Sequence[Case]) -> None:
-        """Make the network ready, at the time of the first step: who plays whom, which rules were voted."""
+        """Prepare the network at the time of the first step: assign the parties and vote on the rules."""
 
     async def end(self) -> None:
         """Close what `begin` opened."""
 
     async def act(self, step: Step) -> Mapping[str, Any] | str | None:
-        """Do what the step says, and tell what it answers beside yes, if anything: `do_report_fill` where it says
-        `"op": "report-fill"`, or `does`. Raises Refused where somebody says no, NotReplayable."""
+        """Run a step, and return its result if it has one.
+
+        The step's `op` or `does` field selects the method: `report-fill` calls `do_report_fill`.
+
+        Raises:
+            Refused: The ledger or a client rejected the step.
+            NotReplayable: The adapter has no such method.
+        """
         verb = str(step.said.get("op", step.said.get("does", "")))
         do = getattr(self, _name(verb), None)
         if do is None:
@@ -161,14 +183,15 @@ class Adapter:
         return answer
 
     async def known(self, case: Case) -> Mapping[str, Any]:
-        """What is known after the last step, by the names that the file uses (`final`, `after`). More than is asked for
-        does no harm. A `frozenset` has words of which each says the same."""
+        """Return the final state of a case, under the names that its file uses (`final`, `after`).
+
+        Extra entries are ignored. A `frozenset` value lists equivalent answers.
+        """
         return {}
 
 
 async def admit(network: Network, newcomer: Wallet, roles: Sequence[identity.Role] = ("author",)) -> Session:
-    """One institution more, without a node: all others vote for it, and it is in certified state, which clients read.
-    Returns its session, with a node of another's."""
+    """Admit an institution without a node by vote, wait for certified state, and return its session at another's node."""
     founders = [_certified(network.session(index)) for index in range(len(network.clients))]
     change = governance.admission(founders[0].chain_id, newcomer, roles)
     proposal, counted = await governance.propose(founders[0], change)

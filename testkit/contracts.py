@@ -55,7 +55,8 @@ STEP_MS = 1_000
 DAY_MS = 24 * 60 * 60 * 1000
 
 
-# A type's limits are read when its first value is. A test that lowers one must not lower it for those that follow.
+# The codec caches a type's limits on first use. Load them now, so that a test that lowers a limit cannot affect
+# later tests.
 _everything = plugins.registry()
 for _kind in [one.kind for one in _everything.slots.values()] + [
     one.body for one in _everything.operations.values()
@@ -71,18 +72,18 @@ def _expect(condition: bool, message: str) -> None:
 
 
 def some_point(label: str) -> bytes:
-    """A point of the group, the same for the same label."""
+    """Return a curve point that is derived from the label."""
     return group.multiply_base(group.hash_to_scalar(_POINT, label.encode()))
 
 
 def some(label: str, size: int = 16) -> bytes:
-    """Bytes that look random and are the same every time."""
+    """Return pseudorandom bytes that are derived from the label."""
     return hashlib.sha256(label.encode()).digest()[:size]
 
 
 @dataclass(frozen=True)
 class Actor:
-    """Somebody with one signing key."""
+    """A test identity with one signing key."""
 
     name: str
     key: SigningKey
@@ -118,7 +119,7 @@ def found(who: Actor) -> identity.FoundInstitution:
 
 @dataclass
 class ContractHarness:
-    """The network's state, and a block for each transaction."""
+    """An in-memory ledger that executes each transaction in its own block."""
 
     state: MemoryState = field(default_factory=MemoryState)
     registry: Registry = field(default_factory=plugins.registry)
@@ -171,7 +172,7 @@ class ContractHarness:
         return outcome
 
     def ancestor(self, height: int) -> bytes | None:
-        """Blocks have no bodies here, but they have hashes."""
+        """Return a synthetic hash for a recent block, or None if the height is out of range."""
         within = self.height - ANCESTORS_MAX <= height < self.height
         return some(f"block/{height}", 32) if within else None
 
@@ -180,7 +181,7 @@ class ContractHarness:
         self.events = [codec.decode(codec.encode(e), Event, 64 * 1024) for e in outcome.events]
 
     def leaf(self, who: Actor, *bodies: codec.Wire, sender: bytes | None = None) -> ReceiptLeaf:
-        """What became of a transaction of its own."""
+        """Execute the operations as one transaction, and return its receipt leaf."""
         return self._done(who, bodies, sender)[0]
 
     def ok(self, who: Actor, *bodies: codec.Wire, sender: bytes | None = None) -> ReceiptLeaf:
@@ -199,12 +200,12 @@ class ContractHarness:
     def _done(
         self, who: Actor, bodies: Sequence[codec.Wire], sender: bytes | None
     ) -> tuple[ReceiptLeaf, str]:
-        """What became of it, and what the contract said, for people."""
+        """Execute a transaction, and return its receipt leaf and the contract's error text."""
         outcome = self.block([self.sign(who, *bodies, sender=sender)])
         why = "; ".join(str(refused) for _, refused in outcome.refusals)
         return codec.decode(outcome.leaves[0], ReceiptLeaf, 1 << 20), why
 
-    # --- what tests do often ---
+    # --- Common steps -------------------------------------------------------------------------------------------------
 
     def enrolment(self, who: Actor, sponsor: Actor, kind: identity.EnrolledKind) -> identity.Enrol:
         digest = identity.enrolment_digest(
@@ -217,7 +218,7 @@ class ContractHarness:
         return identity.Enrol(kind, who.key.public, who.encryption_key, who.key.sign(digest))
 
     def populate(self) -> ContractHarness:
-        """Enrol everybody, and open Petra's and Paul's compartments."""
+        """Enrol all test actors, and open Petra's and Paul's compartments."""
         self.ok(NORTH, self.enrolment(PETRA, NORTH, "patient"))
         self.ok(SOUTH, self.enrolment(PAUL, SOUTH, "patient"))
         self.ok(SOUTH, self.enrolment(DORA, SOUTH, "practitioner"))
@@ -240,7 +241,7 @@ class ContractHarness:
 
 
 def settle(world: ContractHarness, who: Actor, status: identity.Status = "active") -> None:
-    """An institution as governance admits it, or in another state."""
+    """Write an institution with the given status directly into the state, without a vote."""
     known = identity.Identity(
         kind="institution",
         status=status,
@@ -259,7 +260,7 @@ def settle(world: ContractHarness, who: Actor, status: identity.Status = "active
 def sign_operations(
     world: ContractHarness, who: Actor, operations: list[Operation], time_ms: int
 ) -> Verified[Transaction]:
-    """A transaction of operations that the world need not know, valid at this time."""
+    """Sign a transaction that is valid at `time_ms`. Its operations need not be registered."""
     return sign_transaction(
         who.key,
         chain_id=world.chain_id,
@@ -271,7 +272,7 @@ def sign_operations(
 
 
 def publishing(who: Actor, content: bytes, name: str = "claims.rules", version: int = 1) -> documents.Publish:
-    """What publishes these bytes once they are there."""
+    """Return the operation that publishes a document with this content."""
     digest = documents.document_digest(who.id, name, version, "text/plain", content)
     return documents.Publish(digest, name, version, "text/plain", len(content))
 
@@ -281,11 +282,14 @@ def compartment_of(patient: Actor, code: int = GENERAL) -> bytes:
 
 
 CLASS_CHAIN = bytes(32)
-"""The commitments of tests name no network: nothing on the chain opens them."""
+"""The chain ID in test commitments. It is arbitrary, because the ledger never opens them."""
 
 
 def opening(patient: Actor, custodian: Actor = NORTH) -> records.OpenCompartments:
-    """Every class: the general one kept by the custodian alone, the others by two of two."""
+    """Return the operation that opens a compartment for every sensitivity category.
+
+    The general compartment has one custodian, and the others have a threshold of two of two.
+    """
     other = SOUTH if custodian is NORTH else NORTH
     made = []
     for code in CLASSES:
@@ -345,7 +349,7 @@ def granting(
     not_after: int = START_MS + 30 * DAY_MS,
     transferable: bool = False,
 ) -> consent.GrantConsent:
-    """A consent of one provision, to somebody, to a team by its id, or to everybody."""
+    """Return a consent with one provision for an actor, a team ID, or everyone (None)."""
     return consent.GrantConsent(
         some(f"consent/{label}"),
         patient.id,
@@ -395,7 +399,7 @@ def attested(
     who: Actor,
     key: Actor | None = None,
 ) -> codec.Wire:
-    """The body with somebody's attestation in its field."""
+    """Return the body with the co-signature of `who` in the named field."""
     (name,) = (name for name, spec in world.registry.operations.items() if spec.body is type(body))
     bare = msgspec.structs.replace(body, **{field_name: None})
     digest = attestation_digest(chain_id=world.chain_id, sender=sender.id, operation=name, body=bare)

@@ -7,9 +7,9 @@ from consilium.ledger.catalogue import CatalogueEntry, declare_areas
 AREAS: Final = {
     "Founding a network": {
         "clock.not_followed": CatalogueEntry(
-            "The clock of a cluster went forward, and its running nodes made no block of the new time.",
-            "See with `consilium cluster status DIR` whether a quorum runs. Stop nodes that were not started by "
-            "`consilium cluster start DIR`, and start them with it: only then do they know the clock.",
+            "The cluster's simulated clock was advanced, but its nodes produced no block with the new time.",
+            "Run `consilium cluster status DIR` to check that a quorum is running. Only nodes started with "
+            "`consilium cluster start DIR` use the simulated clock, so restart any others with it.",
         ),
         "cluster.missing": CatalogueEntry(
             "The folder holds no cluster, or only part of one: a cluster has `genesis.json` and the folders `node-0`, "
@@ -17,17 +17,17 @@ AREAS: Final = {
             "Check the path. `consilium cluster create DIR` makes a cluster.",
         ),
         "cluster.node_died": CatalogueEntry(
-            "A node's process ended during its start, and the others that were started with it were stopped again.",
+            "A node exited during start-up, so the other nodes that were starting with it were stopped.",
             "Read the end of its log, which the message shows; `node.log` in the node's folder has all of it.",
         ),
         "cluster.not_ready": CatalogueEntry(
-            "A node's process runs, but the node did not become healthy in the time that was given.",
+            "A node is running, but did not become healthy before the timeout.",
             "Read the end of its log, which the message shows. A node is healthy once it follows the chain, which "
             "takes a quorum of running nodes. Give a longer `--timeout` on a slow machine.",
         ),
         "cluster.port_taken": CatalogueEntry(
-            "Another program uses a port of a node that is to be started, and the cluster's running nodes know this "
-            "port.",
+            "Another program is using a node's port. The port cannot change, because other nodes of the "
+            "cluster are running.",
             "Stop the whole cluster and start it again: it then moves to free ports.",
         ),
     },

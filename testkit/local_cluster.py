@@ -1,4 +1,4 @@
-"""A real cluster for integration tests, here and in other people's projects: real processes, TLS, consensus, disks.
+"""A real cluster for integration tests, with real processes, TLS, consensus and disks.
 
     async with LocalCluster(nodes=4) as cluster:
         session = cluster.session(0, cluster.institution(0))
@@ -7,14 +7,8 @@
         await cluster.restart(2)
         await cluster.wait_height(await cluster.height(0), nodes=[2])
 
-Nothing is left behind, whatever happens to the test: the nodes are asked to end, then made to; should this program
-itself be killed, they see their standard input close, and go. A node that died by itself fails the test at the end.
-`cuttable=True` puts links between the nodes that `cut_off` and `partition` can cut; the cluster's event loop then
-carries its traffic. `program` says what runs a node, in place of the product: a liar with the keys of a validator, or
-the product in a network namespace. `waits_for` says of which nodes to wait for health: a liar may never have it, so it
-is started first, and only has to answer. `places` are where the nodes are, if not on loopback. `observers` are made
-beside the founders, and join when `join_observer` starts them. `prepare` may change the folders before any node runs.
-`begins_ms` is the time at which the network begins, if not now: what happens on it may have dates that are long past.
+On exit, the cluster stops its nodes and kills any that remain. If the test process is killed, the nodes exit when
+their standard input closes. A node that exits unexpectedly fails the test at the end.
 """
 
 from __future__ import annotations
@@ -53,14 +47,28 @@ from consilium.testkit.cluster.processes import Child
 WAIT_TIMEOUT_S: Final = 30.0
 END_TIMEOUT_S: Final = 10.0
 HEIGHT_POLL: Final = Retry(first_s=0.05)
-"""Nodes are other processes: how high they are can only be asked."""
+"""Heights are polled, because the nodes are separate processes."""
 
 
 class LocalCluster:
-    """See the module. `folder` is made (or found empty) and removed at the end unless `keep`; `settings` are further
-    keys of every node's configuration, by section; `decided` are settings of the network
-    (`contracts.kernel.settings`), by name; `names` are those of the institutions. The last institution is an authority,
-    the last two issue credentials (`terms.local_terms`)."""
+    """An async context manager that runs a network of node processes.
+
+    The last institution is an authority, and the last two issue credentials.
+
+    Args:
+        folder: A new or empty folder. It is deleted at the end unless `keep` is true.
+        cuttable: Route peer traffic through proxies on this event loop, for `cut_off` and `partition`.
+        settings: Extra configuration keys for every node, by section.
+        program: Returns the command that runs a node, such as a Byzantine validator or a node in a network
+            namespace.
+        waits_for: Returns whether to wait for a node's health. Other nodes start first and only have to respond.
+        places: The addresses and settings of each node, if they are not on loopback.
+        decided: Network settings (`contracts.kernel.settings`), by name.
+        names: The institutions' names.
+        observers: The number of observers to create. `join_observer` starts them.
+        prepare: Called to change the folders before any node starts.
+        begins_ms: The genesis time in Unix milliseconds. The default is now.
+    """
 
     def __init__(
         self,
@@ -82,14 +90,14 @@ class LocalCluster:
     ) -> None:
         if places is not None and (cuttable or settings or len(places) != nodes):
             raise ValueError(
-                "places: one of each node, with its settings; links are cut where the places are"
+                "places needs one entry for each node, and cannot be combined with cuttable or settings"
             )
         self.size = nodes
         self.clients: list[RpcClient] = []
-        """A client of each node, with its token: `clients[i]`."""
+        """One RPC client for each node, with that node's token."""
         self.nodes: list[NodeFolder] = []
         self.observers: list[NodeFolder] = []
-        """Of those that `observers` asked for, the ones that `join_observer` has not started yet."""
+        """The observers that `join_observer` has not started yet."""
         self._keep = keep
         self._cuttable = cuttable
         self._settings = settings
@@ -103,7 +111,7 @@ class LocalCluster:
         self._children: dict[int, Child] = {}
         self._paused: set[int] = set()
         self._groups: list[set[int]] | None = None
-        """Who reaches each other, while links are cut."""
+        """The groups of connected nodes during a partition."""
         self._died: dict[int, str] = {}
         self._observers = observers
         self._observer_settings = observer_settings
@@ -171,11 +179,11 @@ class LocalCluster:
         return self.folder / cluster.GENESIS_FILE
 
     def institution(self, index: int) -> Wallet:
-        """The wallet of the institution that runs a node."""
+        """Return the wallet of the institution that runs a node."""
         return self.nodes[index].institution()
 
     def session(self, index: int, wallet: Wallet | None = None) -> Session:
-        """A session with a node, of a wallet or of the node's own institution."""
+        """Return a session with a node, by default with the wallet of that node's institution."""
         return Session(
             self.clients[index], self.genesis, wallet or self.institution(index), clock_ms=self._clock
         )
@@ -185,14 +193,14 @@ class LocalCluster:
         return processes.log_tail(self.nodes[index].path, lines)
 
     def pid(self, index: int) -> int | None:
-        """The number of a node's process, while it runs."""
+        """Return a node's process ID, or None if it is not running."""
         child = self._children.get(index)
         return child.process.pid if child is not None and child.process.poll() is None else None
 
-    # --- what happens to nodes --------------------------------------------------------------------------------------
+    # --- Faults and restarts ------------------------------------------------------------------------------------------
 
     async def kill(self, index: int) -> None:
-        """End a node at once (SIGKILL), as a power cut would end it; what it wrote to the system stays written."""
+        """Kill a node with SIGKILL. Data that it has passed to the operating system is kept."""
         child = self._children.pop(index)
         self._paused.discard(index)
         self._note_death(index, child)
@@ -201,7 +209,7 @@ class LocalCluster:
         processes.forget(self.nodes[index].path)
 
     async def stop_node(self, index: int) -> None:
-        """Ask a node to end (SIGTERM), and wait until it has. Raises TimeoutError where it does not."""
+        """Stop a node with SIGTERM and wait for it to exit. Raises TimeoutError if it does not."""
         child = self._children.pop(index)
         await self.resume(index)
         self._note_death(index, child)
@@ -219,7 +227,7 @@ class LocalCluster:
         self._paused.add(index)
 
     async def resume(self, index: int) -> None:
-        """Let a frozen node go on."""
+        """Resume a paused node."""
         if index in self._paused:
             self._paused.discard(index)
             child = self._children.get(index)
@@ -227,7 +235,7 @@ class LocalCluster:
                 child.mark.send(signal.SIGCONT)
 
     async def restart(self, index: int, timeout_s: float = START_TIMEOUT_S) -> None:
-        """Start a node that was ended, or end it and start it, on its folder as it is; wait until it is healthy."""
+        """Stop a node if it is running, start it on the same folder, and wait until it is healthy."""
         if index in self._children:
             await self.stop_node(index)
         self._start(self.nodes[index])
@@ -248,14 +256,14 @@ class LocalCluster:
         self.partition([index for index in everybody if index not in indexes])
 
     def partition(self, *groups: Iterable[int]) -> None:
-        """Let nodes of one group reach each other and nobody else; a node in no group is alone."""
+        """Connect only nodes that are in the same group. A node that is in no group is isolated."""
         if self._network is None:
             raise RuntimeError("only a LocalCluster(cuttable=True) has links that can be cut")
         self._groups = [set(group) for group in groups]
         self._network.partition(*self._groups)
 
     def heal(self) -> None:
-        """Let everybody reach everybody again."""
+        """Reconnect all nodes."""
         self._groups = None
         if self._network is not None:
             self._network.heal()
@@ -270,15 +278,17 @@ class LocalCluster:
         nodes: Sequence[int] | None = None,
         timeout_s: float = WAIT_TIMEOUT_S,
     ) -> int:
-        """Let time pass for the whole network at once, and for the sessions of this cluster: all its nodes, and those
-        that start later, are this much later. Waits until the nodes (default: all that run and are not paused) have a
-        block of the new time, and returns what time it is (ms since 1970, as block time).
+        """Advance the clock of all nodes and sessions, including nodes that start later.
 
-        Raises TimeoutError where no such block comes; the time has passed nevertheless.
+        Wait until `nodes` (by default all that are running and not paused) have a block with the new time. Return
+        that time in Unix milliseconds.
+
+        Raises:
+            TimeoutError: No such block was committed. The clock has still advanced.
         """
         clock = self._clock
         if not isinstance(clock, ForwardClock) or not all(on_loopback(node.config()) for node in self.nodes):
-            raise RuntimeError("time passes only for a LocalCluster that has started, on loopback")
+            raise RuntimeError("pass_time needs a started LocalCluster on loopback")
         step = timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds)
         now_ms = await asyncio.to_thread(clock.forward, step // timedelta(milliseconds=1))
         waiting = [self.session(index) for index in (self._awake() if nodes is None else nodes)]
@@ -292,7 +302,7 @@ class LocalCluster:
     # --- waiting ----------------------------------------------------------------------------------------------------
 
     async def height(self, index: int) -> int:
-        """The height of a node's tip."""
+        """Return the height of a node's newest block."""
         return int((await self.clients[index].status())["height"])
 
     async def wait_height(
@@ -314,18 +324,23 @@ class LocalCluster:
     async def wait_progress(
         self, blocks: int = 1, nodes: Sequence[int] | None = None, timeout_s: float = WAIT_TIMEOUT_S
     ) -> None:
-        """Wait until the nodes are `blocks` higher than the highest of them is now. An idle chain grows by its
-        heartbeats only: `commit` makes it grow at once."""
+        """Wait until the nodes are `blocks` above their current maximum height.
+
+        An idle chain grows only by heartbeat blocks. Call `commit` to produce a block immediately.
+        """
         waiting = list(nodes) if nodes is not None else self._awake()
         top = max([await self.height(index) for index in waiting])
         await self.wait_height(top + blocks, waiting, timeout_s)
 
     async def wait_level(self, timeout_s: float = WAIT_TIMEOUT_S) -> None:
-        """Wait until each node that runs and is not paused has the blocks that any node which it reaches has now.
+        """Wait until every running, unpaused node has caught up with all nodes that it can reach.
 
-        A node answers as soon as it has committed a block, and others may take a moment longer: this stands between
-        doing something at one node and looking for it at another. Raises TimeoutError as `wait_height`, and Refused
-        where a node does not say how high it is.
+        Call this between a write at one node and a read at another, because nodes commit a block at slightly
+        different times.
+
+        Raises:
+            TimeoutError: A node did not catch up.
+            Refused: A node did not report its height.
         """
         awake = {index for index in self._awake() if index < len(self.clients) and self.pid(index)}
         for group in [awake] if self._groups is None else self._groups:
@@ -333,22 +348,22 @@ class LocalCluster:
                 await self.wait_progress(0, together, timeout_s)
 
     async def commit(self, index: int = 0, timeout_s: float = WAIT_TIMEOUT_S) -> Committed:
-        """Commit a harmless transaction by way of a node: its institution enrols an application that nobody uses.
+        """Commit a harmless transaction through a node: its institution enrols an unused application identity.
 
-        Raises TimeoutError where it is not committed in time.
+        Raises TimeoutError if the transaction is not committed in time.
         """
         newcomer = Wallet.create("application", "application")
         session = self.session(index)
         async with asyncio.timeout(timeout_s):
             return await session.submit([records.enrolment(session, "application", newcomer)])
 
-    # --- within -----------------------------------------------------------------------------------------------------
+    # --- Internals ----------------------------------------------------------------------------------------------------
 
     async def _client(self, node: NodeFolder) -> RpcClient:
         return await RpcClient(node.url(), node.token(), tls=own_tls(node.config())).__aenter__()
 
     async def _link(self, p2p_ports: Sequence[int]) -> None:
-        """Let every node dial the others by way of links, those too that have not joined yet."""
+        """Route all peer connections through proxies, including those of observers that have not started."""
         self._network = Network(p2p_ports)
         await self._network.start()
         dial_through([*self.nodes, *self.observers], self._network.ports)
@@ -386,7 +401,7 @@ class LocalCluster:
     def _note_death(self, index: int, child: Child) -> None:
         status = child.process.poll()
         if status is not None:
-            self._died[index] = f"node-{index} ended by itself with status {status}:\n{self.log(index)}"
+            self._died[index] = f"node-{index} exited unexpectedly with status {status}:\n{self.log(index)}"
 
     async def _end(self, failure: BaseException | None) -> None:
         for index, child in self._children.items():
@@ -396,7 +411,7 @@ class LocalCluster:
                 await client.__aexit__(None, None, None)
             await asyncio.shield(asyncio.to_thread(self._end_processes, END_TIMEOUT_S))
         finally:
-            # Again, for the case that the wait was cancelled: then at once.
+            # If the wait above was cancelled, kill the nodes immediately.
             self._end_processes(0.0)
             if self._network is not None:
                 self._network.stop()

@@ -1,10 +1,10 @@
-"""The pytest plugin: a test that takes `consilium_cluster` has a real network, and a patient of its own.
+"""The pytest plugin. A test that takes `consilium_cluster` gets a real network and its own patient.
 
-    async def test_nobody_has_recorded_anything(consilium_cluster):
+    async def test_a_new_patient_has_no_records(consilium_cluster):
         assert await sdk.history.records_of(consilium_cluster.clients[0], consilium_cluster.patient.identity) == []
 
-pytest imports this module in every project that has the package installed, so it imports nothing heavy by itself. A
-coroutine that takes the fixture runs even where no plugin for asyncio is installed, or none feels responsible.
+pytest imports this module in every project that has Consilium installed, so it avoids heavy imports. A coroutine
+that takes the fixture runs even without an asyncio plugin.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def _consilium_network(
 ) -> Iterator[SharedCluster]:
     from consilium.testkit.shared_cluster import SharedCluster
 
-    # pytest's own folder: it clears away even what a killed run leaves.
+    # Use pytest's folder, because pytest also cleans up after a killed run.
     folder = tmp_path_factory.mktemp("consilium") / "cluster"
     with SharedCluster(**{"folder": folder, **consilium_cluster_options}) as cluster:
         yield cluster
@@ -42,7 +42,7 @@ def _consilium_network(
 
 @pytest.fixture
 def consilium_cluster(_consilium_network: SharedCluster) -> Iterator[SharedCluster]:
-    """A real network on this computer, one for the whole session, whole again for each test; `patient` is new."""
+    """Provide a real local network that all tests share. Each test gets running nodes and a new `patient`."""
     with _consilium_network.for_one_test() as cluster:
         yield cluster
 
@@ -57,7 +57,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> object | None:
-    """Plugins for asyncio come before; pytest itself, which refuses coroutines, comes after."""
+    """Run a coroutine test that uses the fixture, if no asyncio plugin has already run it."""
     if FIXTURE not in pyfuncitem.fixturenames or not inspect.iscoroutinefunction(pyfuncitem.obj):
         return None
     names = inspect.signature(pyfuncitem.obj).parameters

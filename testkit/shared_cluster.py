@@ -1,11 +1,11 @@
-"""One cluster for many tests, each with an event loop of its own, or with none.
+"""One cluster for many tests, each of which has its own event loop or none.
 
     with SharedCluster() as cluster:            # once
-        with cluster.for_one_test():            # for each test: the network is whole, the patient is new
+        with cluster.for_one_test():            # for each test: all nodes run, and the patient is new
             asyncio.run(test(cluster))
 
-The nodes are started and ended, and their links kept, by a thread with its own event loop. Whatever else a LocalCluster
-does it does in the loop of whoever calls it.
+A background thread with its own event loop starts and stops the nodes and runs their links. All other methods run
+in the caller's loop.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ from consilium.testkit.cluster.folder import NodeFolder
 from consilium.testkit.local_cluster import LocalCluster
 
 CUSTODIANS: Final = 3
-"""Who keep a new patient's sensitive records: two open them together, so one may be missing."""
+"""The number of custodians of a new patient's sensitive records. Two can decrypt, so one may be down."""
 
 _T = TypeVar("_T")
 
 
 class SharedCluster(LocalCluster):
-    """See the module. Takes what LocalCluster takes."""
+    """A LocalCluster that tests share. It takes the same arguments."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
@@ -43,13 +43,13 @@ class SharedCluster(LocalCluster):
 
     @property
     def patient(self) -> Session:
-        """This test's own patient, in a session with the first node: enrolled there, with nothing recorded yet."""
+        """The session of this test's patient, who is enrolled at the first node and has no records yet."""
         if self._patient is None:
             raise RuntimeError("a patient belongs to a test: `with cluster.for_one_test()`")
         return self._patient
 
     async def new_patient(self, label: str = "patient") -> Session:
-        """One more patient, as `patient`."""
+        """Enrol another patient in the same way as `patient`, and return the session."""
         session = self.session(0, Wallet.create(label, "patient"))
         wallet = await open_chart(self.session(0), session, lambda _: None, self.clients[:CUSTODIANS])
         return self.session(0, wallet)
@@ -71,9 +71,9 @@ class SharedCluster(LocalCluster):
 
     @contextmanager
     def for_one_test(self) -> Iterator[SharedCluster]:
-        """Whatever the last test did to them, all nodes run and reach each other, and `patient` is somebody new.
+        """Restart and reconnect all nodes, and enrol a new `patient`.
 
-        Raises RuntimeError at the end where a node died by itself, with the end of its log.
+        Raises RuntimeError at the end if a node exited unexpectedly, with the end of its log.
         """
         self._do(self._mend())
         self._patient = self._do(self.new_patient())
@@ -87,11 +87,11 @@ class SharedCluster(LocalCluster):
             self._raise_deaths()
 
     def partition(self, *groups: Any) -> None:
-        """As LocalCluster does."""
+        """Connect only nodes that are in the same group."""
         self._on_links(lambda: super(SharedCluster, self).partition(*groups))
 
     def heal(self) -> None:
-        """As LocalCluster does."""
+        """Reconnect all nodes."""
         self._on_links(super().heal)
 
     async def _client(self, node: NodeFolder) -> RpcClient:
@@ -116,7 +116,7 @@ class SharedCluster(LocalCluster):
             raise RuntimeError("\n".join(died.values()))
 
     def _on_links(self, act: Callable[[], None]) -> None:
-        """Links belong to the thread's loop."""
+        """Run a function on the background loop, which owns the links."""
 
         async def there() -> None:
             act()
@@ -127,7 +127,7 @@ class SharedCluster(LocalCluster):
             self._do(there())
 
     def _do(self, work: Coroutine[Any, Any, _T]) -> _T:
-        """Have the thread do it. Where the wait is interrupted the work is cancelled, and has cleaned up on return."""
+        """Run a coroutine on the background loop. If the wait is interrupted, cancel it and wait for its cleanup."""
         ended = threading.Event()
 
         async def watched() -> _T:
@@ -151,14 +151,14 @@ class SharedCluster(LocalCluster):
 
 
 class _Client(RpcClient):
-    """A client for whichever event loop runs. It keeps no connection, so that none is left in a loop that ended."""
+    """An RPC client that works in any event loop. It pools no connections, so none is left in a closed loop."""
 
     def __init__(self, url: str, token: str | None) -> None:
         super().__init__(url, token)
         self._opened: dict[asyncio.AbstractEventLoop, aiohttp.ClientSession] = {}
 
     def let_go(self) -> None:
-        """Forget the loops that it was used in."""
+        """Detach the HTTP sessions of all event loops."""
         while self._opened:
             _, session = self._opened.popitem()
             session.detach()

@@ -1,12 +1,11 @@
-"""A local cluster: N institutions in one folder, a real process each.
+"""Create, start and stop a local cluster: N institutions in one folder, each with its own process.
 
-    DIR/genesis.json       what offline verification needs
-    DIR/clock.json         how far time was put forward, once it was: see clock.py
-    DIR/node-0 … node-N-1  a node's folder each, see founding/network.py; also `pid` and `node.log`
+    DIR/genesis.json       needed for offline verification
+    DIR/clock.json         the simulated clock's offset, if time was advanced
+    DIR/node-0 … node-N-1  one folder for each node, which also has `pid` and `node.log`
 
-Everything that is known about a cluster stands in its files: a command that starts, shows or stops it needs no
-other program to be alive. Creating happens beside the place and is moved there in one step, so that a folder is a whole
-cluster or none.
+All of a cluster's state is in these files, so no supervisor process is needed. A cluster is built in a temporary
+sibling folder and then renamed, so its creation is atomic.
 """
 
 from __future__ import annotations
@@ -62,12 +61,12 @@ CLOCK_TIMEOUT_S: Final = 30.0
 STATUS_TIMEOUT_S: Final = 2.0
 HEALTH_TIMEOUT_S: Final = 2.0
 HEALTH_POLL: Final = Retry(first_s=0.05)
-"""A node is another process: whether it is ready can only be asked."""
+"""Readiness is polled, because a node is a separate process."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeFolder:
-    """One node of a local cluster, as its files tell."""
+    """The folder of one node in a local cluster."""
 
     index: int
     path: Path
@@ -78,33 +77,33 @@ class NodeFolder:
         return self.path.name
 
     def config(self) -> Config:
-        """Its configuration, without what the environment says to one node. Raises Refused `config.*`."""
+        """Load the node's configuration, ignoring environment variables. Raises Refused `config.*`."""
         return load_config(self.path / CONFIG_FILE, {})
 
     def running(self) -> ProcessMark | None:
-        """Its process, if one runs."""
+        """Return the node's process, or None if it is not running."""
         return processes.running(self.path)
 
     def card(self) -> FoundingCard:
-        """What its institution made public."""
+        """Return the institution's public validator descriptor."""
         return founding.read_card(self.path / CARD_FILE)
 
     def institution(self) -> Wallet:
-        """The wallet of its institution, which a local cluster keeps with its passphrase."""
+        """Open the institution's wallet. A local cluster stores the passphrase in the same folder."""
         return wallets.load(self.path / WALLET_FILE, files.read_secret(self.path / PASSPHRASE_FILE))
 
     def url(self) -> str:
-        """Its RPC's address. Raises Refused `rpc.unreachable` where it does not run."""
+        """Return the node's RPC address. Raises Refused `rpc.unreachable` if the node is not running."""
         return rpc_url(self.config())
 
     def token(self) -> str:
-        """The token of its RPC's privileged methods."""
+        """Return the token for the node's privileged RPC methods."""
         return files.load_token(self.config().token_path)
 
 
 @dataclass(frozen=True, slots=True)
 class NodeReport:
-    """A node for the status table; `status` is its own answer, None where it gave none."""
+    """One row of the cluster's status table. `status` is None if the node did not respond."""
 
     index: int
     name: str
@@ -128,17 +127,20 @@ def create_cluster(
     begins_ms: int | None = None,
     progress: Callable[[str], None] = lambda step: None,
 ) -> list[NodeFolder]:
-    """Found a network of `nodes` institutions in a new or empty folder.
+    """Create a network of `nodes` institutions in a new or empty folder.
 
-    Without `hosts` all nodes listen on loopback, at ports that the system gave. With `hosts`, such as `node-{}`, each
-    is meant for a host or container of this name, and listens there on all interfaces, at HOST_P2P_PORT and
-    HOST_RPC_PORT. `settings` are further keys of every configuration, by section; `ports` are 2 * nodes ports that the
-    caller has reserved, to be used in place of the system's; `places`, one of each node, take the place of all three.
-    `decided` are settings of the network that differ from those of `terms.local_terms`, by name. `names` are those of
-    the institutions, one each; without them an institution is called as its node's folder. `begins_ms` (ms since 1970)
-    founds it at another time than this machine's, from which its clock goes on: on loopback alone.
+    Args:
+        hosts: A host name pattern such as `node-{}`. Each node then listens on all interfaces, at HOST_P2P_PORT and
+            HOST_RPC_PORT. By default, nodes listen on loopback at ports that the system assigns.
+        settings: Extra configuration keys for every node, by section.
+        ports: Two reserved ports for each node, to use instead of assigned ones.
+        places: The addresses and settings of each node. They replace `hosts`, `settings` and `ports`.
+        decided: Network settings that differ from `terms.local_terms`, by name.
+        names: The institutions' names. The default is the name of each node's folder.
+        begins_ms: The genesis time in Unix milliseconds, from which the cluster's clock runs. It requires loopback.
 
-    Raises Refused `founding.folder_taken`, `founding.bad_cards`, `founding.bad_terms`, `config.*`, `clock.*`.
+    Raises:
+        Refused: `founding.folder_taken`, `founding.bad_cards`, `founding.bad_terms`, `config.*` or `clock.*`.
     """
     if not 1 <= nodes <= VALIDATORS_MAX:
         raise Refused("founding.bad_cards", f"{nodes} nodes; a network has 1 to {VALIDATORS_MAX}")
@@ -157,7 +159,7 @@ def create_cluster(
 
 
 def open_cluster(folder: Path) -> list[NodeFolder]:
-    """The nodes of a cluster's folder. Raises Refused `cluster.missing`."""
+    """Return the nodes in a cluster's folder. Raises Refused `cluster.missing`."""
     found = {path.name: path for path in folder.glob("node-*") if (path / CONFIG_FILE).is_file()}
     nodes = [NodeFolder(index, folder / f"node-{index}") for index in range(len(found))]
     if not nodes or not (folder / GENESIS_FILE).is_file() or any(node.name not in found for node in nodes):
@@ -177,10 +179,12 @@ async def start_cluster(
     timeout_s: float = START_TIMEOUT_S,
     progress: Callable[[str], None] = lambda step: None,
 ) -> list[NodeFolder]:
-    """Start the nodes that do not run (`only` these), on their own, and wait until each answers that it is healthy.
+    """Start the stopped nodes, or `only` some, as detached processes. Return them when they are healthy.
 
-    Returns those that were started. Where one dies or is not healthy in time, those started here are stopped again,
-    and Refused `cluster.node_died` or `cluster.not_ready` says which, with the end of its log.
+    If a node exits or is not healthy in time, all nodes started here are stopped again.
+
+    Raises:
+        Refused: `cluster.node_died` or `cluster.not_ready`, with the node's name and the end of its log.
     """
     nodes = open_cluster(folder)
     chosen = [node for node in nodes if only is None or node.index in only]
@@ -222,21 +226,26 @@ async def _start_all(
 async def stop_cluster(
     folder: Path, *, only: Sequence[int] | None = None, timeout_s: float = STOP_TIMEOUT_S
 ) -> list[tuple[NodeFolder, bool]]:
-    """Stop the nodes that run (`only` these): asked first, forced after the time. Returns each and whether it went by
-    itself."""
+    """Stop the running nodes, or `only` some, and kill those that outlast the timeout.
+
+    Return each node with a flag that is true if it stopped gracefully.
+    """
     chosen = [node for node in open_cluster(folder) if only is None or node.index in only]
     pairs = [(node, mark) for node in chosen if (mark := node.running()) is not None]
     return await _end_all(pairs, timeout_s)
 
 
 async def cluster_status(folder: Path) -> list[NodeReport]:
-    """Ask every node, at the same time, how it is."""
+    """Request the status of all nodes concurrently."""
     return list(await asyncio.gather(*(_report(node) for node in open_cluster(folder))))
 
 
 def cluster_clock(folder: Path) -> ForwardClock:
-    """The clock that a cluster's nodes follow. Raises Refused `cluster.missing`, `clock.*`: `clock.real_network` where
-    they are not on loopback."""
+    """Return the cluster's simulated clock.
+
+    Raises:
+        Refused: `cluster.missing` or `clock.*`; `clock.real_network` if a node is not on loopback.
+    """
     for node in open_cluster(folder):
         if not on_loopback(node.config()):
             raise Refused("clock.real_network", str(folder))
@@ -244,7 +253,7 @@ def cluster_clock(folder: Path) -> ForwardClock:
 
 
 async def reach_time(folder: Path, time_ms: int, timeout_s: float = CLOCK_TIMEOUT_S) -> None:
-    """Wait until all nodes that run have a block of this time. Raises Refused `clock.not_followed`."""
+    """Wait until every running node has a block at or after this time. Raises Refused `clock.not_followed`."""
     genesis = cluster_genesis(folder)
     running = [node for node in open_cluster(folder) if node.running() is not None]
     async with contextlib.AsyncExitStack() as stack:
@@ -260,13 +269,15 @@ async def reach_time(folder: Path, time_ms: int, timeout_s: float = CLOCK_TIMEOU
 
 
 async def wait_healthy(node: NodeFolder, mark: ProcessMark, *, only_answering: bool = False) -> None:
-    """Wait until a node that was just started says that it serves and follows the chain, or `only_answering`: says
-    anything at all; the caller sets the time.
+    """Wait until a newly started node reports that it is healthy. The caller sets the timeout.
 
-    Raises Refused `cluster.node_died` with the end of its log.
+    With `only_answering`, any HTTP response is enough.
+
+    Raises:
+        Refused: `cluster.node_died`, with the end of the node's log.
     """
     timeout = aiohttp.ClientTimeout(total=HEALTH_TIMEOUT_S)
-    config = node.config()  # once: to read it costs more than to ask
+    config = node.config()  # Reading it costs more than a health request.
     async with aiohttp.ClientSession(timeout=timeout) as session:
         async for _ in HEALTH_POLL.schedule():
             if await _is_healthy(session, config, only_answering):
@@ -277,7 +288,7 @@ async def wait_healthy(node: NodeFolder, mark: ProcessMark, *, only_answering: b
 
 
 def forget_ports(config: Config) -> None:
-    """Remove the ports of the last run, which the next one will write anew."""
+    """Delete the file in which the node's last run recorded its ports."""
     config.ports_path.unlink(missing_ok=True)
 
 
@@ -286,7 +297,9 @@ def _places(
 ) -> list[Place]:
     if hosts is not None:
         if nodes > 1 and hosts.format("0") == hosts.format("1"):
-            raise Refused("founding.bad_address", f"{hosts!r}: needs {{}} where the node's number stands")
+            raise Refused(
+                "founding.bad_address", f"{hosts!r} must contain {{}} as a placeholder for the node's number"
+            )
         return [
             Place(
                 f"{hosts.format(index)}:{HOST_P2P_PORT}",
@@ -316,7 +329,7 @@ def _build(
     begins_ms: int | None,
     progress: Callable[[str], None],
 ) -> None:
-    # It brings in the whole node, which nobody else here needs.
+    # This import loads the whole node, which the other functions here do not need.
     from consilium.node.stores.disk import init_stores
 
     cards = []
@@ -350,7 +363,7 @@ def _build(
 
 
 def _deal_tag_key(chain_id: bytes, configs: Sequence[Config]) -> None:
-    """Let half of the institutions make tags of official numbers together, as all of them would agree on."""
+    """Generate the shared key for patient discovery, with a threshold of half the institutions."""
     from consilium.node.services.patient_index.key_file import PATIENTS_FOLDER, write_deals
 
     owners = [
@@ -369,9 +382,9 @@ def _deal_tag_key(chain_id: bytes, configs: Sequence[Config]) -> None:
 
 
 def _settle_ports(nodes: Sequence[NodeFolder], starting: Sequence[NodeFolder]) -> None:
-    """Give new ports to a stopped cluster whose ports were taken by others meanwhile.
+    """Assign new ports to a stopped cluster if other programs have taken its ports.
 
-    Raises Refused `cluster.port_taken` where other nodes of it run: these know the old addresses.
+    Raises Refused `cluster.port_taken` if some nodes are running, because they know the old addresses.
     """
     taken = [node for node in starting if not _ports_free(node.config())]
     if not taken:
@@ -388,7 +401,7 @@ def _settle_ports(nodes: Sequence[NodeFolder], starting: Sequence[NodeFolder]) -
 
 
 def _taken_port(node: NodeFolder) -> str:
-    """Which port of a node is taken, and by whom. It takes a look at every process: only for a message."""
+    """Describe which port is in use and by which process. This scans all processes, so use it only for errors."""
     from consilium.config.port_owners import taken
 
     config = node.config()
@@ -402,7 +415,7 @@ def _taken_port(node: NodeFolder) -> str:
 
 
 def _peer(node: NodeFolder) -> Peer:
-    """Where a node of this machine is now; its card keeps the address of the founding."""
+    """Return a node's current address. Its validator descriptor still has the address from genesis."""
     card, config = node.card(), node.config()
     host, _ = host_and_port(card.address)
     return Peer(key=card.node_key, address=f"{host}:{config.p2p.port}", name=card.name)
@@ -413,7 +426,7 @@ def _ports_free(config: Config) -> bool:
 
 
 def _ports(config: Config) -> list[tuple[str, int]]:
-    """Where a node is to listen, but for what it leaves to the system."""
+    """Return the addresses that a node is configured to listen on, except those with system-assigned ports."""
     return [(place.host, place.port) for place in (config.p2p, config.rpc) if place.port]
 
 
@@ -427,7 +440,7 @@ async def _is_healthy(session: aiohttp.ClientSession, config: Config, only_answe
 
 
 def _answers(config: Config) -> bool:
-    """Whether the node has said where it listens."""
+    """Return whether the node has recorded its listening ports."""
     return config.ports_path.exists()
 
 

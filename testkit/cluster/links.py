@@ -1,9 +1,7 @@
-"""TCP links that can be cut, between the nodes of a test cluster, so that the product needs no switch for it.
+"""TCP proxies that simulate partitions and latency between the nodes of a test cluster.
 
-Each directed pair of nodes gets a listening socket; what connects there is forwarded to the target, byte for byte.
-A cut link resets what it carries and accepts nothing, as a cable that was pulled and a firewall that answers.
-A delayed one carries everything a while later, in order. Memory is bounded: a side that does not read stops the other
-side.
+Each directed pair of nodes gets a listening socket that forwards bytes to the target. A cut link resets its
+connections and rejects new ones. A delayed link delivers bytes late, in order. Backpressure keeps memory bounded.
 """
 
 from __future__ import annotations
@@ -21,25 +19,25 @@ from consilium.testkit.cluster.folder import NodeFolder
 CONNECT_TIMEOUT_S: Final = 2.0
 LINK_BUFFER_BYTES: Final = 256 * 1024
 LATE_BYTES_MAX: Final = 16 * 1024 * 1024
-"""So many bytes are under way on a delayed link, each way."""
+"""The most bytes in flight on a delayed link, in each direction."""
 
 
 class _End(asyncio.Protocol):
-    """One end of a forwarded connection; `other` is where its bytes go."""
+    """One end of a forwarded connection. `other` receives its bytes."""
 
     def __init__(self, link: Link) -> None:
         self._link = link
         self.transport: asyncio.Transport | None = None
         self.other: _End | None = None
         self._late: deque[tuple[float, bytes]] = deque()
-        """What is under way to the other end, and when it arrives."""
+        """The delayed chunks, each with its arrival time."""
         self._late_bytes = 0
         self._blocked = False
         self._arrival: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         if not isinstance(transport, asyncio.Transport):
-            raise TypeError("a link carries streams")
+            raise TypeError("a link requires a stream transport")
         self.transport = transport
         transport.set_write_buffer_limits(high=LINK_BUFFER_BYTES)
         self._link.adopt(self)
@@ -83,7 +81,7 @@ class _End(asyncio.Protocol):
             self.other.read(blocked=False)
 
     def read(self, *, blocked: bool) -> None:
-        """Read on, unless what was read before is held up: by who does not take it (`blocked`), or under way."""
+        """Resume reading, unless the receiver is `blocked` or too many bytes are in flight."""
         self._blocked = blocked
         if self.transport is None:
             return
@@ -100,13 +98,13 @@ class _End(asyncio.Protocol):
             self.other.end()
 
     def end(self) -> None:
-        """Hang up at once."""
+        """Abort the connection."""
         if self.transport is not None:
             self.transport.abort()
 
 
 class Link:
-    """The way from one node to another. `start` gives the port to dial in place of the target's."""
+    """A proxy from one node to another. `start` returns the port to dial instead of the target's."""
 
     def __init__(self, target_port: int) -> None:
         self._target_port = target_port
@@ -115,7 +113,7 @@ class Link:
         self._dials: set[asyncio.Task[None]] = set()
         self.is_cut = False
         self.delay_s = 0.0
-        """How long bytes are under way, each way. Those that are keep their time when it changes."""
+        """The one-way delay. A change does not affect bytes that are already in flight."""
 
     async def start(self) -> int:
         """Listen, and return the port."""
@@ -124,27 +122,27 @@ class Link:
         return int(self._server.sockets[0].getsockname()[1])
 
     def cut(self) -> None:
-        """Carry nothing any more."""
+        """Reset all connections and reject new ones."""
         self.is_cut = True
         self._hang_up()
 
     def heal(self) -> None:
-        """Carry again what is dialled from now on."""
+        """Accept new connections again."""
         self.is_cut = False
 
     def stop(self) -> None:
-        """End it for good."""
+        """Close the link permanently."""
         self.cut()
         if self._server is not None:
             self._server.close()
             self._server = None
 
     def adopt(self, end: _End) -> None:
-        """A new end belongs to this link."""
+        """Register a new connection end."""
         self._ends.add(end)
 
     def lose(self, end: _End) -> None:
-        """An end is closed."""
+        """Unregister a closed connection end."""
         self._ends.discard(end)
 
     def forward(self, accepted: _End) -> None:
@@ -158,7 +156,7 @@ class Link:
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 _, dialled = await loop.create_connection(lambda: _End(self), LOOPBACK, self._target_port)
-        except OSError:  # also what the timeout raises
+        except OSError:  # TimeoutError is also an OSError.
             accepted.end()
             return
         transport = accepted.transport
@@ -185,7 +183,7 @@ class _Accepted(_End):
             self.end()
             return
         if self.transport is not None:
-            # Before Python 3.11.4 a transport that is paused right here reads all the same.
+            # Before Python 3.11.4, a transport that is paused inside this callback keeps reading.
             asyncio.get_running_loop().call_soon(self.transport.pause_reading)
         self._link.forward(self)
 
@@ -210,7 +208,7 @@ class Network:
             self.ports[pair] = await link.start()
 
     def partition(self, *groups: Iterable[int]) -> None:
-        """Let nodes of one group reach each other and nobody else; a node in no group is alone."""
+        """Connect only nodes that are in the same group. A node that is in no group is isolated."""
         place = {node: number for number, group in enumerate(groups) for node in group}
         for (source, target), link in self._links.items():
             if place.get(source, -1 - source) == place.get(target, -1 - target):
@@ -219,12 +217,12 @@ class Network:
                 link.cut()
 
     def delay(self, one_way_s: float) -> None:
-        """From now on everything is under way for so long."""
+        """Set the one-way delay of every link."""
         for link in self._links.values():
             link.delay_s = one_way_s
 
     def heal(self) -> None:
-        """Everybody reaches everybody."""
+        """Reconnect all nodes."""
         for link in self._links.values():
             link.heal()
 
@@ -235,7 +233,7 @@ class Network:
 
 
 def dial_through(nodes: Sequence[NodeFolder], ports: Mapping[tuple[int, int], int]) -> None:
-    """Have each node dial the others at `ports[its index, theirs]`. Nodes read it when they start."""
+    """Configure each node to dial its peers at `ports[own index, peer index]`, from its next start."""
     cards = [node.card() for node in nodes]
     for node in nodes:
         peers = [

@@ -1,7 +1,7 @@
-"""Observers of a local cluster: nodes of institutions that are no founders, which follow and serve and have no vote.
+"""Add observers to a local cluster. An observer follows the chain and serves clients, but does not vote.
 
-Their folders stand beside the founders', and every node knows every other one, so that an observer may follow other
-observers. A founder lets in whom its configuration names: an observer is added before the founders start.
+Every node lists every other node as a peer, so an observer can sync from other observers. Validators admit only
+configured peers, so add observers before the validators start.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ def add_observers(
     ports: Sequence[int],
     settings: Mapping[str, Mapping[str, Any]] | None = None,
 ) -> list[NodeFolder]:
-    """Make an observer's folder for each two of `ports` (the node's, its RPC's), and tell every node of them.
+    """Create one observer for each pair of `ports` (peer, RPC), and add it to every node's peers.
 
-    `settings` are further keys of their configurations. Returns the observers alone.
+    `settings` are extra configuration keys for the observers. Return the observers' folders.
     """
     from consilium.node.stores.disk import init_stores
 

@@ -1,8 +1,7 @@
-"""Node processes of this machine: start one, know it again, end it, and never another one.
+"""Start, identify and stop node processes on this machine.
 
-A process is known by its number, the time at which it started and the boot of the machine it started on: a number alone
-is given to somebody else sooner or later. The file `pid` in the node's folder has all three; whoever finds that they
-do not fit finds no node.
+Process IDs are reused, so a process is identified by its ID, its start time and the machine's boot ID. The `pid`
+file in a node's folder records all three, and the node counts as stopped if any of them differs.
 """
 
 from __future__ import annotations
@@ -34,26 +33,26 @@ LOG_TAIL_BYTES: Final = 16 * 1024
 POLL_S: Final = 0.02
 PS_TIMEOUT_S: Final = 5.0
 OWN_SECTIONS: Final = ("NODE", "P2P", "RPC", "CUSTODIAN")
-"""Settings in the environment that cannot be meant for several nodes at once."""
+"""Configuration sections whose environment overrides cannot apply to several nodes."""
 CONSILIUM: Final = (sys.executable, "-P", "-m", "consilium.cli.main")
-"""What runs a command of this very program."""
+"""The command line that runs this installation of `consilium`."""
 PROGRAM: Final = (*CONSILIUM, "node", "start")
-"""What runs a node; the folder and the option `--stop-on-eof` follow."""
+"""The command line that starts a node. The caller appends the folder and `--stop-on-eof`."""
 
 
 class ProcessMark(msgspec.Struct, frozen=True):
-    """A process, in a way that a later one with the same number is not taken for it."""
+    """A process identity that a later process with the same ID cannot match."""
 
     pid: int
     started: str
 
     @property
     def alive(self) -> bool:
-        """Whether this very process still runs. One that ended and was not yet waited for does not."""
+        """Whether this process is still running. A zombie does not count."""
         return _started(self.pid) == self.started
 
     def send(self, number: signal.Signals) -> bool:
-        """Send a signal to this process, and to no other. False where it has ended."""
+        """Send a signal to this process. Return False if it has exited."""
         if not self.alive:
             return False
         with contextlib.suppress(ProcessLookupError):
@@ -62,9 +61,9 @@ class ProcessMark(msgspec.Struct, frozen=True):
         return False
 
     def wait(self, timeout_s: float) -> bool:
-        """Wait until it has ended. False where it still runs after the time.
+        """Wait until the process exits, and return False on timeout.
 
-        The process may be nobody's child by now, so there is nothing to wait on but the list of processes.
+        This polls the process list, because the process need not be a child of the caller.
         """
         deadline = stopwatch_s() + timeout_s
         while self.alive:
@@ -74,7 +73,10 @@ class ProcessMark(msgspec.Struct, frozen=True):
         return True
 
     def end(self, timeout_s: float) -> bool:
-        """Ask it to stop; after the time, stop it. True where it went by itself. Blocks: call it from a thread."""
+        """Send SIGTERM, then SIGKILL after the timeout. Return True if the process stopped gracefully.
+
+        This blocks, so call it from a thread.
+        """
         if not self.send(signal.SIGTERM) or self.wait(timeout_s):
             return True
         self.send(signal.SIGKILL)
@@ -84,13 +86,13 @@ class ProcessMark(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Child:
-    """A node that this program started: `process` is its own child."""
+    """A node that runs as a child process of this program."""
 
     process: subprocess.Popen[bytes]
     mark: ProcessMark
 
     def wait(self, timeout_s: float) -> int:
-        """Wait until it has ended; its status. Raises subprocess.TimeoutExpired."""
+        """Wait for the node's exit status. Raises subprocess.TimeoutExpired."""
         status = self.process.wait(timeout_s)
         if self.process.stdin is not None:
             self.process.stdin.close()
@@ -98,10 +100,10 @@ class Child:
 
 
 spawn: Callable[..., subprocess.Popen[bytes]] = subprocess.Popen
-"""What makes a process of a command. Tests put a quicker one in its place."""
+"""The function that starts a process. Tests replace it with a faster one."""
 
 _detached: dict[int, subprocess.Popen[bytes]] = {}
-"""Nodes on their own are this program's children nevertheless: it waits for those that end before it does."""
+"""Detached nodes are still child processes, so this program reaps those that exit before it does."""
 
 
 def start_node(
@@ -113,13 +115,13 @@ def start_node(
     pid_file: str = PID_FILE,
     log_file: str = LOG_FILE,
 ) -> Child:
-    """Start a node on its folder, its output appended to `node.log`. A `program` of one's own is called as `PROGRAM`;
-    one that runs beside the node has files of its own.
+    """Start a node and append its output to `node.log`.
 
-    An `owned` node ends with this program, however that ends: its standard input is a pipe whose other end only this
-    program has. Otherwise it is on its own, in a session of its own.
+    A custom `program` gets the same arguments as `PROGRAM`. A sidecar process needs its own `pid_file` and
+    `log_file`. An `owned` node exits with this program, even after a crash, because its standard input is a pipe
+    from this program. Any other node is detached into its own session.
     """
-    command = [*program, str(folder.absolute())]  # whoever looks for a port's holder reads it (`holders`)
+    command = [*program, str(folder.absolute())]  # Port diagnostics read the folder from the command line.
     if owned:
         command.append("--stop-on-eof")
     log = os.open(folder / log_file, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
@@ -130,7 +132,7 @@ def start_node(
             stdout=log,
             stderr=log,
             env=node_environment(environment),
-            # A group of its own either way: Ctrl-C at the terminal is meant for whoever started the nodes.
+            # Use a separate process group either way, so that Ctrl-C reaches only the launcher.
             start_new_session=not owned,
             process_group=0 if owned else None,
         )
@@ -144,12 +146,12 @@ def start_node(
 
 
 def mark_of(pid: int) -> ProcessMark:
-    """The mark of a process that was just started."""
+    """Return the identity of a process that was just started."""
     return ProcessMark(pid, _started(pid) or "")
 
 
 def running(folder: Path, pid_file: str = PID_FILE) -> ProcessMark | None:
-    """The node that runs on a folder, if one does and was started by `start_node`; or what else has such a file."""
+    """Return the running process that `start_node` recorded in a folder, or None."""
     try:
         with codec.reading_types:
             mark = msgspec.json.decode(read_bounded(folder / pid_file, PID_BYTES_MAX), type=ProcessMark)
@@ -159,14 +161,14 @@ def running(folder: Path, pid_file: str = PID_FILE) -> ProcessMark | None:
 
 
 def forget(folder: Path) -> None:
-    """Remove the mark of a process that has ended."""
+    """Delete the `pid` file of a process that has exited, and reap detached children."""
     (folder / PID_FILE).unlink(missing_ok=True)
     for pid in [pid for pid, process in _detached.items() if process.poll() is not None]:
         del _detached[pid]
 
 
 def log_tail(folder: Path, lines: int = LOG_TAIL_LINES) -> str:
-    """The last lines that a node wrote."""
+    """Return the last lines of a node's log."""
     try:
         with (folder / LOG_FILE).open("rb") as file:
             file.seek(max(0, file.seek(0, os.SEEK_END) - LOG_TAIL_BYTES))
@@ -177,14 +179,14 @@ def log_tail(folder: Path, lines: int = LOG_TAIL_LINES) -> str:
 
 
 def last_words(folder: Path, chars_max: int) -> str:
-    """Why a node ended: the error that its log ends with, else the last lines."""
+    """Return the error at the end of a node's log, or its last lines if there is no error."""
     said = log_tail(folder)
     _, error, rest = said.rpartition("\nerror: ")
     return (error[1:] + rest if error else said)[-chars_max:]
 
 
 def node_environment(environment: Mapping[str, str]) -> dict[str, str]:
-    """The environment for one of several nodes: without settings that are meant for a single one."""
+    """Return the environment without secrets and without settings that apply to a single node."""
     own = tuple(f"CONSILIUM_{section}_" for section in OWN_SECTIONS)
     return {
         name: value for name, value in environment.items() if not name.startswith(own) and name not in SECRETS
@@ -192,7 +194,7 @@ def node_environment(environment: Mapping[str, str]) -> dict[str, str]:
 
 
 def _started(pid: int) -> str | None:
-    """When a process started, as an opaque text; None where there is no such process, or it has ended."""
+    """Return a process's start time as opaque text, or None if the process does not exist or has exited."""
     try:
         stat = Path(f"/proc/{pid}/stat").read_bytes()
         boot = Path("/proc/sys/kernel/random/boot_id").read_text("ascii").strip()

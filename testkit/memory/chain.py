@@ -57,7 +57,7 @@ VALID_MS = 120_000
 
 
 def some(label: str, size: int = 16) -> bytes:
-    """Bytes that look random and are the same every time."""
+    """Return pseudorandom bytes that are derived from the label."""
     return hashlib.sha256(label.encode()).digest()[:size]
 
 
@@ -78,7 +78,7 @@ async def until(condition: Callable[[], object], timeout_s: float = 20.0) -> Non
 
 
 def kv_of(executor: Executor) -> MemoryKV:
-    """The store in memory below an executor."""
+    """Return an executor's in-memory key-value store."""
     store = executor.store._store
     if not isinstance(store, MemoryKV):
         raise TypeError("the harness keeps its chains in memory")
@@ -87,7 +87,7 @@ def kv_of(executor: Executor) -> MemoryKV:
 
 @dataclass
 class FakeClock:
-    """Wall time that a test moves; monotonic time follows it."""
+    """A wall clock that the test controls. Monotonic time moves with it."""
 
     wall_ms: int = START_MS
 
@@ -100,7 +100,7 @@ class FakeClock:
 
 @dataclass
 class FakeOutlet:
-    """Remembers what was sent to whom, and when, in one list; `log` may be shared with others."""
+    """A fake network outlet that records sent messages in `log`, which other fakes may share."""
 
     peers: frozenset[bytes] = frozenset()
     log: list[tuple[Any, ...]] = field(default_factory=list)
@@ -166,7 +166,7 @@ class ChainHarness:
         self._counter = 0
 
     def store(self, kv: MemoryKV | None = None) -> ChainStore:
-        """A chain with its genesis, or the one that `kv` holds."""
+        """Open the chain in `kv`, or create a new one that has only the genesis block."""
         if kv is None:
             kv = MemoryKV()
             outcome = execute_genesis(self.genesis, MemoryState(), plugins.registry())
@@ -211,7 +211,7 @@ class ChainHarness:
     def decide(
         self, context: HeightContext, batches: Sequence[VerifiedBatch] = (), *, time_ms: int | None = None
     ) -> DecidedBlock:
-        """The next block with these batches, certified."""
+        """Build and certify the next block with these batches."""
         at_ms = context.parent.time_ms + BLOCK_MS if time_ms is None else time_ms
         block = make_block(context, [batch.digest for batch in batches], at_ms, context.primary(0))
         return DecidedBlock(block, self.certificate(block), [batch.raw for batch in batches])
@@ -267,7 +267,7 @@ def contradiction(harness: ChainHarness, of: int, height: int, view: int = 0) ->
 
 @dataclass
 class FakePeers:
-    """Peers that a test plays: what is sent goes to `sends`, and faults are remembered."""
+    """Fake peers that pass outgoing messages to `sends` and record reported faults."""
 
     sends: Callable[[bytes, int, bytes], bool]
     present: Callable[[], frozenset[bytes]]
@@ -285,7 +285,7 @@ class FakePeers:
 
 @dataclass
 class FakeSynchroniser:
-    """Remembers who was said to be how far."""
+    """A fake synchroniser that records the heights reported for each peer."""
 
     hints: list[tuple[bytes, int]] = field(default_factory=list)
     catching_up: bool = False
@@ -299,7 +299,7 @@ class FakeSynchroniser:
 
 
 class RecordingKeeper:
-    """Keeps promises in memory, and notes in `log` when one is durable."""
+    """An in-memory vote log that appends an entry to `log` for each durable write."""
 
     def __init__(self, promises: MemoryPromises, log: list[tuple[Any, ...]]) -> None:
         self._keeper = PromiseKeeper(promises)
@@ -311,7 +311,7 @@ class RecordingKeeper:
 
 
 class HostedNode:
-    """Validator `index` of the network. Run `driver.run()` to bring it to life."""
+    """An in-memory node for validator `index`, or an observer if it is None. Await `driver.run()` to start it."""
 
     def __init__(
         self,

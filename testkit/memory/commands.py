@@ -17,7 +17,7 @@ from consilium.testkit.memory.network import MemoryNetwork, network
 
 
 async def as_it_is(care: MemoryNetwork) -> None:
-    """Nothing more happened before the command."""
+    """Leave the network unchanged. This is the default `prepare` function."""
 
 
 class MemoryNode:
@@ -40,7 +40,7 @@ class MemoryNode:
             yield care.rpc, care.harness.genesis
 
     def run(self, app: Typer, *arguments: str, status: int = 0) -> Any:
-        """What a command of this node's institution answers with `--json`."""
+        """Run a command with `--json` as this node's institution, and return the parsed output."""
         asked_before = len(self.asked)
         done = CliRunner().invoke(app, [*arguments, "--node", "there", "--json"], obj=self.find)
         if done.exit_code != status:

@@ -89,7 +89,7 @@ class MemoryNetwork:
         return imported
 
     async def pass_time(self, ms: int) -> None:
-        """Let block time pass, in steps that no transaction outlives."""
+        """Advance block time in steps that are shorter than a transaction's validity."""
         while ms > 0:
             step_ms = min(ms, 240_000)
             ms -= step_ms
@@ -97,7 +97,7 @@ class MemoryNetwork:
             await self.tick()
 
     async def tick(self) -> None:
-        """A block, and the one that certifies it."""
+        """Commit one block, and the block that certifies it."""
         tip_ms = self.node.executor.store.tip.time_ms
         one = self.harness.transaction(self.harness.wallets[0], valid_until=tip_ms + 500_000)
         await self.service.submit([one.raw])
@@ -117,7 +117,7 @@ class MemoryNetwork:
 
 
 def note(label: str, index: int) -> bytes:
-    """The bytes of a record."""
+    """Return deterministic content for a test record."""
     return hashlib.sha256(f"{label}/{index}".encode()).hexdigest().encode() * (1 + index % 3)
 
 
@@ -152,7 +152,7 @@ async def empty_network(
 
 @asynccontextmanager
 async def network(*, by_first_release: bool = False) -> AsyncIterator[MemoryNetwork]:
-    """`petra` is enrolled by `north`, with compartments."""
+    """Run a network in which `north` has enrolled the patient `petra` and opened her compartments."""
     async with empty_network(EVERY_ROLE, by_first_release=by_first_release) as care:
         await care.admit_petra()
         await care.tick()
@@ -160,14 +160,14 @@ async def network(*, by_first_release: bool = False) -> AsyncIterator[MemoryNetw
 
 
 async def staff(session: Session, name: str, kind: Any = "practitioner") -> Wallet:
-    """Somebody whom the session's institution enrolled."""
+    """Enrol a staff member at the session's institution, and return the new wallet."""
     wallet = Wallet.create(name, kind)
     await records.enrol(session, kind, wallet)
     return wallet
 
 
 async def code_of(call: Awaitable[object]) -> str:
-    """With which code it is refused; "ok" where it is not."""
+    """Await a call, and return its error code, or "ok" if it succeeds."""
     try:
         await call
     except Refused as refusal:
@@ -176,5 +176,5 @@ async def code_of(call: Awaitable[object]) -> str:
 
 
 def later(care: MemoryNetwork, ms: int = DAY_MS) -> int:
-    """So long after now, by the network's clock."""
+    """Return the time `ms` milliseconds from now on the network's clock."""
     return int(care.node.clock.wall_ms) + ms

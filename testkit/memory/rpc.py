@@ -63,7 +63,7 @@ class NodeView:
         return height
 
     async def reach(self, height: int) -> None:
-        """Wait until a block is committed, and let it arrive at once.
+        """Wait until a block is committed, and deliver it to this node immediately.
 
         Raises:
             Refused: `rpc.behind` if the block is not committed within CATCH_UP_S.
@@ -92,7 +92,7 @@ class MemoryRpcClient:
         self.tls = None
         self.calls: list[str] = []
         self.fail: dict[str, list[BaseException]] = {}
-        """Raised instead of an answer, by method, one after the other."""
+        """Errors to raise instead of responding, queued by method name."""
 
     def _called(self, method: str) -> None:
         self.calls.append(method)

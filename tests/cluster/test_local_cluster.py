@@ -124,7 +124,7 @@ async def test_a_node_that_died_by_itself_fails_the_test() -> None:
                     await asyncio.sleep(0.02)
             await cluster.wait_level()  # the dead are not asked
 
-    with pytest.raises(RuntimeError, match="node-0 ended by itself"):
+    with pytest.raises(RuntimeError, match="node-0 exited unexpectedly"):
         await work()
 
 
