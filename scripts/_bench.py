@@ -1,7 +1,6 @@
 """Measure the speed of the product: `scripts/bench cluster --rounds 5 --seconds 10`.
 
-Every figure stands beside what the machine itself can do, measured in the same run. docs/performance.md says what the
-figures mean, and which were measured.
+Each figure is reported with a baseline of the machine from the same run. docs/performance.md explains the figures.
 """
 
 from __future__ import annotations
@@ -55,12 +54,12 @@ COUNTED = (
     "repeats",
     "megabytes",
 )
-"""Options of which none would measure nothing."""
+"""Options that must be at least 1."""
 INTERRUPTED = 130
 
 
 def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
-    """The options of a command, of all but `state`. SystemExit where they are wrong, or for help."""
+    """Parse the options of every command except `state`. Raises SystemExit for invalid options or `--help`."""
     parser = argparse.ArgumentParser(prog="scripts/bench", description=__doc__.splitlines()[0])
     commands = parser.add_subparsers(
         dest="command",
@@ -70,27 +69,23 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     rounds.add_options(
         commands.add_parser("cluster", help="a cluster under load: throughput, latency, CPU, memory")
     )
-    _peers(commands.add_parser("peers", help="this project and CometBFT in turns, by CPU time a transaction"))
-    _overload(
-        commands.add_parser("overload", help="several times the peak is offered: how much is committed")
-    )
+    _peers(commands.add_parser("peers", help="CPU time per transaction, compared with CometBFT"))
+    _overload(commands.add_parser("overload", help="throughput under several times the peak load"))
     _steady(
         commands.add_parser(
             "steady", help="an hour at half the peak: rate, latency and memory as state grows"
         )
     )
-    _steps(commands.add_parser("steps", help="CPU time of each step of a transaction's life at a node"))
+    _steps(commands.add_parser("steps", help="CPU time of each stage of transaction processing"))
     _rpc(commands.add_parser("rpc", help="reading: status, state with proof, receipts, decisions"))
     _access(commands.add_parser("access", help="from a request to plaintext: decisions, releases, the log"))
-    _fhir(commands.add_parser("fhir", help="the FHIR endpoint beside a reference server"))
+    _fhir(commands.add_parser("fhir", help="the FHIR endpoint, compared with a reference server"))
     _files(commands.add_parser("files", help="one large file, killed half-way: time and peak memory"))
-    _portal(commands.add_parser("portal", help="what a patient waits for in the browser"))
+    _portal(commands.add_parser("portal", help="page load times in the portal"))
     _sync(commands.add_parser("sync", help="catching up: by blocks, and by a snapshot of the state"))
     _observers(commands.add_parser("observers", help="what observers cost the validators that they follow"))
-    devices.options(
-        commands.add_parser("devices", help="devices at home, many at once, with all their faults")
-    )
-    # It reads its own options: see main.
+    devices.options(commands.add_parser("devices", help="many home devices, with realistic faults"))
+    # This command parses its own options; see `main`.
     commands.add_parser("state", help="the state trie with its store, without a network", add_help=False)
     for command in commands.choices.values():
         command.add_argument("--json", action="store_true", help="print one JSON object")
@@ -110,41 +105,49 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
 
 def _peers(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("--rounds", type=int, default=3, help="each has both systems (default 3)")
-    add("--seconds", type=float, default=10.0, help="each window; a round has four (default 10)")
-    add("--clients", type=int, default=32, help="for throughput and CPU time (default 32)")
-    add("--batch", type=int, default=64, help="transactions in one of their calls (default 64)")
+    add("--rounds", type=int, default=3, help="rounds, each measuring both systems (default 3)")
+    add("--seconds", type=float, default=10.0, help="length of a window; a round has four (default 10)")
+    add("--clients", type=int, default=32, help="concurrent clients (default 32)")
+    add("--batch", type=int, default=64, help="transactions in one call (default 64)")
     add(
         "--state",
         choices=("plain", "iavl"),
         default="plain",
-        help="the peer's state; iavl can be proved, as ours can",
+        help="CometBFT's state store; iavl supports proofs, as ours does",
     )
 
 
 def _overload(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("--rounds", type=int, default=3, help="each has the peak and the overload (default 3)")
-    add("--seconds", type=float, default=10.0, help="each window (default 10)")
-    add("--times", type=int, default=5, help="so many times the peak is offered (default 5)")
+    add("--rounds", type=int, default=3, help="rounds, each measuring peak and overload (default 3)")
+    add("--seconds", type=float, default=10.0, help="length of a window (default 10)")
+    add("--times", type=int, default=5, help="offered load as a multiple of the peak (default 5)")
     add("--batch", type=int, default=64, help="transactions in one call (default 64)")
 
 
 def _steady(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--rounds", type=int, default=12, help="windows, without a pause between them (default 12)")
-    add("--seconds", type=float, default=300.0, help="each window (default 300)")
+    add("--seconds", type=float, default=300.0, help="length of a window (default 300)")
     add("--rate", type=float, default=0.0, help="transactions per second offered (default: half the peak)")
     add("--batch", type=int, default=64, help="transactions in one call (default 64)")
     add("--prefilled", type=int, default=0, metavar="KEYS", help="keys that the state has at the start")
-    add("--trie-cache", type=int, default=0, metavar="MIB", help="of each node (default: as configured)")
+    add(
+        "--trie-cache",
+        type=int,
+        default=0,
+        metavar="MIB",
+        help="trie cache of each node (default: as configured)",
+    )
 
 
 def _steps(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "--patients", type=int, default=32, help="whose records are anchored, in turn (default 32)"
+        "--patients", type=int, default=32, help="patients whose records are anchored (default 32)"
     )
-    parser.add_argument("--transactions", type=int, default=1_000, help="in a block (default 1,000)")
+    parser.add_argument(
+        "--transactions", type=int, default=1_000, help="transactions in a block (default 1,000)"
+    )
     parser.add_argument("--operations", type=int, default=1, help="operations in a transaction (default 1)")
     parser.add_argument("--blocks", type=int, default=10, help="blocks that are measured (default 10)")
     parser.add_argument(
@@ -153,64 +156,86 @@ def _steps(parser: argparse.ArgumentParser) -> None:
 
 
 def _rpc(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--seconds", type=float, default=3.0, help="for each kind of query (default 3)")
+    parser.add_argument(
+        "--seconds", type=float, default=3.0, help="duration for each kind of query (default 3)"
+    )
     parser.add_argument("--clients", type=int, default=8, help="connections (default 8)")
 
 
 def _sync(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("--seconds", type=float, default=10.0, help="at the peak, to be caught up with (default 10; 0: none)")
+    add(
+        "--seconds",
+        type=float,
+        default=10.0,
+        help="duration of peak load to catch up with (default 10; 0: none)",
+    )
     add("--warm-up", type=float, default=3.0, help="load before it is counted, in seconds (default 3)")
     add("--clients", type=int, default=16, help="WebSocket clients at the peak (default 16)")
-    add("--expected", type=float, default=3_000.0, help="a peak that is not passed, tx/s (default 3,000)")
-    add("--rate", type=float, default=500.0, help="held live, tx/s (default 500)")
-    add("--live-seconds", type=float, default=60.0, help="so long it is held at most (default 60)")
-    add("--keys", type=int, default=100_000, help="of the state for the snapshot (default 100,000; 0: none)")
-    add("--quiet", type=float, default=5.0, help="of commits without a newcomer, in seconds (default 5)")
+    add("--expected", type=float, default=3_000.0, help="an upper bound on the peak, in tx/s (default 3,000)")
+    add("--rate", type=float, default=500.0, help="live load while catching up, in tx/s (default 500)")
+    add("--live-seconds", type=float, default=60.0, help="maximum duration of the live load (default 60)")
+    add("--keys", type=int, default=100_000, help="state keys in the snapshot (default 100,000; 0: none)")
+    add(
+        "--quiet",
+        type=float,
+        default=5.0,
+        help="duration of the baseline without a joining node, in seconds (default 5)",
+    )
 
 
 def _observers(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("--observers", type=int, default=8, help="so many (default 8)")
-    add("--rate", type=float, default=150.0, help="held, tx/s (default 150)")
+    add("--observers", type=int, default=8, help="number of observers (default 8)")
+    add("--rate", type=float, default=150.0, help="sustained load in tx/s (default 150)")
     add("--batch", type=int, default=5, help="transactions in one call (default 5)")
-    add("--seconds", type=float, default=15.0, help="each window (default 15)")
+    add("--seconds", type=float, default=15.0, help="length of a window (default 15)")
 
 
 def _fhir(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("--charts", type=int, default=5, help="that are opened for the first time (default 5)")
-    add("--records", type=int, default=500, help="in each of these (default 500)")
-    add("--resources", type=int, default=10_000, help="in the chart that is searched (default 10,000)")
-    add("--clients", type=int, default=8, help="who read at the same time (default 8)")
-    add("--seconds", type=float, default=10.0, help="of reading (default 10)")
-    add("--write", action="store_true", help="write in place of it, and read meanwhile")
+    add("--charts", type=int, default=5, help="charts to open for the first time (default 5)")
+    add("--records", type=int, default=500, help="records in each of those charts (default 500)")
+    add(
+        "--resources",
+        type=int,
+        default=10_000,
+        help="resources in the chart that is searched (default 10,000)",
+    )
+    add("--clients", type=int, default=8, help="concurrent readers (default 8)")
+    add("--seconds", type=float, default=10.0, help="duration of the reads (default 10)")
+    add("--write", action="store_true", help="measure writes, with concurrent reads")
 
 
 def _files(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--megabytes", type=int, default=2_000, help="of the file (default 2,000)")
+    parser.add_argument("--megabytes", type=int, default=2_000, help="file size (default 2,000)")
     parser.add_argument(
-        "--folder", type=Path, help="with room for six times as much (default: as TMPDIR says)"
+        "--folder", type=Path, help="a folder with room for six times the file size (default: TMPDIR)"
     )
 
 
 def _portal(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("--records", type=int, default=1_000, help="of the patient (default 1,000)")
-    add("--lines", type=int, default=10_000, help="of the access log (default 10,000)")
+    add("--records", type=int, default=1_000, help="records in the patient's chart (default 1,000)")
+    add("--lines", type=int, default=10_000, help="entries in the access log (default 10,000)")
     add("--rounds", type=int, default=5, help="visits (default 5)")
 
 
 def _access(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--waits", action="store_true", help="only what people wait for: a chart, an import, `records read`")
-    add("--patients", type=int, default=40, help="in the ward (default 40; a full round: 200)")
-    add("--records", type=int, default=100, help="of each patient (default 100; a full round: 500)")
+    add("--patients", type=int, default=40, help="patients in the ward (default 40; a full round: 200)")
+    add("--records", type=int, default=100, help="records for each patient (default 100; a full round: 500)")
     add("--denied", type=float, default=0.05, help="share of patients who permit nothing (default 0.05)")
-    add("--repeats", type=int, default=10, help="of each reading and command (default 10)")
-    add("--seconds", type=float, default=10.0, help="of asking for decisions (default 10)")
-    add("--clients", type=int, default=32, help="who ask at the same time (default 32)")
-    add("--long-chart", type=int, default=10_000, help="records of who grants one consent (default 10,000)")
+    add("--repeats", type=int, default=10, help="repetitions of each read and command (default 10)")
+    add("--seconds", type=float, default=10.0, help="duration of the access requests (default 10)")
+    add("--clients", type=int, default=32, help="concurrent requesters (default 32)")
+    add(
+        "--long-chart",
+        type=int,
+        default=10_000,
+        help="records in the chart that one consent covers (default 10,000)",
+    )
 
 
 def main() -> int:

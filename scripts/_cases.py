@@ -1,7 +1,7 @@
-"""Replays a folder of cases with known answers on a real local cluster: `scripts/cases DIR --json`.
+"""Replay a folder of cases with known answers on a real local cluster: `scripts/cases DIR --json`.
 
-DIR has a `cases.json` and the files that it names. Which application the cases are for, the file itself says. Exits 0
-where all cases agree, 1 where one differs or cannot be replayed, 2 where there is nothing to replay.
+DIR has a `cases.json`, which names its application, and the files that it refers to. The exit status is 0 if all
+cases agree, 1 if one differs or cannot be replayed, and 2 if there is nothing to replay.
 """
 
 from __future__ import annotations
@@ -50,12 +50,12 @@ def parse(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     parser.add_argument(
         "--speed",
         action="store_true",
-        help="say how many steps a second a large file took, beside what `scripts/bench cluster` commits",
+        help="report the steps per second of a large file, compared with `scripts/bench cluster`",
     )
     parser.add_argument(
         "--keep", type=Path, metavar="FOLDER", help="leave the networks' folders and logs here"
     )
-    parser.add_argument("--quiet", action="store_true", help="say nothing while it runs")
+    parser.add_argument("--quiet", action="store_true", help="print no progress")
     return parser.parse_args(arguments)
 
 
@@ -70,8 +70,7 @@ def adapters() -> dict[str, type[Adapter]]:
 
 
 def choose(about: Mapping[str, Any], known: Mapping[str, type[Adapter]]) -> type[Adapter] | str:
-    """Whose cases these are, by what the file says of itself, and of several applications each its own; or why they are
-    nobody's."""
+    """Return the adapter for a case file, combined if it names several applications, or the reason why none fits."""
     taking = [adapter for adapter in known.values() if adapter.takes(about)]
     if taking:
         return taking[0] if len(taking) == 1 else shared(taking)
@@ -85,7 +84,7 @@ def choose(about: Mapping[str, Any], known: Mapping[str, type[Adapter]]) -> type
 def read(
     options: argparse.Namespace, known: Mapping[str, type[Adapter]]
 ) -> tuple[list[KnownCase], type[Adapter]]:
-    """The cases that were asked for, and who replays them. Raises BadFolder."""
+    """Return the selected cases and their adapter. Raises BadFolder."""
     about, raw = read_folder(options.folder)
     named = [(name_of(one, place), one) for place, one in enumerate(raw)]
     if unknown := set(options.only or ()) - {name for name, _ in named}:
@@ -103,7 +102,6 @@ def read(
 
 
 def main() -> int:
-    """Read, replay, say."""
     options = parse()
     configure_logging("error", "console")
 

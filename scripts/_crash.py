@@ -1,10 +1,10 @@
-"""The matrix of crashes: `scripts/crash --cycles 100 --json`.
+"""Run the crash test suite: `scripts/crash --cycles 100 --json`.
 
-Four real nodes agree while clients work. Every cycle takes one of them down: killed at random, killed just before or
-after it wrote to its disk, killed while it catches up; with the end of its log lost, a bit flipped, its disk full, its
-syncs failing; or all four at once. Every commit that was acknowledged must be on every node at the end, no two votes
-of a validator may contradict each other, every node that comes back must reach the head, and a damaged store must be
-refused by name. Exits 1 where anything did not hold. A seed repeats the choices, not the timing.
+Four real nodes run under client load. Each cycle crashes one node or all four: at random, just before or after a
+disk write, or during catch-up, optionally with a truncated log, a flipped bit, a full disk or failing syncs. The
+suite checks that every acknowledged commit is on every node, that no validator cast conflicting votes, that every
+restarted node catches up, and that a damaged store is rejected by name. The exit status is 1 if a check fails. A
+seed reproduces the choices but not the timing.
 """
 
 from __future__ import annotations
@@ -51,16 +51,18 @@ def parse() -> argparse.Namespace:
         prog="scripts/crash", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--cycles", type=int, default=50, help="how often a node is taken down (default 50)")
-    parser.add_argument("--seed", type=int, default=1, help="of the choices (default 1)")
+    parser.add_argument("--seed", type=int, default=1, help="seed of the random choices (default 1)")
     parser.add_argument("--kinds", nargs="+", default=list(KINDS), choices=list(KINDS), help="default: all")
     parser.add_argument("--folder", type=Path, help="keep the cluster here (default: a temporary folder)")
-    parser.add_argument("--minutes", type=float, default=0.0, help="stop after so long, whatever is left")
+    parser.add_argument(
+        "--minutes", type=float, default=0.0, help="stop after this time, even if cycles remain"
+    )
     parser.add_argument("--json", action="store_true", help="one JSON object on standard output")
     return parser.parse_args()
 
 
 async def run(arguments: argparse.Namespace) -> Report:
-    """Found a cluster, run the cycles, stop it, read its disks."""
+    """Create a cluster, run the cycles, stop the cluster and audit its disks."""
     report = Report()
     began_s = time.monotonic()
     key = SigningKey(secrets.token_bytes(32))
@@ -86,7 +88,7 @@ async def run(arguments: argparse.Namespace) -> Report:
                 )
             reserved.yield_to_nodes()
             try:
-                for node in cluster.nodes:  # they read who else may listen when they start
+                for node in cluster.nodes:  # Nodes read their list of allowed peers at start-up.
                     await fleet.kill(node.index)
                     fleet.launch(node.index)
                 await asyncio.gather(*(fleet.healthy(node.index) for node in cluster.nodes))
@@ -113,7 +115,7 @@ async def run(arguments: argparse.Namespace) -> Report:
 
 
 async def cycles(matrix: Matrix, arguments: argparse.Namespace, began_s: float) -> None:
-    """All cycles, or as many as the time allows; a node that does not come back ends them."""
+    """Run cycles until all are done, the time is up, or a node fails to restart."""
     for number in range(1, arguments.cycles + 1):
         if arguments.minutes and time.monotonic() - began_s > 60 * arguments.minutes:
             return
@@ -133,7 +135,6 @@ async def cycles(matrix: Matrix, arguments: argparse.Namespace, began_s: float) 
 
 
 def main() -> int:
-    """Run, print, judge."""
     arguments = parse()
     configure_logging("error", "console")
     report = asyncio.run(run(arguments))

@@ -1,13 +1,13 @@
-"""Write the tables of the pages from the code: `scripts/docs`, or `scripts/docs --check` to look and change nothing.
+"""Generate the documentation's tables from the code. `scripts/docs --check` only reports what is out of date.
 
-A text that both the program and a page show stands once, in the code. The page has two comments, and what stands
-between them is written anew:
+A text that both the program and a page show is defined once, in the code. This script replaces whatever is between
+two marker comments in the page:
 
     <!-- written by scripts/docs: errors -->
     <!-- end -->
 
-In a Python file the same lines begin with `#`. `TABLES` has every table by its name, those of applications among them:
-they are found, and named nowhere. `FILES` are written whole.
+In a Python file, the markers begin with `#`. `TABLES` maps each marker name to its generator, including one for
+each installed application.
 """
 
 from __future__ import annotations
@@ -72,20 +72,20 @@ FILES: Final[dict[str, Callable[[], str]]] = {
     "web/client/refusals.js": browser.refusals,
     "web/client/shapes.js": browser.shapes,
 }
-"""Files that are written whole."""
+"""Files that are generated in full."""
 BEGIN: Final = re.compile(r"(?:<!--|#) written by scripts/docs: (?P<name>.+?)(?: -->)?")
 END: Final = ("<!-- end -->", "# end")
 LINK: Final = re.compile(r"\]\(/([^)]+)\)")
 
 
 class Misplaced(Exception):
-    """A mark that leads nowhere; the message says where it stands and what to do."""
+    """A marker is unknown, unclosed or missing. The message gives its location."""
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Status 1 where something is out of date, or a mark is misplaced."""
+    """Return 1 if a marker is invalid, or if `--check` finds an outdated file."""
     parser = argparse.ArgumentParser(prog="scripts/docs", description=__doc__.splitlines()[0])
-    parser.add_argument("--check", action="store_true", help="look, and change nothing")
+    parser.add_argument("--check", action="store_true", help="report outdated files without changing them")
     options = parser.parse_args(arguments)
     shown: set[str] = set()
     stale: list[str] = []
@@ -120,7 +120,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def pages() -> Iterator[Path]:
-    """The files that may have tables."""
+    """Yield the files that may contain generated tables."""
     yield from sorted(ROOT.glob("*.md"))
     yield from sorted((ROOT / "docs").rglob("*.md"))
     yield from sorted((ROOT / "applications").glob("*/README.md"))
@@ -128,7 +128,7 @@ def pages() -> Iterator[Path]:
 
 
 def rewritten(text: str, path: Path) -> tuple[str, set[str]]:
-    """A file with its tables written anew, and their names. Raises Misplaced."""
+    """Return a file's text with regenerated tables, and the names of those tables. Raises Misplaced."""
     name = path.relative_to(ROOT)
     lines: list[str] = []
     shown: set[str] = set()
@@ -154,7 +154,7 @@ def rewritten(text: str, path: Path) -> tuple[str, set[str]]:
 
 
 def _linked(table: str, path: Path) -> str:
-    """With links that begin at the project's root led from the page."""
+    """Make links that start at the project's root relative to the page."""
     return LINK.sub(lambda link: f"]({os.path.relpath(ROOT / link[1], path.parent)})", table)
 
 

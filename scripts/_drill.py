@@ -1,11 +1,11 @@
-"""Takes a network through an operator's worst days, while people write and read, and records what was typed and seen.
+"""Run the operators' emergency procedures on a network under load, and record the commands and their output.
 
-Four founders run the first release. Their nodes are upgraded one after the other, and the network's rules switched; a
-fifth institution joins; two machines are lost, one with a backup and one without; an object store is away. Every line
-of the transcript can be typed by hand, in the folder of a network of one's own.
+Four founding nodes run the first release. The drill upgrades them one at a time, activates new rules, admits a
+fifth institution, loses two machines (one with a backup and one without), and takes an object store offline. An
+operator can type every line of the transcript on their own network.
 
-Exits 1 where an act failed, anything that was acknowledged is missing on any node or without its receipt, or commits
-paused longer than the project promises.
+The exit status is 1 if a step fails, if an acknowledged transaction or its receipt is missing on any node, or if
+commits pause for longer than the limit.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ WIDTH = 110
 
 @dataclass
 class Record:
-    """What came of it all."""
+    """The outcome of a drill."""
 
     transcript: Transcript
     older: str = "this one"
@@ -61,7 +61,7 @@ class Record:
     seconds: float = 0.0
 
     def as_json(self) -> dict[str, Any]:
-        """For `--json`."""
+        """Return the outcome for `--json`."""
         return {
             "older_program": self.older,
             "acknowledged": self.acknowledged,
@@ -91,7 +91,7 @@ def parse() -> argparse.Namespace:
 
 
 def configure(cluster: LocalCluster, store: Store) -> None:
-    """Configurations as the first release wrote them; node-0 keeps its envelopes in an object store."""
+    """Write configurations in the first release's format. node-0 keeps its envelopes in an object store."""
     for node in cluster.nodes:
         forget_later_sections(node)
     first = cluster.nodes[0]
@@ -103,7 +103,7 @@ def configure(cluster: LocalCluster, store: Store) -> None:
 
 
 async def run(arguments: argparse.Namespace) -> Record:
-    """All acts, one after the other on one network."""
+    """Run all selected scenarios in order on one network."""
     began_s = time.monotonic()
     with tempfile.TemporaryDirectory(prefix="consilium-drill-") as above:
         record = Record(Transcript(Path(above) / "network"))
@@ -116,7 +116,7 @@ async def run(arguments: argparse.Namespace) -> Record:
 
 
 async def play(arguments: argparse.Namespace, above: Path, record: Record) -> None:
-    """Make the network, let people use it, play the acts, and look for all that was acknowledged."""
+    """Create the network, start the load, run the scenarios, and verify every acknowledged transaction."""
     chosen, transcript = arguments.only or list(ACTS), record.transcript
     async with AsyncExitStack() as stack:
         older = set(range(4)) if UPGRADE in chosen else set[int]()
@@ -154,7 +154,7 @@ async def play(arguments: argparse.Namespace, above: Path, record: Record) -> No
 
 
 def show(record: Record) -> None:
-    """The record as a table."""
+    """Print the outcome as a table."""
     head = ("act", "seconds", "commits", "longest pause, s", "reads", "refused")
     rows = [
         (
@@ -178,7 +178,6 @@ def show(record: Record) -> None:
 
 
 def main() -> int:
-    """Run, print, judge."""
     arguments = parse()
     configure_logging("error", "console")
     record = asyncio.run(run(arguments))

@@ -1,8 +1,8 @@
-"""Brings one node of a real cluster into each fault of a server room, while it runs and at its start, and shows what
-its operator reads.
+"""Inject infrastructure faults into one node of a real cluster, and show the messages that its operator sees.
 
-The fault is put right as the message says, and the node started again. Exits 1 where a fault was called something else,
-the advice would cost data, the other three stopped committing, or anything that was acknowledged is missing afterwards.
+Each fault is injected at run time and at start-up, repaired as the message advises, and followed by a restart. The
+exit status is 1 if a fault is misdiagnosed, the advice would lose data, the other three nodes stop committing, or
+an acknowledged transaction is missing.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ def parse() -> argparse.Namespace:
 
 
 async def run(arguments: argparse.Namespace) -> list[Row]:
-    """All cases that were asked for, one after the other on one cluster."""
+    """Run the selected cases in order on one cluster."""
     chosen = [
         fault
         for fault in FAULTS
@@ -61,7 +61,6 @@ async def run(arguments: argparse.Namespace) -> list[Row]:
 
 
 def main() -> int:
-    """Run, print, judge."""
     arguments = parse()
     if not system_faults.available:
         print("these faults are played by the system: on Linux on x86-64 or arm64 only", file=sys.stderr)

@@ -33,7 +33,7 @@ from tests.mutants.operators import lot  # noqa: E402
 
 @dataclass(frozen=True, slots=True)
 class Fate:
-    """What became of a mutant: the suite that killed it, or none; what that suite failed at; whether it hung."""
+    """The result for one mutant: the suite that killed it (if any), the failure, and whether the suite hung."""
 
     mutant: Mutant
     suite: str
@@ -49,9 +49,11 @@ def parse() -> argparse.Namespace:
     parser.add_argument(
         "--only", action="append", default=[], metavar="NAME", help="faults whose name contains this"
     )
-    parser.add_argument("--hand", type=int, metavar="N", help="so many of those chosen by hand (default all)")
-    parser.add_argument("--random", type=int, default=32, metavar="N", help="so many drawn ones (default 32)")
-    parser.add_argument("--seed", type=int, default=1, help="of the draw (default 1)")
+    parser.add_argument("--hand", type=int, metavar="N", help="number of hand-written faults (default all)")
+    parser.add_argument(
+        "--random", type=int, default=32, metavar="N", help="number of random faults (default 32)"
+    )
+    parser.add_argument("--seed", type=int, default=1, help="seed of the random faults (default 1)")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="copies at a time")
     parser.add_argument("--json", action="store_true", help="print one JSON object")
     parser.add_argument("--list", action="store_true", help="print the faults, and make none")
@@ -59,17 +61,17 @@ def parse() -> argparse.Namespace:
 
 
 def told(mutant: Mutant) -> str:
-    """Where it is and what it does; the names of drawn ones begin with their file."""
+    """Describe a mutant's location and change."""
     return f"{mutant.file}:{mutant.line} {mutant.name.removeprefix(mutant.file).strip()}"
 
 
 def suites_of(mutant: Mutant) -> tuple[Suite, ...]:
-    """A fault that names its test must fail that one; any other may be noticed by whichever suite sees its file."""
+    """Return the test that a mutant names, or else the suites that cover its file."""
     return (tests("named test", mutant.test),) if mutant.test else suites_for(mutant.file)
 
 
 def judge(ground: Ground, mutant: Mutant) -> Fate:
-    """Make the fault, run suites until one fails, and take the fault back."""
+    """Apply a mutant, run suites until one fails, and restore the file."""
     started = time.monotonic()
     whole = ground.read(mutant.file)
     ground.write(mutant.file, mutant.faulty)
@@ -84,7 +86,7 @@ def judge(ground: Ground, mutant: Mutant) -> Fate:
 
 
 def unharmed(ground: Ground, mutants: list[Mutant]) -> list[str]:
-    """What the suites fail at although no fault was made."""
+    """Return the failures that the suites have without any mutant."""
     named = sorted({mutant.test for mutant in mutants if mutant.test})
     suites = all_of([suite for mutant in mutants if not mutant.test for suite in suites_of(mutant)])
     runs = [ground.run(suite) for suite in [*([tests("named tests", *named)] if named else []), *suites]]
@@ -92,7 +94,7 @@ def unharmed(ground: Ground, mutants: list[Mutant]) -> list[str]:
 
 
 def every_fate(mutants: list[Mutant], grounds: list[Ground]) -> list[Fate]:
-    """Each mutant in whichever copy is free."""
+    """Test the mutants in parallel, one in each copy of the project."""
     free: queue.Queue[Ground] = queue.Queue()
     for ground in grounds:
         free.put(ground)

@@ -1,4 +1,4 @@
-"""Runs the demo in a terminal of its own, and draws what it shows as docs/demo.svg."""
+"""Run the demo in a pseudo-terminal, and save its output as docs/demo.svg."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from rich.text import Text
 COLUMNS: Final = 80
 PICTURE: Final = Path(__file__).parents[1] / "docs" / "demo.svg"
 STYLES: Final = re.compile(r"@font-face \{.*?\}\n", re.DOTALL)
-"""Fonts that a reader's browser would fetch from elsewhere: it has one of its own."""
+"""Matches web font declarations, which are removed so that the image loads nothing from other sites."""
 ENDS_WITH: Final = "Three things to try:"
 
 
 def run(*words: str) -> str:
-    """What a command shows in a terminal."""
+    """Run a command in a pseudo-terminal, and return its output."""
     ours, theirs = pty.openpty()
     environment = {**os.environ, "COLUMNS": str(COLUMNS), "TERM": "xterm-256color"}
     with subprocess.Popen(words, stdout=theirs, stderr=subprocess.DEVNULL, env=environment) as process:
@@ -32,7 +32,7 @@ def run(*words: str) -> str:
         while True:
             try:
                 more = os.read(ours, 65_536)
-            except OSError:  # how a terminal says that nobody writes to it any more
+            except OSError:  # A pseudo-terminal signals the end of output this way.
                 break
             if not more:
                 break
@@ -44,14 +44,14 @@ def run(*words: str) -> str:
 
 
 def draw(shown: str) -> str:
-    """The picture of what a terminal shows."""
+    """Render terminal output as SVG."""
     console = Console(record=True, width=COLUMNS, file=io.StringIO(), force_terminal=True)
     console.print(Text.from_ansi(f"$ consilium demo\n\n{shown}"))
     return STYLES.sub("", console.export_svg(title="consilium demo", unique_id="demo"))
 
 
 def main() -> None:
-    """Run the demo, take it away again, and write the picture."""
+    """Run the demo, remove it again, and write docs/demo.svg."""
     argparse.ArgumentParser(prog="scripts/picture", description=main.__doc__).parse_args()
     with tempfile.TemporaryDirectory(prefix="consilium-") as folder:
         place = ("--folder", str(Path(folder, "demo")))

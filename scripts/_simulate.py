@@ -29,9 +29,9 @@ from tests.simulation.schedule import Outcome, run_schedule  # noqa: E402
 REGRESSIONS = ROOT / "tests" / "simulation" / "regressions.txt"
 STORY_LINES = 120
 CHUNK = 5
-"""Schedules that a process is given at a time."""
+"""The number of schedules that a worker process receives at a time."""
 AHEAD = 3
-"""Chunks that wait for each process."""
+"""The number of chunks that are queued for each worker process."""
 REPLAYS_AT_ONCE = 200
 REPLAY_TIMEOUT_S = 1_200
 SHOWN_AS_FAILED_MAX = 100
@@ -53,18 +53,16 @@ def parse() -> argparse.Namespace:
         help="validators; several numbers run every seed with each (default 4)",
     )
     parser.add_argument(
-        "--minutes", type=float, help="from the first seed on for so long, whatever the last is"
+        "--minutes", type=float, help="run consecutive seeds for this long, ignoring the last seed"
     )
     parser.add_argument(
-        "--at-least", type=int, default=0, help="with --minutes: and so many schedules at least"
+        "--at-least", type=int, default=0, help="with --minutes: the minimum number of schedules"
     )
     parser.add_argument(
         "--regressions", action="store_true", help="first run every schedule that once failed"
     )
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="processes")
-    parser.add_argument(
-        "--replay-every", type=int, default=50, help="run every so-many-th schedule twice; 0: none"
-    )
+    parser.add_argument("--replay-every", type=int, default=50, help="run every Nth schedule twice; 0: none")
     parser.add_argument("--json", action="store_true", help="print one JSON object")
     parser.add_argument("--verbose", action="store_true", help="print all that happened (for one schedule)")
     parser.add_argument("--traces", action="store_true", help=argparse.SUPPRESS)
@@ -72,14 +70,14 @@ def parse() -> argparse.Namespace:
 
 
 def regressions() -> list[Task]:
-    """The schedules of the file, in its order."""
+    """Return the recorded regression schedules, in file order."""
     lines = [line.split() for line in REGRESSIONS.read_text().splitlines() if line and line[0] != "#"]
     return [(int(line[0]), int(line[1])) for line in lines]
 
 
 @dataclass
 class Summary:
-    """What all schedules so far came to."""
+    """The totals of all schedules so far."""
 
     schedules: int = 0
     heights: list[int] = field(default_factory=list)
@@ -101,7 +99,7 @@ class Summary:
     """The traces of those schedules that are to be run again."""
 
     def add(self, outcome: Outcome, replay_every: int, alone: bool) -> None:
-        """One more."""
+        """Add one schedule's outcome."""
         if replay_every and self.schedules % replay_every == 0:
             self.again[outcome.seed, outcome.nodes] = outcome.trace
         self.schedules += 1
@@ -128,7 +126,7 @@ class Summary:
                 print("\n".join(outcome.story[-STORY_LINES:]), file=sys.stderr)
 
     def report(self, seconds: float, different: list[Task]) -> dict[str, Any]:
-        """What is printed."""
+        """Return the summary to print."""
 
         def median(values: list[int]) -> float:
             return statistics.median(values) if values else 0
@@ -162,18 +160,18 @@ class Summary:
 
 def several(tasks: list[Task]) -> list[Outcome]:
     outcomes = [run_schedule(*task) for task in tasks]
-    gc.collect()  # none is collected while a schedule runs
+    gc.collect()  # Garbage collection is off while a schedule runs.
     return outcomes
 
 
 def calm() -> None:
-    """At the start of a process: what is there for good is never looked at again by the collector."""
+    """Exclude a new process's long-lived objects from garbage collection."""
     gc.collect()
     gc.freeze()
 
 
 def run_all(tasks: Iterator[Task], deadline: float | None, at_least: int, jobs: int) -> Iterator[Outcome]:
-    """Run them in so many processes: all, or till the deadline and at least so many."""
+    """Run schedules in `jobs` processes: all of them, or until the deadline has passed and `at_least` have run."""
     given = 0
     running: set[Future[list[Outcome]]] = set()
     with ProcessPoolExecutor(jobs, initializer=calm) as pool:

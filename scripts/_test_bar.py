@@ -1,7 +1,7 @@
-"""A bar in place of pytest's dots, at a terminal: how many tests are done, how many failed, how long it may take.
+"""A pytest plugin that shows a progress bar instead of dots on a terminal (`-p scripts._test_bar`).
 
-A plugin (`-p scripts._test_bar`). Tests that fail are named at once, above the bar. Where output goes into a file,
-pytest writes as it always does.
+A failed test is named immediately, above the bar. If the output is not a terminal, pytest's own output is
+unchanged.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Bar:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_report_teststatus(self, report: Any) -> tuple[str, str, str] | None:
-        """The same outcomes without their letters."""
+        """Suppress pytest's one-character progress output."""
         if getattr(report, "when", None) is None or hasattr(report, "wasxfail"):
             return None
         if report.failed:

@@ -1,7 +1,7 @@
-"""Compile the tests for pytest, on all cores and each once.
+"""Precompile the tests for pytest, in parallel.
 
-pytest rewrites a test's assertions before it compiles it, so that a failure shows its values, and keeps the result
-beside the file. In a fresh checkout all processes of a run would do that for all tests, at the same time.
+pytest rewrites a test's assertions and caches the bytecode. In a fresh checkout, every worker would otherwise do
+that for all tests at the same time.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ def main(arguments: list[str]) -> None:
 
 
 def compile_tests(folders: Sequence[Path]) -> None:
-    """Whatever cannot be compiled is left to pytest, which says why."""
+    """Compile the tests that have no cached bytecode. pytest reports any that fail to compile."""
     missing = [path for path in _tests(folders) if not _kept(path).exists()]
     if missing:
         with ProcessPoolExecutor(mp_context=get_context("spawn")) as processes:

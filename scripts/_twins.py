@@ -1,7 +1,8 @@
-"""Two honest copies of one validator, and every division of the hosts: `scripts/twins --views 4 --json`.
+"""Run two honest copies of one validator under every network partition: `scripts/twins --views 4 --json`.
 
-Walks through all scenarios of the given number of views, breadth-first, with equal joint states merged; then heals, and
-demands progress. `--samples N` draws N scenarios instead, for greater councils. Exits 1 when a property is violated.
+The search explores all scenarios of the given number of views breadth-first, merging equal global states. It then
+heals the network and requires progress. `--samples N` draws N random scenarios instead, for larger validator sets.
+The exit status is 1 if a property is violated.
 """
 
 from __future__ import annotations
@@ -43,10 +44,12 @@ def parse() -> argparse.Namespace:
         "--heal-max", type=int, default=400_000, help="last states from which progress is demanded"
     )
     parser.add_argument("--plain", type=int, default=50, help="scenarios run plainly too, and compared")
-    parser.add_argument("--samples", type=int, default=0, help="draw so many scenarios instead of walking")
+    parser.add_argument(
+        "--samples", type=int, default=0, help="draw this many random scenarios instead of searching all"
+    )
     parser.add_argument("--ways", type=int, default=2, help="parts of a division, in samples (default 2)")
     parser.add_argument("--seed", type=int, default=1, help="of samples and of comparisons (default 1)")
-    parser.add_argument("--replay", metavar="SCENARIO", help="run one scenario, and tell it")
+    parser.add_argument("--replay", metavar="SCENARIO", help="run one scenario, and print its steps")
     parser.add_argument("--json", action="store_true", help="print one JSON object")
     arguments = parser.parse_args()
     if len(set(arguments.twinned)) != len(arguments.twinned) or max(arguments.twinned) >= arguments.nodes:
@@ -58,7 +61,7 @@ def parse() -> argparse.Namespace:
 
 def main() -> int:
     arguments = parse()
-    # Millions of small values live until the walk is over, none in cycles: looking for some takes most of the time.
+    # The search keeps millions of small acyclic objects, so cycle collection would take most of the time.
     gc.disable()
     if arguments.replay:
         ran = run_plainly(council_of(arguments), read(arguments.replay))
@@ -119,7 +122,7 @@ def walked(arguments: argparse.Namespace) -> dict[str, object]:
 
 
 def compared(arguments: argparse.Namespace, walk: Walk) -> tuple[int, int]:
-    """Run scenarios plainly: how many, and how many of them do not end in a state that the walk reached."""
+    """Run scenarios without merging. Return how many ran, and how many ended in a state that the search missed."""
     chance = random.Random(arguments.seed)
     known = {state.portrait for state in walk.layer}
     divisions = two_way(len(walk.council.keys))

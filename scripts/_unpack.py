@@ -7,8 +7,8 @@ from pathlib import Path
 
 
 def unpack(archive: tarfile.TarFile, folder: Path) -> None:
-    """Put all of it into a folder."""
+    """Extract the whole archive into a folder."""
     if hasattr(tarfile, "tar_filter"):
         archive.extractall(folder, filter="tar")
-    else:  # before 3.11.4, as Debian 12 has it
+    else:  # Python before 3.11.4, as in Debian 12, has no filters.
         archive.extractall(folder)

@@ -1,9 +1,7 @@
-"""The hooks by which pip builds this project: setuptools' own, and a wheel gets the patients' portal.
+"""The PEP 517 build backend: setuptools, extended to build the portal into the wheel.
 
-That takes the npm registry. CONSILIUM_PORTAL=0 builds a wheel without it. An editable installation has none either:
-`scripts/portal` builds it where a checkout's nodes look.
-
-Source: PEP 517, whose hooks pip calls by these names.
+The portal build needs the npm registry. CONSILIUM_PORTAL=0 builds a wheel without it. An editable installation has
+no portal until `scripts/portal` builds it.
 """
 
 from __future__ import annotations
@@ -34,10 +32,10 @@ def get_requires_for_build_wheel(config_settings: Any = None) -> list[str]:
 
 
 class BuildWithPortal(build_py):  # type: ignore[misc]
-    """Puts the portal beside the modules."""
+    """A build step that adds the built portal to the package."""
 
     def run(self) -> None:
-        """Build both."""
+        """Build the modules and the portal."""
         super().run()
         if self.editable_mode:
             return

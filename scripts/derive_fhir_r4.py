@@ -109,7 +109,7 @@ def derive(folder: Path) -> dict[str, Any]:
                 entry = {"base": base, "kind": "backbone", "abstract": False, "elements": {}}
                 types[element["path"]] = entry
             if element["base"]["path"] != element["path"]:
-                continue  # inherited: it stands at its own type
+                continue  # An inherited element is listed under the type that defines it.
             bound = None
             if element.get("binding", {}).get("strength") == "required":
                 url = element["binding"]["valueSet"].split("|")[0]
@@ -132,7 +132,7 @@ def derive(folder: Path) -> dict[str, Any]:
 
 def main() -> None:
     table = derive(Path(sys.argv[1]))
-    for part in ("types", "value_sets"):  # one line an entry: a change of the table can be read as a diff
+    for part in ("types", "value_sets"):  # One entry per line keeps diffs readable.
         rows = [
             f"{json.dumps(k)}:{json.dumps(v, separators=(',', ':'))}" for k, v in sorted(table[part].items())
         ]

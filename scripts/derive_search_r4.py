@@ -44,14 +44,16 @@ REFERRED_TO = (
     "Substance",
     "Task",
 )
-"""What comes with the charts that refer to it; and Task, which HL7 left out of the compartment."""
+"""Resource types that are served with the charts that refer to them, and Task, which HL7 left out of the compartment.
+"""
 
 TESTS = OUTPUT.parents[1] / "tests" / "unit" / "gateway" / "search"
 EXAMPLES = re.compile(r"/example|-extensions-|-genetic-")
 """Parameters for elements that only a profile has."""
 
 NOT_SERVED = ("_content", "_filter", "_query", "_text", "near", "phonetic")
-"""Without an expression, or more than a comparison: all text, named queries, distances, how a name sounds."""
+"""Parameters that have no expression or need more than a comparison: full text, named queries, distance and phonetics.
+"""
 
 COMPARED = {
     "date": {"Period", "Timing", "date", "dateTime", "instant", "string"},
@@ -62,8 +64,10 @@ COMPARED = {
     "token": {"CodeableConcept", "Coding", "ContactPoint", "Identifier", "boolean", "code", "id", "string"},
     "uri": {"canonical", "uri", "url"},
 }
-"""Which data types each type of parameter compares. An element that may also be of another, such as the age at which
-something was done where a date is searched, does not match then."""
+"""The data types that each parameter type compares.
+
+A value of another type, such as an age in a date search, does not match.
+"""
 
 SWAPPED = "http://hl7.org/fhir/SearchParameter/DocumentReference-relationship"
 """HL7 gives its two components each other's expression."""
@@ -149,7 +153,7 @@ def _parameter(row: dict[str, Any], base: str, by_url: dict[str, Any]) -> dict[s
 
 
 def _searched(parameter: dict[str, Any]) -> dict[str, Any]:
-    """With the paths alone whose types are compared."""
+    """Keep only the paths whose data types the parameter compares."""
     compared = COMPARED[parameter["type"]]
     paths = {path: kind for path, kind in parameter["paths"].items() if kind in compared}
     if not paths:
@@ -171,8 +175,7 @@ def _component(expression: str, base: str, within: Paths) -> Paths:
 
 
 def _compiled(expression: str, base: str) -> Paths:
-    """The ways through JSON that an expression means, each with the type of what is there. It begins with the name of
-    `base`, or of its last part."""
+    """Compile a FHIRPath expression into JSON paths, each with its data type. The expression starts at `base`."""
     expression = _AS.sub(r".ofType(\1\2)", expression)
     exists = _EXISTS.fullmatch(expression)
     if exists:
@@ -194,7 +197,7 @@ def _compiled(expression: str, base: str) -> Paths:
 
 
 def _step(ways: Paths, member: str, chosen: str | None) -> Paths:
-    """One name further. Where the element is a choice of types, each of them, or the chosen one."""
+    """Extend the paths by one member. A choice element yields each of its types, or only the chosen one."""
     further: Paths = {}
     for path, data_type in ways.items():
         members = definitions.types()[data_type].members

@@ -30,7 +30,7 @@ from consilium.ingest.classification.classifier import Sourced, classify
 PROJECT: Final = Path(__file__).resolve().parent.parent
 LISTS: Final = PROJECT / "tests" / "data"
 CLASS_OF: Final = {"abortion": "reproductive", "self-harm": "psychiatry"}
-"""Kinds that are measured by themselves, and the class they belong to. Every other kind is a class."""
+"""Topics that are measured separately, with their sensitivity category. Every other topic is a category."""
 KINDS: Final = (
     "hiv",
     "abortion",
@@ -61,7 +61,7 @@ Row = dict[str, str]
 
 @dataclass
 class Share:
-    """How many of some entries, and which are the others."""
+    """A count of correctly classified entries, with the names of the others."""
 
     hits: int = 0
     others: list[str] = field(default_factory=list)
@@ -73,7 +73,7 @@ class Share:
 
     @property
     def ratio(self) -> float:
-        """The hits' part of all."""
+        """The fraction of entries that were classified correctly."""
         return self.hits / self.total if self.total else 1.0
 
     def __str__(self) -> str:
@@ -98,7 +98,7 @@ def read_list(path: Path) -> Iterator[Row]:
 
 
 def listed_codes(codes_file: Path | None) -> Shares:
-    """By kind: the codes that must have their class and have it; with their names where the file of these is given."""
+    """Measure recall by topic on the listed codes, with their display names if `codes_file` is given."""
     names = {}
     if codes_file is not None:
         for row in read_list(codes_file):
@@ -113,7 +113,7 @@ def listed_codes(codes_file: Path | None) -> Shares:
 
 
 def unseen_names(part: str) -> Shares:
-    """By kind: the sensitive entries that have their class although no table knows their codes."""
+    """Measure recall by topic on sensitive entries whose codes are in no table."""
     rows = [row for row in read_list(LISTS / "unseen_entries.tsv") if row["part"] == part]
     return _caught(rows, [_entry(row) for row in rows], lambda row: row["text"])
 
@@ -151,7 +151,7 @@ def _entry(row: Row) -> dict[str, Any]:
 
 
 def _resource(resource_type: str, name: str, system: str, code: str) -> dict[str, Any]:
-    """A record of one thing: with a code and its name, or with a text alone where there is no system."""
+    """Build a resource with a code and its name, or with text alone if there is no system."""
     concept: dict[str, Any] = {"text": name}
     if system:
         coding = {"system": system, "code": code}
@@ -182,13 +182,13 @@ def table() -> str:
 
 
 def divided(folder: Path) -> str:
-    """A row about the bundles of a folder: how many records each class has."""
+    """Return a table row with the number of records in each category for a folder's bundles."""
     counted: Counter[str] = Counter()
     records, allergies = 0, Share()
     for path in sorted(folder.glob("*.json")):
         try:
             entries = json.loads(path.read_bytes()).get("entry", [])
-        except ValueError:  # a case of what no import takes
+        except ValueError:  # The file is a test case for invalid input.
             continue
         sourced = [Sourced(one.get("fullUrl"), one["resource"]) for one in entries if "resource" in one]
         records += len(sourced)
@@ -201,7 +201,7 @@ def divided(folder: Path) -> str:
 
 
 def missed() -> Iterator[str]:
-    """Every entry that was classified otherwise than its list says, but for those held back."""
+    """Yield every misclassified entry, except those in the held-out set."""
     for shares in (listed_codes(None), unseen_names("tuned")):
         for share in shares.values():
             yield from share.others

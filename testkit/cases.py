@@ -191,7 +191,7 @@ class Adapter:
 
 
 async def admit(network: Network, newcomer: Wallet, roles: Sequence[identity.Role] = ("author",)) -> Session:
-    """Admit an institution without a node by vote, wait for certified state, and return its session at another's node."""
+    """Admit an institution by vote, and wait for certified state. Return its session at another member's node."""
     founders = [_certified(network.session(index)) for index in range(len(network.clients))]
     change = governance.admission(founders[0].chain_id, newcomer, roles)
     proposal, counted = await governance.propose(founders[0], change)

@@ -1,16 +1,16 @@
-"""`scripts/bench access`: asking, deciding, releasing, opening, on a real cluster of four.
+"""`scripts/bench access`: measure the read path on a real cluster of four nodes.
 
-- *waits*: a chart, an import and `records read`, as people wait for them (`waits`);
-- *decisions*: requests of one compartment, many at a time, until they are certified;
-- *ward round*: a clinician's institution reads the charts of many patients, one after the other, some of whom deny it;
-- *chart*: one clinician reads the records of one patient, again and again;
-- *path*: one record, from request to plaintext, by a custodian that runs a full node, and by one that would wait for
-  the receipt and check it offline instead;
-- *line*: from the plaintext to the release's line in the patient's accounting, as another node tells it;
-- *partials*: what a custodian computes for a record, on one core;
-- *grant*: the bytes of a consent over a patient with many records.
+- *waits*: the time that users wait for a chart, an import and `records read`.
+- *decisions*: concurrent access requests for one compartment, until they are certified.
+- *ward round*: one institution reads many patients' charts in turn, and some patients deny it.
+- *chart*: one clinician repeatedly reads one patient's records.
+- *path*: one record from request to plaintext, with a full-node custodian and with one that verifies a receipt
+  offline.
+- *line*: the time from plaintext until another node shows the release in the patient's access log.
+- *partials*: a custodian's CPU time for one record.
+- *grant*: the size of a consent for a patient with many records.
 
-Reader and nodes share the machine, so every phase says how much CPU time both took.
+The reader and the nodes share the machine, so every phase reports the CPU time of both.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ class Chart:
 
 
 async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]:
-    """The whole command."""
+    """Run the benchmark, and return its figures."""
     async with LocalCluster(4) as cluster, aiohttp.ClientSession() as http:
         meter = _Meter(cluster, http)
         found: dict[str, Any] = {"verifies_per_s": ceiling.measure().verifies_per_s}
@@ -103,7 +103,7 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
 
 
 class _Meter:
-    """Runs phases, and adds wall time and CPU time of the four nodes and of this process to what they found."""
+    """Runs phases, and adds the wall time and the CPU time of the nodes and this process to their results."""
 
     def __init__(self, cluster: LocalCluster, http: aiohttp.ClientSession) -> None:
         self._cluster = cluster
@@ -192,7 +192,7 @@ async def _permit(owner: Session, reader: bytes) -> int:
 async def _decisions(
     cluster: LocalCluster, charts: Sequence[Chart], options: argparse.Namespace
 ) -> tuple[dict[str, Any], None]:
-    """Requests per second, closed loop; then verdicts per second, as many compartments as a request may name."""
+    """Measure requests per second in a closed loop, then verdicts per second with the most compartments per request."""
     took: list[float] = []
     end = time.perf_counter() + options.seconds
 
@@ -224,7 +224,7 @@ async def _decisions(
 async def _read(
     session: Session, custodian: Any, ids: Sequence[bytes], *, certified: bool = True
 ) -> tuple[reading.Asked, int]:
-    """Ask for one slice, and open what is allowed. Returns how many records came out."""
+    """Request one slice of records and decrypt those that are allowed. Return the request and their number."""
     asked = await reading.request(session, PURPOSE, record_ids=ids, certified=certified)
     if not any(verdict.allow for verdict in asked.decision.verdicts):
         return asked, 0
@@ -232,7 +232,7 @@ async def _read(
 
 
 async def _ward(cluster: LocalCluster, charts: Sequence[Chart]) -> tuple[dict[str, Any], None]:
-    """Chart after chart, in slices of as many records as a request may name."""
+    """Read the charts in turn, in slices of the most records that a request may name."""
     session, custodian = cluster.session(READER), cluster.clients[HOME]
     slices_s: list[float] = []
     charts_s: list[float] = []
@@ -276,7 +276,7 @@ async def _chart(
 async def _path(
     cluster: LocalCluster, chart: Chart, options: argparse.Namespace
 ) -> tuple[dict[str, Any], None]:
-    """One record at a time. The second kind is what a custodian without a node would wait for before its release."""
+    """Time single-record reads, with and without the receipt check that a custodian without a node would need."""
     session, custodian = cluster.session(READER), cluster.clients[HOME]
     full: list[float] = []
     receipt: list[float] = []
@@ -303,7 +303,7 @@ async def _path(
 async def _line(
     cluster: LocalCluster, chart: Chart, options: argparse.Namespace
 ) -> tuple[dict[str, Any], None]:
-    """From the plaintext at the reader to the line of its release, told by a third node."""
+    """Time the interval from the reader's plaintext until a third node reports the release."""
     session, custodian = cluster.session(READER), cluster.clients[HOME]
     told: asyncio.Queue[tuple[bytes, float]] = asyncio.Queue(maxsize=4_096)
     listening = asyncio.create_task(_listen(cluster, chart.owner.identity, told))
@@ -331,7 +331,7 @@ async def _listen(cluster: LocalCluster, patient: bytes, told: asyncio.Queue[tup
 
 
 async def _grant(cluster: LocalCluster, options: argparse.Namespace) -> tuple[dict[str, Any], None]:
-    """A long chart is anchored (of one envelope, again and again: a grant does not look at records), then granted."""
+    """Anchor a long chart, reusing one envelope, and measure a consent grant for it."""
     owner, home = await _patient(cluster), cluster.session(HOME)
     imported = await recording.import_records(home, owner.identity, [Payload(b"{}", HEADER)])
     await home.rpc.wait(imported.transactions[-1], certified=True)
@@ -363,7 +363,7 @@ async def _grant(cluster: LocalCluster, options: argparse.Namespace) -> tuple[di
 
 
 def _partials() -> dict[str, float]:
-    """What a custodian computes for one record, and what it takes to check it, in CPU time of one core."""
+    """Measure the CPU time to compute and to verify a custodian's partial decryption of one record."""
     secret = sharing.make_compartment(1, 1)
     key = sharing.CompartmentKey(os.urandom(32), new_id(), 0, secret.commitments)
     context = Context(key.chain_id, new_id(), key.compartment, 0, new_id())

@@ -1,8 +1,8 @@
-"""What this machine can do at best, measured beside every round: checks of signatures, and SHA-256.
+"""Measure the machine's baseline in each round: signature verifications and SHA-256.
 
-Every validator checks every client's signature, so n validators on c cores cannot commit more than
-c * (checks per second and core) / n transactions per second. The checks are PyNaCl's own, of messages of 512 bytes, on
-all cores at the same time, so that whatever else the machine does slows both the ceiling and what is measured under it.
+Every validator verifies every client signature, so n validators on c cores cannot commit more than c *
+(verifications per second and core) / n transactions per second. PyNaCl verifies 512-byte messages on all cores
+concurrently, so other load on the machine slows the baseline and the benchmark alike.
 """
 
 from __future__ import annotations
@@ -23,8 +23,11 @@ BURST: Final = 64
 
 @dataclass(frozen=True, slots=True)
 class Ceiling:
-    """`verifies_per_s` is of all cores together, as much of them as this program got; `verify_cpu_us` is the CPU time
-    of one check, which other programs hardly move; `sha256_us` is for 64 bytes, one core."""
+    """The machine's baseline.
+
+    `verifies_per_s` is the rate on all cores together. `verify_cpu_us` is the CPU time of one verification, which
+    other load hardly affects. `sha256_us` is for 64 bytes on one core.
+    """
 
     cores: int
     verifies_per_s: float
@@ -42,7 +45,7 @@ def cores() -> int:
 
 
 def measure(seconds: float = MEASURED_S) -> Ceiling:
-    """Check signatures on all cores for so long. A check frees the GIL, so threads fill the cores."""
+    """Verify signatures on all cores for this long. Verification releases the GIL, so threads use all cores."""
     key, secret = bindings.crypto_sign_seed_keypair(bytes(range(32)))
     signed = bindings.crypto_sign(os.urandom(MESSAGE_BYTES), secret)
     counts, cpu_s = [0] * cores(), [0.0] * cores()

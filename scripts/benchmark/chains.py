@@ -46,7 +46,7 @@ class LoneChain:
         self.key = SigningKey(os.urandom(32))
         self.wallet = Wallet.create("institution", "institution")
         self.other = Wallet.create("another", "institution")
-        """A second custodian: records of sensitive classes are never opened by one alone."""
+        """A second custodian, because sensitive records always need more than one."""
         start_ms = time.time_ns() // 1_000_000
         self.genesis = Genesis(
             GENESIS_VERSION,
@@ -97,7 +97,7 @@ class LoneChain:
         return self.sign(bundle_of([os.urandom(ID_BYTES) for _ in range(count)], compartment))
 
     def seal(self, transactions: Sequence[Verified[Transaction]]) -> VerifiedBatch:
-        """A batch of this validator."""
+        """Sign these transactions as a batch of this validator."""
         self._sequence += 1
         return seal_batch(self.key, self.chain_id, self._sequence, list(transactions))
 
@@ -110,7 +110,7 @@ class LoneChain:
         return block, CommitCertificate(block.height, 0, block.hash, [Seal(0, seal)])
 
     def decide(self, transactions: Sequence[Verified[Transaction]]) -> Commit:
-        """Commit the next block, with these."""
+        """Commit the next block with these transactions."""
         if len(transactions) > BLOCK_TRANSACTIONS_MAX:
             raise ValueError(f"{len(transactions)} transactions in one block")
         batches = [self.seal(transactions[at : at + BATCH]) for at in range(0, len(transactions), BATCH)]

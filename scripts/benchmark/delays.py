@@ -1,8 +1,7 @@
-"""Delay between validators, by the kernel: netem on the loopback of a network namespace of our own.
+"""Add latency between validators with netem, on the loopback of a private network namespace.
 
-Where a kernel has that; `relay` does it otherwise. The command starts itself again inside the namespace; only packets
-from or to the ports on which validators listen for each other are delayed, so clients see the delay of agreement and
-not one of their own.
+The command re-executes itself inside the namespace. Only packets on the validators' peer ports are delayed, so
+clients see only the added consensus latency. If the kernel lacks netem, `relay` adds the delay instead.
 """
 
 from __future__ import annotations
@@ -20,8 +19,10 @@ _BAND: Final = "1:3"
 
 
 def enter_namespace() -> bool:
-    """Start this program again in a network namespace whose kernel delays packets, unless it is in one. False where
-    that is not to be had here."""
+    """Re-execute this program in a network namespace with netem, unless it is in one.
+
+    Return False if that is impossible.
+    """
     if os.environ.get(INSIDE):
         subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
         return True
@@ -37,7 +38,7 @@ def enter_namespace() -> bool:
 
 
 def set_delay(cluster: LocalCluster, one_way_ms: float) -> None:
-    """From now on packets between validators take so long each way; 0 ends it."""
+    """Set the one-way delay between validators. 0 removes it."""
     subprocess.run(["tc", "qdisc", "del", "dev", "lo", "root"], capture_output=True, check=False)
     if not one_way_ms:
         return

@@ -1,8 +1,8 @@
-"""Devices at home, many at once: how fast their readings are taken in, what anchoring costs the chain, and what a day
-in the chart does. `scripts/bench devices --devices 100000`.
+"""`scripts/bench devices`: measure the ingestion rate of home device readings, and their cost on the chain and in
+charts.
 
-A minute of the test network takes as long as the work in it. So the figure that matters is the ratio: how many devices
-this computer could serve in time, beside the signatures that it could check meanwhile.
+A simulated minute lasts as long as its work, so the main figure is a ratio: the number of devices that this machine
+could serve in real time, relative to its signature verification rate.
 """
 
 from __future__ import annotations
@@ -33,11 +33,11 @@ from scripts.benchmark import ceiling
 
 QUIET: Final = {"log": {"level": "warning"}}
 A_DAY: Final = 288
-"""Readings of a glucose sensor."""
+"""The daily readings of a glucose sensor."""
 
 
 def options(parser: argparse.ArgumentParser) -> None:
-    """What can be chosen."""
+    """Add the command's options."""
     add = parser.add_argument
     add("--devices", type=int, default=10_000, help="one reading each in five minutes (default 10,000)")
     add("--minutes", type=int, default=10, help="of the test network (default 10)")
@@ -55,7 +55,7 @@ async def run(chosen: argparse.Namespace, progress: Callable[[str], None]) -> di
             async def pass_time(ms: int) -> None:
                 before = scales.bytes
                 await cluster.pass_time(seconds=ms / 1000)
-                scales.bytes = before  # what knocks for the next block has no effect
+                scales.bytes = before  # Transactions that only trigger the next block do not count.
 
             found = await simulate(
                 session, Path(name), Size(chosen.devices, chosen.minutes), chosen.seed, pass_time, progress
@@ -82,7 +82,7 @@ async def run(chosen: argparse.Namespace, progress: Callable[[str], None]) -> di
 
 
 class Scales:
-    """Adds up what a client hands in: so much longer the chain becomes."""
+    """Counts the bytes that a client submits, which is how much the chain grows."""
 
     def __init__(self, client: RpcClient) -> None:
         self.bytes = 0

@@ -1,12 +1,12 @@
-"""`scripts/bench fhir`: the FHIR endpoint beside a reference server, on the same machine, with the same resources.
+"""`scripts/bench fhir`: compare the FHIR endpoint with a reference server on the same machine and data.
 
-- *open*: on a real cluster of four, a clinic's practitioner reads for the first time the chart of somebody whom a
-  hospital treated: decision, release, decryption and all. The reference has nothing like it;
-- *read*: single resources of an open chart by id, some clients at a time;
-- *search*: observations by patient, code and date in the same chart, one client.
+- *open*: a practitioner's first read of another hospital's chart on a real cluster, including decision, release and
+  decryption. The reference has no equivalent.
+- *read*: concurrent reads of single resources by ID from an open chart.
+- *search*: one client's searches for observations by patient, code and date.
 
-The reference is Medplum's router over its repository in memory, without access control, encryption or a log
-(`reference/server.mjs`). Both get the same requests from the same clients, one after the other. Ratios compare them.
+The reference is Medplum's router with its in-memory repository, which has no access control, encryption or log
+(`reference/server.mjs`). Both servers get the same requests in turn, and the results are ratios.
 """
 
 from __future__ import annotations
@@ -42,13 +42,13 @@ HOSPITAL: Final = 0
 CLINIC: Final = 1
 DAY_MS: Final = 86_400_000
 SEARCHES: Final = 1_000
-"""At most, beside a first one that is not counted: it makes an index."""
+"""The maximum number of timed searches. One more runs first to build the index."""
 
 Progress = Callable[[str], None]
 
 
 async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]:
-    """The whole command."""
+    """Run the benchmark, and return its figures."""
     progress("the packages of the reference server")
     _portal.install(folder=REFERENCE)
     found: dict[str, Any] = {"open_ms": await _opened(options, progress)}
@@ -72,7 +72,7 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
 
 
 async def _opened(options: argparse.Namespace, progress: Progress) -> dict[str, float]:
-    """How long somebody waits for a chart that was not open."""
+    """Measure the time to open a chart for the first time."""
     async with LocalCluster(4) as cluster:
         lee = Wallet.create("Lee", "practitioner")
         await sdk.records.enrol(cluster.session(CLINIC), "practitioner", lee)
@@ -84,7 +84,7 @@ async def _opened(options: argparse.Namespace, progress: Progress) -> dict[str, 
 
 
 async def _chart(cluster: LocalCluster, seed: int, records: int) -> str:
-    """A patient whom the hospital recorded, and who lets the clinic read: the id."""
+    """Create a patient with records at the hospital and a consent for the clinic. Return the patient's ID."""
     kept: list[Wallet] = []
     patient, home = Wallet.create(f"patient {seed}", "patient"), cluster.session(HOSPITAL)
     bundle = generate_bundle(seed, records)
@@ -101,7 +101,7 @@ async def _chart(cluster: LocalCluster, seed: int, records: int) -> str:
 
 
 class _Server:
-    """One of both, as its clients call it. `patient` is whose chart it has."""
+    """A client of the endpoint or of the reference server. `patient` identifies the chart that it serves."""
 
     def __init__(self, http: aiohttp.ClientSession, url: str, token: str, patient: str = "") -> None:
         self._http = http
@@ -179,7 +179,7 @@ def _latency(took_s: Sequence[float]) -> dict[str, float]:
 
 @asynccontextmanager
 async def _process(command: Sequence[str], folder: Path) -> AsyncIterator[_Server]:
-    """A server that prints where it is, until the block ends."""
+    """Run a server that prints its address, for the duration of the block."""
     process = subprocess.Popen(command, cwd=folder, stdin=subprocess.PIPE, stdout=subprocess.PIPE)  # noqa: ASYNC220
     try:
         told = json.loads(await asyncio.to_thread(process.stdout.readline) if process.stdout else b"")

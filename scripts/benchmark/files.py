@@ -1,8 +1,8 @@
-"""`scripts/bench files`: one large file, on a real cluster of four, with a kill half-way in everything that moves it.
+"""`scripts/bench files`: transfer one large file on a real cluster, interrupting every transfer halfway.
 
-An institution sends it with `consilium records send`, killed and called again. The patient's custodian fetches it from
-there, killed half-way too, and once more after its copy was lost. Another institution reads it with `consilium records
-read`, killed and called again, on one decision. Beside the seconds stands the peak memory of each command and node.
+One institution uploads it with `consilium records send`. The patient's custodian replicates it, and does so again
+after losing its copy. Another institution downloads it with `consilium records read` on one decision. The result
+has the time and peak memory of each command and node.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ Progress = Callable[[str], None]
 
 
 async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]:
-    """The whole command."""
+    """Run the benchmark, and return its figures."""
     size = options.megabytes * 1_000_000
     with TemporaryDirectory(prefix="consilium-files-", dir=options.folder) as made:
         folder = Path(made)
@@ -123,7 +123,7 @@ async def _moved(
 
 
 async def _command(arguments: Sequence[str], kill_when: Callable[[], bool] | None = None) -> dict[str, Any]:
-    """Run a command of the product: its seconds, its peak memory, and what it said."""
+    """Run a `consilium` command, and return its duration, peak memory and output."""
     started = time.monotonic()
     process = subprocess.Popen([*COMMAND, *arguments, "--json"], stdout=subprocess.PIPE)  # noqa: ASYNC220
     if kill_when is not None:
@@ -132,7 +132,7 @@ async def _command(arguments: Sequence[str], kill_when: Callable[[], bool] | Non
         process.send_signal(signal.SIGKILL)
         await asyncio.to_thread(process.communicate)
         if process.returncode != -signal.SIGKILL:
-            raise RuntimeError(f"{arguments[1]} ended by itself: {process.returncode}")
+            raise RuntimeError(f"{arguments[1]} exited before it could be killed: {process.returncode}")
         return {"seconds": time.monotonic() - started, "peak_mib": peak_mib}
     raw = await asyncio.to_thread(process.stdout.read) if process.stdout else b""
     _, status, usage = await asyncio.to_thread(os.wait4, process.pid, 0)

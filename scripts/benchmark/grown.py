@@ -1,7 +1,7 @@
-"""A network whose state is large from the start: written to the stores of its founders, instead of decided by them.
+"""Create a network with a large initial state by writing it directly into the founding nodes' stores.
 
-Blocks are made here with the founders' own keys, so that they are certified as any other; only what they do to the
-state is made up. Everything that follows is the product's own work.
+The blocks are signed with the validators' own keys, so they are certified like any others. Only their state changes
+are synthetic.
 """
 
 from __future__ import annotations
@@ -64,9 +64,10 @@ def grow(cluster: LocalCluster, keys: int, progress: Callable[[str], None]) -> N
         )
         executor = Executor(store, plugins.rulebook())
         signing = {key.public: key for key in (load_node_key(n.config().key_path) for n in cluster.nodes)}
-        # Empty ones at the end: a start goes through the last heights again, and no real block is as large as these.
+        # End with empty blocks, because start-up replays the last heights and these blocks are unrealistically
+        # large.
         blocks = -(-keys // KEYS_PER_BLOCK) + BRANCH_HEIGHTS_MAX
-        # Past, so that block time goes on from here; and out of the window of repetition.
+        # Use past times, so that block time continues from here, outside the replay protection window.
         at_ms = max(cluster.genesis.time_ms + 1, time.time_ns() // 1_000_000 - blocks)
         for number in range(blocks):
             low, high = number * KEYS_PER_BLOCK, min(keys, (number + 1) * KEYS_PER_BLOCK)

@@ -1,9 +1,8 @@
-"""The load generator: WebSockets that hand in prepared calls and take the time until each is answered.
+"""The load generator: WebSocket clients that submit prepared calls and time the responses.
 
-`transaction.commit` answers when all transactions of the call are durable at the node that was asked, so the answer is
-the commit notice. In a *closed loop* each client has one call outstanding; in an *open loop* calls leave at their
-times whatever became of the earlier ones, and latency counts from the time at which a call was due, not from when it
-could leave. Everything dear (signing, base64) was done before; what is left is measured as the generator's own cost.
+`transaction.commit` responds when all of a call's transactions are durable at that node. In a closed loop, each
+client has one call outstanding. In an open loop, calls are sent on schedule, and latency counts from the scheduled
+time. Signing and encoding happen beforehand, and the remaining cost of the generator is measured.
 """
 
 from __future__ import annotations
@@ -46,7 +45,7 @@ class Tally:
     lost: int = 0
     """Calls whose connection broke: their transactions may be committed all the same."""
     failed: int = 0
-    """Transactions that the ledger refused: a load that does nothing measures nothing."""
+    """Transactions that the ledger rejected. They would make the measurement meaningless."""
 
     def take(self, due_s: float, raw: bytes, count: int) -> int:
         """Count the answer to a call of `count` transactions. Returns how many of them were not taken."""
@@ -90,7 +89,7 @@ class Client:
         return self._next is None
 
     async def closed(self, stop: asyncio.Event) -> None:
-        """One call after the other until `stop`, across lost connections."""
+        """Send calls one at a time until `stop`, reconnecting if necessary."""
         while not stop.is_set() and not self.exhausted:
             asked = False
             try:
@@ -110,14 +109,15 @@ class Client:
                 await asyncio.sleep(RECONNECT_S)
 
     async def open(self, stop: asyncio.Event, every_s: float, first_s: float) -> None:
-        """A call each `every_s`, the first at `first_s` (monotonic), until `stop`; then the answers that are due.
+        """Send a call every `every_s` from `first_s` (monotonic) until `stop`, then wait for the outstanding
+        responses.
 
-        A connection that breaks ends it, and raises: the rest of what was offered here is not offered elsewhere.
+        A broken connection raises an error; the remaining load does not move to another node.
         """
         await self.paced(stop, lambda: every_s, first_s)
 
     async def paced(self, stop: asyncio.Event, every_s: Callable[[], float], first_s: float) -> None:
-        """As `open`, with a pause that is asked for after each call."""
+        """Behave like `open`, but call `every_s` for each interval."""
         try:
             await self._open(stop, every_s, first_s)
         finally:

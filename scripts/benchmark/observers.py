@@ -32,7 +32,7 @@ Progress = Callable[[str], None]
 
 
 async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]:
-    """The whole command."""
+    """Run the benchmark, and return its figures."""
     async with LocalCluster(4, observers=options.observers) as cluster:
         signer = Signer(cluster.session(0), await settle_in(cluster), 1)
         async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as session:

@@ -18,7 +18,7 @@ BUNDLE_RECORDS: Final = 5_000
 
 
 async def main(resources: int) -> None:
-    """Until nobody listens any more."""
+    """Serve the chart until standard input closes."""
     bundles = [
         generate_bundle(start, min(BUNDLE_RECORDS, resources - start))
         for start in range(0, resources, BUNDLE_RECORDS)

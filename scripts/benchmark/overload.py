@@ -18,7 +18,7 @@ FILLING_S: Final = 12.0
 
 
 async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]:
-    """The whole command."""
+    """Run the benchmark, and return its figures."""
     found = []
     for _ in range(options.rounds):
         common = {"seconds": options.seconds, "batch": options.batch}

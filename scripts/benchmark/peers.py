@@ -1,11 +1,11 @@
-"""`scripts/bench peers`: this project and CometBFT on the same machine, in turns.
+"""`scripts/bench peers`: compare Consilium with CometBFT on the same machine, in alternating runs.
 
-Each round starts a new network of either, of four validators, and loads it twice: with calls of many transactions for
-throughput and CPU time, then with four clients and one transaction a call for latency. Both check every client's
-signature once a node, sync their blocks, and are asked for what all four nodes have.
+Each round starts a new network of four validators for each system and loads it twice: with large batches for
+throughput and CPU time, then with four clients and single transactions for latency. Both systems verify every
+client signature once per node and sync their blocks, and only what all four nodes have counts.
 
-CPU time for a transaction is what is compared: equal short rounds differ by half in what they commit a second, and
-hardly in what it costs. The peer with its driver lies beside the project (`PEERS`), and takes Go.
+The comparison uses CPU time per transaction, which is stable, whereas throughput varies by half between equal short
+rounds. CometBFT and its driver are outside the project (`PEERS`), and need Go.
 """
 
 from __future__ import annotations
@@ -30,17 +30,17 @@ GO: Final = Path("/usr/local/go/bin")
 """Where Go's own packages put it, which is on few people's path."""
 LATENCY_CLIENTS: Final = 4
 LATENCY_TPS_MAX: Final = 1_000
-"""So many transactions are signed for each second of these."""
+"""The number of transactions to sign for each second of the latency run."""
 LEFT_AS_THEY_ARE: Final = frozenset(
     ("INDEX", "APP_SYNC", "TX_BYTES", "WARM_S", "TIMEOUT_COMMIT", "GOSSIP_SLEEP", "FLUSH_THROTTLE", "MEMPOOL")
 )
-"""Settings that the peer's driver would take from the environment, where they may mean something else."""
+"""Environment variables that CometBFT's driver reads, but that may have another meaning in this environment."""
 PEER_MAX_S: Final = 900.0
 """The first run builds the peer."""
 
 
 def missing() -> str | None:
-    """Why the peer cannot run here; None where it can."""
+    """Return why CometBFT cannot run here, or None if it can."""
     if not (PEERS / PEER / "run").is_file():
         return f"{PEERS / PEER} is not there (CONSILIUM_PEERS names another folder)"
     if _go() is None:
@@ -49,7 +49,7 @@ def missing() -> str | None:
 
 
 async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]:
-    """The whole command, where nothing is `missing`."""
+    """Run the benchmark, and return its figures."""
     found = []
     for number in range(1, options.rounds + 1):
         progress(f"round {number} of {options.rounds}: {PEER}")
@@ -71,7 +71,7 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
 
 
 def compared(own: dict[str, Any], peer: dict[str, Any]) -> dict[str, Any]:
-    """A round in figures, each system's and what one is of the other: below 1 is better than the peer."""
+    """Return one round's figures for both systems and their ratios. A ratio below 1 favours Consilium."""
     return {
         "consilium": own,
         PEER: peer,
@@ -124,7 +124,7 @@ async def _asked(options: argparse.Namespace, progress: Progress, clients: int, 
         said, complaints = await asyncio.wait_for(process.communicate(), PEER_MAX_S)
     finally:
         if process.returncode is None:
-            process.terminate()  # it ends what it started
+            process.terminate()  # The driver stops its own child processes.
             await process.wait()
     if process.returncode:
         raise RuntimeError(

@@ -1,10 +1,10 @@
-"""`scripts/bench portal`: what a patient waits for in the browser, on a real cluster of four.
+"""`scripts/bench portal`: measure a patient's waiting times in the browser, on a real cluster of four nodes.
 
-- *first_view*: from an empty browser to the first words, and what travels until then;
-- *newest*, *chart*: from the way to *My records* until the newest stand there, and until all are open;
-- *log*: from the way to *Who saw them* until every line is checked, and the newest stand there.
+- *first_view*: the time and bytes from an empty browser to the first text.
+- *newest*, *chart*: the time from opening *My records* until the newest records, and all records, are shown.
+- *log*: the time from opening *Who saw them* until every entry is verified and the newest are shown.
 
-Each round is a browser that nobody has used before. Browser and nodes share the machine.
+Each round uses a new browser profile. The browser and the nodes share the machine.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ HEADER: Final = HeaderFields("Observation", "", "application/fhir+json")
 CUSTODIANS: Final = 3
 IMPORTED_AT_ONCE: Final = 500
 LOOKS_AT_ONCE: Final = 250
-"""Lines of the log that one transaction makes."""
+"""The number of access log entries that one transaction creates."""
 PASSPHRASE: Final = "a sentence of several words"
 SEEN: Final = """
 () => performance.getEntriesByType("paint").find((one) => one.name === "first-contentful-paint")?.startTime
@@ -55,11 +55,11 @@ async ([name, first]) => {
   return [newest, await until(() => !document.querySelector(".page .busy"))];
 }
 """
-"""How long it takes until the first thing stands on a page, and until nothing there is busy."""
+"""A script that times how long a page takes to show its first item and to finish loading."""
 
 
 async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]:
-    """The whole command."""
+    """Run the benchmark, and return its figures."""
     if shutil.which("chromium") is None:
         raise Refused("cli.bad_value", "the whole browser is measured: apt-get install chromium")
     _portal.build(_portal.BUILT)

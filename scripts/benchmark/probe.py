@@ -23,8 +23,10 @@ Series = dict[str, float]
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """What a process and those that it started have used: CPU seconds so far, resident bytes (what they share counts
-    for each), and those of them that are of no file (zero where the system does not tell)."""
+    """The resource use of a process and its children: CPU seconds, resident bytes and anonymous resident bytes.
+
+    Shared pages count once for each process. The anonymous size is zero if the system does not report it.
+    """
 
     cpu_s: float
     rss_bytes: int
@@ -33,7 +35,7 @@ class Usage:
 
 @dataclass(frozen=True, slots=True)
 class Glance:
-    """All nodes at one moment: of each its `Usage`, and what its /metrics say. `own_cpu_s` is this program's."""
+    """A snapshot of every node's resource use and metrics. `own_cpu_s` is this program's CPU time."""
 
     at_s: float
     cpu_s: Mapping[int, float]
@@ -50,7 +52,9 @@ class Glance:
         }
 
     def histogram(self, earlier: Glance, name: str, label: str = "") -> list[tuple[float, float]]:
-        """Upper bounds (s) with the observations since, up to each, of all nodes; `label` as /metrics has it."""
+        """Return a cumulative histogram of all nodes' observations since `earlier`, as (upper bound in seconds,
+        count).
+        """
         totals: dict[float, float] = {}
         for node, found in self.series.items():
             for key, value in found.items():
@@ -78,7 +82,7 @@ async def glance(cluster: LocalCluster, session: aiohttp.ClientSession, nodes: l
 
 
 def family(pid: int) -> list[psutil.Process]:
-    """A process, and those that it started: a node has others check signatures. Raises psutil.NoSuchProcess."""
+    """Return a process and its descendants, such as a node's signature verifiers. Raises psutil.NoSuchProcess."""
     process = psutil.Process(pid)
     return [process, *process.children(recursive=True)]
 

@@ -1,9 +1,8 @@
-"""Delay between validators where the kernel has no queues that delay: links in a process of their own.
+"""Add latency between validators through a proxy process, for kernels without netem.
 
-The process carries every byte between nodes. On standard output it says where each node dials each other one (a line of
-JSON: [[from, to, port], …]); from standard input it reads how long what it carries is under way (seconds, a line each
-time), and answers with a line. What it costs is there with and without delay, so two rounds can be compared; and it is
-counted neither as the nodes' nor as the load generator's.
+The process forwards all peer traffic. It prints its ports as one line of JSON ([[from, to, port], …]), then reads
+delays in seconds from standard input and acknowledges each with a line. Its cost is the same with and without
+delay, and is attributed neither to the nodes nor to the load generator.
 """
 
 from __future__ import annotations
@@ -41,7 +40,7 @@ class Relay:
         dial_through(cluster.nodes, {(one, two): port for one, two, port in json.loads(self._line())})
 
     def set_delay(self, one_way_ms: float) -> None:
-        """From now on everything between nodes takes so long each way. Blocks."""
+        """Set the one-way delay between all nodes. This call blocks."""
         if self._process is None or self._process.stdin is None:
             raise RuntimeError("the relay does not run")
         self._process.stdin.write(f"{one_way_ms / 1e3}\n")
@@ -49,7 +48,7 @@ class Relay:
         self._line()
 
     def close(self) -> None:
-        """End it: it does when its input does. Blocks."""
+        """Stop the process by closing its input. This call blocks."""
         if self._process is not None:
             try:
                 self._process.communicate(timeout=END_TIMEOUT_S)

@@ -1,4 +1,4 @@
-"""Figures for people: tables on the terminal, and a picture."""
+"""Print benchmark results as tables, and plot them."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def require_plots() -> None:
 
 
 def plot(found: dict[str, Any], path: Path) -> None:
-    """Throughput over time of each round beside the ceiling, and latencies."""
+    """Plot each round's throughput over time against the ceiling, and the latencies."""
     pyplot: Any = importlib.import_module("matplotlib.pyplot")
     figure, (speed, delay) = pyplot.subplots(1, 2, figsize=(12, 4.5))
     for number, one in enumerate(found["rounds"], 1):

@@ -1,9 +1,8 @@
-"""`scripts/bench cluster`: a real cluster under load, in rounds.
+"""`scripts/bench cluster`: measure a real cluster under load, in rounds.
 
-Each round: the ceiling, transactions signed, a warm-up, a window of time in which everything is counted, the ceiling
-again. A transaction counts when its block is durable on all live nodes: blocks above the least height of all at the
-window's begin, up to the least height at its end, whose transactions are then read back from the chain. So what is
-counted is what the ledger holds, not what clients were told.
+Each round measures the ceiling, signs transactions, warms up, runs a timed window, and measures the ceiling again.
+A transaction counts if its block became durable on all live nodes during the window. The count is read back from
+the chain, so it does not rely on the responses to clients.
 """
 
 from __future__ import annotations
@@ -28,9 +27,9 @@ from scripts.benchmark.report import given
 from scripts.benchmark.workload import Request, Signer, settle_in
 
 POOL_SPARE: Final = 1.5
-"""So many times the transactions that a round is expected to use are signed for it."""
+"""The factor by which more transactions are signed than a round is expected to use."""
 FIRST_GUESS: Final = 0.6
-"""Of the ceiling: what the first round is expected to commit."""
+"""The fraction of the ceiling that the first round is expected to reach."""
 DRAIN_S: Final = 30.0
 SAMPLE_S: Final = 0.25
 
@@ -206,7 +205,7 @@ class Bench:
         await self._cluster.kill(node)
 
     async def _count(self, window: Window) -> list[int]:
-        """Transactions of each block in the window, as a node that lives has them; the same blocks on every node."""
+        """Return the transaction count of each block in the window, and check that all nodes have the same blocks."""
         low, high = window.heights
         await self._cluster.wait_height(high, self._live)
         counts = []
@@ -226,10 +225,10 @@ def figures(
     before: ceiling.Ceiling,
     after: ceiling.Ceiling,
 ) -> dict[str, Any]:
-    """One round in figures: so many operations in a transaction, `counts` transactions in the blocks of the window.
+    """Compute one round's figures from the transaction counts of its blocks.
 
-    Times are milliseconds, CPU is microseconds per transaction, unless the name says else. The ceiling is that of the
-    nodes which live at the window's end: a dead one checks nothing, and its CPU time is not known any more.
+    Times are in milliseconds and CPU time is in microseconds per transaction, unless a name says otherwise. The
+    ceiling counts only the nodes that are alive at the end of the window.
     """
     begun, ended = window.begun, window.ended
     nodes = len(ended.cpu_s)
@@ -299,14 +298,15 @@ def figures(
 
 
 def by_cpu(checks_us: float, spent_us: list[float]) -> float | None:
-    """What the ratio to the ceiling would be if the cluster had the machine for itself and kept it busy: CPU time of
-    the checks alone, by all CPU time that was spent for a transaction. Other programs hardly move it."""
+    """Return the share of a transaction's CPU time that signature verification needs.
+
+    This is the ratio to the ceiling on an otherwise idle machine, and other load hardly affects it.
+    """
     return checks_us / sum(spent_us) if sum(spent_us) else None
 
 
 def failover(window: Window) -> dict[str, Any]:
-    """How long after the kill the next answer came, and the next that says of a call made after it that it is
-    committed."""
+    """Return the time from the kill to the next response, and to the first commit of a call that was sent after it."""
     killed = window.killed_s or 0.0
     later = [a.done_s for a in window.tally.answers if a.done_s > killed]
     # What was on its way at the kill does not count: the first answer to a call that left after it does.
@@ -323,7 +323,7 @@ def at(ordered: list[float], fraction: float) -> float | None:
 
 
 def scaled(seconds: float | None) -> float | None:
-    """Milliseconds."""
+    """Convert seconds to milliseconds."""
     return None if seconds is None else seconds * 1e3
 
 
@@ -359,7 +359,7 @@ def median(rounds: list[dict[str, Any]]) -> dict[str, Any]:
 
 
 async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]:
-    """The whole command."""
+    """Run the benchmark, and return its figures."""
     settings = (
         {"consensus": {"view_timeout_ms": options.view_timeout_ms}} if options.view_timeout_ms else None
     )
@@ -373,8 +373,11 @@ async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]
 
 
 async def one_round(progress: Progress, **changed: float) -> dict[str, Any]:
-    """The figures of one round on a new cluster, with these options other than usual. Raises RuntimeError where they
-    are nothing to compare: no transaction was committed, or the ledger refused some, which costs less."""
+    """Run one round on a new cluster with these options, and return its figures.
+
+    Raises RuntimeError if nothing was committed, or if the ledger rejected transactions, because rejections are
+    cheaper.
+    """
     parser = argparse.ArgumentParser()
     add_options(parser)
     parser.set_defaults(rounds=1, **changed)
@@ -385,7 +388,7 @@ async def one_round(progress: Progress, **changed: float) -> dict[str, Any]:
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Those of the command."""
+    """Add the command's options."""
     add = parser.add_argument
     add("--nodes", type=int, default=4, help="validators (default 4)")
     add("--rounds", type=int, default=5, help="rounds that are measured (default 5)")
@@ -395,7 +398,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add("--batch", type=int, default=64, help="transactions in one call (default 64)")
     add("--rate", type=float, default=0.0, help="open loop: transactions per second offered; 0: closed loop")
     add("--operations", type=int, default=1, help="operations in a transaction (default 1)")
-    add("--submit-to", type=int, help="hand everything in at this node (default: all, in turn)")
+    add("--submit-to", type=int, help="submit everything to this node (default: all, in turn)")
     add("--pool", type=int, default=0, help="transactions signed for a round (default: what it should need)")
     add("--dead", type=int, default=0, help="nodes that are killed before the first round")
     add(
@@ -405,6 +408,6 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help="kill a node in the middle of each round",
     )
     add("--delay-ms", type=float, default=0.0, help="every second round: delay between validators, each way")
-    add("--view-timeout-ms", type=int, default=0, help="another patience with a primary than the default")
+    add("--view-timeout-ms", type=int, default=0, help="override the view timeout")
     add("--plot", type=Path, metavar="FILE.png", help="draw throughput and latency (needs matplotlib)")
     parser.set_defaults(relay=False)  # main says whether delay takes a relay here

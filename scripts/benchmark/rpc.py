@@ -1,9 +1,8 @@
-"""`scripts/bench rpc`: readers. Queries per second and their latency at one node of an idle cluster of four, and
-receipts checked offline, which need no node at all.
+"""`scripts/bench rpc`: measure query throughput and latency at one node of an idle cluster, and offline receipt
+checks.
 
-Each kind of query is asked over WebSockets, a few connections with one question outstanding each; all of them read what
-the cluster committed just before. The node has one core's worth of Python to answer with, and shares the machine with
-three others and with whoever asks.
+Each kind of query runs over a few WebSockets with one request outstanding each, and reads recently committed data.
+The node responds on one core, and shares the machine with three other nodes and the clients.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ RECEIPTS_CHECKED: Final = 500
 
 
 async def run(options: argparse.Namespace, progress: Callable[[str], None]) -> dict[str, Any]:
-    """The whole command."""
+    """Run the benchmark, and return its figures."""
     async with LocalCluster(4) as cluster:
         progress("committing what is asked for")
         asked = await _prepared(cluster)

@@ -20,7 +20,7 @@ RECENT_SAMPLES: Final = 20
 
 
 class Speedometer:
-    """See the module. `samples_us` has the CPU time of a check, a figure for each sample since the start."""
+    """Samples the machine's speed. `samples_us` has the CPU time of one verification for each sample."""
 
     def __init__(self) -> None:
         self._key, secret = bindings.crypto_sign_seed_keypair(bytes(32))

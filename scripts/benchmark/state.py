@@ -134,7 +134,7 @@ def run(sizes: Sequence[int], blocks: int, changes: int, folder: Path | None = N
         try:
             for size in sizes:
                 bench.grow(size)
-                bench.measure(blocks // 4, changes)  # caches as in the middle of a day
+                bench.measure(blocks // 4, changes)  # Warm the caches.
                 found.append(_figures(size, changes, bench.measure(blocks, changes), bench.proof_us()))
         finally:
             bench.close()

@@ -39,7 +39,7 @@ KEYS_PER_TRANSACTION: Final = 3
 
 
 async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]:
-    """The whole command."""
+    """Run the benchmark, and return its figures."""
     machine = Speedometer()
     measuring = asyncio.create_task(machine.run())
     try:

@@ -1,8 +1,7 @@
-"""`scripts/bench steps`: what each step of a transaction's life costs a node, in CPU time.
+"""`scripts/bench steps`: measure a node's CPU time for each stage of transaction processing.
 
-One process, one thread, a real store, no network: CPU time is hardly moved by what else the machine does, so that steps
-can be compared between runs. What is measured is the product's own code, step by step in the order of a transaction's
-life; the floor beside each step is what no implementation of it can avoid.
+The benchmark runs the product's own code in one thread, with a real store and no network. CPU time hardly depends
+on other load, so runs are comparable. The result also has lower bounds that no implementation can avoid.
 """
 
 from __future__ import annotations
@@ -62,7 +61,7 @@ class Metered:
 
 
 class MeteredStore:
-    """A chain's store whose two dear methods count as steps; everything else goes through."""
+    """A chain store wrapper that meters its two expensive methods as stages."""
 
     def __init__(self, inner: ChainStore, meter: Meter) -> None:
         self._inner = inner
@@ -98,7 +97,7 @@ class Meter:
 
 
 def run(options: argparse.Namespace, progress: Callable[[str], None]) -> dict[str, Any]:
-    """The whole command."""
+    """Run the benchmark, and return its figures."""
     with tempfile.TemporaryDirectory(prefix="consilium-") as folder:
         chain = LoneChain(Path(folder) / "chain", Metered)
         progress("filling the chain")
@@ -172,7 +171,7 @@ def _life(chain: LoneChain, meter: Meter, raws: list[bytes]) -> None:
 
 
 def _floors(raw: bytes) -> dict[str, float]:
-    """What a step cannot go below on this machine, in this run."""
+    """Measure the lower bounds on this machine: signature verification and hashing."""
     key, secret = bindings.crypto_sign_seed_keypair(bytes(32))
     signed = bindings.crypto_sign(bytes(32), secret)
     return {

@@ -1,13 +1,11 @@
-"""`scripts/bench sync`: how fast a node catches up, by blocks and by a snapshot, on real nodes.
+"""`scripts/bench sync`: measure how fast a real node catches up, by blocks and by snapshot.
 
-Blocks: a cluster commits at its peak for a while (a closed loop); then, with the load gone, an observer with nothing
-but genesis executes all of it, every client signature verified; then another one while 500 transactions a second are
-held (an open loop). A rate is counted from the last look at which the newcomer had nothing until it is near the tip: so
-what it takes to connect is left out, and nothing that it executes is. Every block is compared with a founder's
-afterwards.
+Blocks: a cluster commits at peak load for a while. A new observer then executes the whole chain, verifying every
+signature, first on an idle network and then under 500 transactions a second. The rate excludes connection time, and
+every block is compared with a validator's afterwards.
 
-Snapshot: a state of so many keys is written to the founders' stores; an observer joins by a snapshot of it, is killed
-half-way and started again, while transactions are committed one after the other to see what serving costs them.
+Snapshot: a large state is written into the validators' stores. An observer joins by snapshot, is killed halfway and
+restarts. Transactions are committed meanwhile to measure what serving the snapshot costs.
 """
 
 from __future__ import annotations
@@ -38,19 +36,19 @@ POLL_S: Final = 0.1
 """Asking costs the node that is asked."""
 WAIT_S: Final = 900.0
 LAG_BLOCKS: Final = 16
-"""A newcomer that is so near to a growing chain's tip has caught up: from then on it is paced by the chain."""
+"""A joining node counts as caught up within this many blocks of a growing chain's tip."""
 SAMPLES: Final = 200
 BATCH: Final = 64
 LIVE_BATCH: Final = 10
 LIVE_CLIENTS: Final = 8
 HELD_SHARE: Final = 0.95
-"""Of the offered rate: below, the machine had no room for it, and the ratio to it says little."""
+"""If less than this share of the offered rate is committed, the machine was saturated and the ratio is unreliable."""
 
 Progress = Callable[[str], None]
 
 
 async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]:
-    """The whole command."""
+    """Run the benchmark, and return its figures."""
     found: dict[str, Any] = {"options": given(options)}
     if options.seconds:
         found["blocks"] = await _blocks(options, progress)
@@ -147,8 +145,7 @@ def _live(
 
 
 async def _caught_up(cluster: LocalCluster, lag_blocks: int) -> dict[str, Any]:
-    """Start the next observer, and count what it executes until it stands where founder 0 does, or so many blocks
-    below: at a peak sixteen of them hold more than all before."""
+    """Start the next observer, and count what it executes until it is within `lag_blocks` of node 0."""
     node = cluster.observers.pop(0)
     cluster.nodes.append(node)
     index = node.index
@@ -158,7 +155,7 @@ async def _caught_up(cluster: LocalCluster, lag_blocks: int) -> dict[str, Any]:
     async with asyncio.timeout(WAIT_S):
         while not node.config().ports_path.exists():  # noqa: ASYNC110 - another process writes it
             await asyncio.sleep(POLL_S)
-        # It listens, and has asked nobody yet.
+        # The node is listening, but has requested no blocks yet.
         seen.append((time.perf_counter(), 0, cpu_s(cluster, [index])))
         async with RpcClient(node.url(), node.token()) as client:
             while True:
@@ -186,12 +183,15 @@ async def _caught_up(cluster: LocalCluster, lag_blocks: int) -> dict[str, Any]:
 
 
 async def _same_blocks(founder: RpcClient, newcomer: RpcClient, *, low: int, high: int) -> int:
-    """How many transactions are in a newcomer's blocks above `low`. Raises RuntimeError where a founder has others."""
+    """Count the transactions in a joining node's blocks above `low`.
+
+    Raises RuntimeError if a validator's blocks differ.
+    """
     count = 0
     for height in range(low + 1, high + 1):
         stored = [await one.block(height) for one in (founder, newcomer)]
         if stored[0].block != stored[1].block or stored[0].transactions != stored[1].transactions:
-            raise RuntimeError(f"the newcomer has another block at height {height}")
+            raise RuntimeError(f"the joining node has a different block at height {height}")
         count += len(stored[0].transactions)
     return count
 
@@ -272,7 +272,7 @@ async def _status(cluster: LocalCluster, index: int) -> dict[str, Any] | None:
 
 
 async def _latencies(cluster: LocalCluster, while_this: Any) -> list[float]:
-    """Commit one transaction after the other while something else goes on; the times in ms."""
+    """Commit transactions one at a time while other work runs, and return their latencies in milliseconds."""
     work = asyncio.ensure_future(while_this)
     taken: list[float] = []
     while not work.done():
@@ -295,14 +295,14 @@ def _summary(latencies: list[float]) -> dict[str, float | None]:
 
 
 async def _same(cluster: LocalCluster, keys: int) -> dict[str, Any]:
-    """Compare the newcomer with a founder: the state root, and proofs of keys drawn at random, present and absent."""
+    """Compare the joining node with a validator: the state root, and proofs of random present and absent keys."""
     founder, newcomer = cluster.clients[0], cluster.clients[-1]
     await cluster.commit(0)
     height = await cluster.height(0)
     await cluster.wait_height(height, [cluster.nodes[-1].index])
     headers = [(await one.block(height)).block.header for one in (founder, newcomer)]
     if headers[0] != headers[1]:
-        raise RuntimeError("the newcomer has another header")
+        raise RuntimeError("the joining node has a different header")
     chance = random.Random(1)
     for _ in range(SAMPLES):
         number = chance.randrange(2 * keys)
@@ -312,5 +312,5 @@ async def _same(cluster: LocalCluster, keys: int) -> dict[str, Any]:
         ]
         expected = grown.value_of(number) if number < keys else None
         if not proved[0].value == proved[1].value == expected:
-            raise RuntimeError(f"the newcomer has another value of key {number}")
+            raise RuntimeError(f"the joining node has a different value for key {number}")
     return {"height": height, "state_root": headers[1].state_root.hex(), "keys_proved": SAMPLES}

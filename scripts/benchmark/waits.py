@@ -52,7 +52,7 @@ PROGRAM: Final = Path(sys.executable).with_name("consilium")
 async def measure(
     cluster: LocalCluster, http: aiohttp.ClientSession, repeats: int, progress: Callable[[str], None]
 ) -> dict[str, Any]:
-    """The three, each so many times."""
+    """Measure the three waits repeatedly."""
     with TemporaryDirectory(prefix="consilium-waits-") as made:
         folder = Path(made)
         files = [
@@ -77,7 +77,7 @@ async def measure(
 def figures(
     took_s: list[float], client_cpu_s: float, nodes_cpu_s: float, machine: list[ceiling.Ceiling]
 ) -> dict[str, float]:
-    """Of several waits, the CPU time of all of them, and what the machine could do around them: the figures of one."""
+    """Return the figures for one wait, from several timings, their total CPU time and the machine's baseline."""
     verifies_per_s = statistics.mean(one.verifies_per_s for one in machine)
     verify_cpu_s = statistics.mean(one.verify_cpu_us for one in machine) / 1e6
     return {
@@ -112,7 +112,7 @@ async def _timed(
 
 
 def _client_cpu_s() -> float:
-    """Of this process and the commands that have ended; the nodes have not."""
+    """Return the CPU time of this process and its finished commands, which excludes the running nodes."""
     commands = resource.getrusage(resource.RUSAGE_CHILDREN)
     return time.process_time() + commands.ru_utime + commands.ru_stime
 

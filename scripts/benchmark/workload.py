@@ -41,7 +41,7 @@ class Institution:
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """A call that hands in `count` transactions; `frame` lacks nothing but its time and its id."""
+    """A prepared call that submits `count` transactions. `frame` lacks only its time and its ID."""
 
     frame: str
     count: int

@@ -1,8 +1,8 @@
-"""`scripts/bench fhir --write`: a hospital's systems write over FHIR, while its clinicians read.
+"""`scripts/bench fhir --write`: measure FHIR writes while clinicians read.
 
-Single resources come in from some clients at a time, for some patients in turn. A resource counts once the ledger has
-it: sealed, stored, synced and anchored on a real cluster of four. Beside it stands what the machine can do: how many
-such resources it seals in a second, on all cores, and nothing else.
+Concurrent clients write single resources for several patients in turn. A resource counts when it is encrypted,
+stored, synced and anchored on a real cluster of four nodes. The baseline is the rate at which all cores can only
+encrypt such resources.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ Progress = Callable[[str], None]
 
 
 async def run(options: argparse.Namespace, progress: Progress) -> dict[str, Any]:
-    """The whole command."""
+    """Run the benchmark, and return its figures."""
     sealed = _sealed_a_second() * (os.cpu_count() or 1)
     async with LocalCluster(4) as cluster:
         kim = Wallet.create("Kim", "practitioner")

@@ -1,1 +1,1 @@
-"""The matrix of crashes that `scripts/crash` runs: nodes that die, disks that lie, and what must hold all the same."""
+"""The crash suite that `scripts/crash` runs: killed nodes, damaged disks, and the invariants that must survive them."""

@@ -1,4 +1,4 @@
-"""The last look, at the stores of a cluster that has stopped: no node is asked, everything is read from its disk."""
+"""Audit the stores of a stopped cluster by reading them from disk."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from scripts.crash_matrix.report import Report
 
 
 def audit(nodes: list[NodeFolder], chain_id: bytes, acknowledged: Acknowledged, report: Report) -> None:
-    """Every acknowledged commit on every node, where it was said to be; one block per height; every envelope."""
+    """Check that every node has every acknowledged commit and envelope, and that there is no fork."""
     report.acknowledged_commits = len(acknowledged.commits)
     report.acknowledged_envelopes = len(acknowledged.envelopes)
     chains: list[list[bytes]] = []

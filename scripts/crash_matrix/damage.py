@@ -1,4 +1,4 @@
-"""What disks do to files: tails that were never written, bits that flipped. On a stopped node's folder."""
+"""Damage a stopped node's files with truncated logs and flipped bits."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def table_files(store: Path) -> list[Path]:
 
 
 def is_damaged(store: Path) -> str | None:
-    """What a full read of a stopped store says: None where every checksum is good."""
+    """Read a stopped store in full, and return the error, or None if every checksum is valid."""
     try:
         level = LevelKV(store)
         try:

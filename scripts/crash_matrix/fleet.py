@@ -1,4 +1,4 @@
-"""The nodes of a run: a LocalCluster whose members can be run by the product or by the runner, and struck."""
+"""Run the crash suite's nodes, either as the product or with fault injection."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ END_TIMEOUT_S: Final = 15.0
 
 
 class Fleet:
-    """Starts, strikes and waits for nodes. `cluster` has started all of them as the product does."""
+    """Starts nodes, injects faults into them and waits for them. `cluster` has already started them normally."""
 
     def __init__(self, cluster: LocalCluster) -> None:
         self.cluster = cluster
@@ -35,7 +35,7 @@ class Fleet:
         return [index for index in range(self.cluster.size) if index not in self._down]
 
     def strikable(self, index: int) -> bool:
-        """Whether the runner runs this node, so that a strike can be armed."""
+        """Return whether this node runs with fault injection."""
         return index in self._run
 
     def folder(self, index: int) -> Path:
@@ -62,7 +62,7 @@ class Fleet:
         await self._reap(index, process)
 
     async def arm(self, index: int, strike: Strike) -> None:
-        """Let a node that the runner runs be struck."""
+        """Arm a fault in a node that runs with fault injection."""
         (self.folder(index) / STRIKE_FILE).write_bytes(msgspec.json.encode(strike))
         self._run[index][1].send(signal.SIGUSR1)
 

@@ -30,7 +30,7 @@ PAYLOAD_BYTES: Final = 2_000
 
 @dataclass
 class Acknowledged:
-    """What nodes said is durable: it must be there for ever."""
+    """Everything that nodes acknowledged as durable, and that must therefore survive."""
 
     commits: dict[bytes, int] = field(default_factory=dict)
     """Transaction id -> height."""
@@ -39,7 +39,7 @@ class Acknowledged:
 
 
 class Load:
-    """Some workers that hand in work at nodes that are up. An async context manager."""
+    """An async context manager whose workers submit work to the running nodes."""
 
     def __init__(self, fleet: Fleet, seed: int) -> None:
         self.acknowledged = Acknowledged()

@@ -148,7 +148,7 @@ class Matrix:
         self.report.kills += 1
 
     async def _power(self) -> None:
-        """A power cut for everybody."""
+        """Kill all nodes, as in a power cut."""
         await asyncio.sleep(self._chance.uniform(RUN_MIN_S, RUN_MAX_S))
         nodes = list(range(self._fleet.cluster.size))
         await asyncio.gather(*(self._fleet.kill(index) for index in nodes))
@@ -219,7 +219,7 @@ class Matrix:
             await asyncio.to_thread(renew_stores, self._fleet.cluster.nodes[victim].config())
             self.report.resynced += 1
         elif latent:
-            where.flip()  # nobody else has these envelopes
+            where.flip()  # No other node has these envelopes.
             if damage.is_damaged(store) is not None:
                 self._violated(victim, f"the vault stays damaged without {where}")
 

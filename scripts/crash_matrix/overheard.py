@@ -1,7 +1,7 @@
-"""A node whose votes are heard by everybody it is connected to: the product says them to validators alone.
+"""Run a node that sends its votes to all connected peers, not only to validators.
 
-The wiretap is no validator, so without this it would hear nothing and find nothing. Whoever is told a vote twice takes
-it for one. Run as a program, this is `consilium node start` with such a mesh; the folder and options follow.
+The vote monitor is not a validator, so it would otherwise receive no votes. Peers ignore duplicate votes. As a
+program, this module behaves like `consilium node start`.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ from consilium.p2p.mesh import Mesh
 
 
 class Overheard(Mesh):
-    """See the module."""
+    """A mesh that copies every vote to all peers."""
 
     _last = b""
 
     def send(self, peer_key: bytes, kind: int, body: bytes, lane: Lane) -> bool:
-        """As `Mesh.send`; what is a vote goes to all others too, once."""
+        """Send a message, and also broadcast it once if it is a vote."""
         sent = super().send(peer_key, kind, body, lane)
         if kind == Kind.CONSENSUS and body != self._last:
             self._last = body

@@ -37,7 +37,7 @@ class Report:
         table[name] = table.get(name, 0) + 1
 
     def violated(self, text: str) -> None:
-        """Something that must hold did not."""
+        """Record a violated invariant."""
         self.violations.append(text)
 
     @property
@@ -45,7 +45,7 @@ class Report:
         """Whether everything held."""
         return (
             not self.violations
-            and self.votes_heard > 0  # an audit that heard nothing found nothing
+            and self.votes_heard > 0  # An audit that saw no votes proves nothing.
             and self.lost_commits == self.lost_envelopes == self.contradicting_votes == 0
             and self.restarts == self.restarts_at_head
         )

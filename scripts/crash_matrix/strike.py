@@ -1,7 +1,7 @@
-"""Counts what a node does to its disk, and strikes at the n-th time: kills the process, or lets the disk fail.
+"""Count a node's disk operations, and inject a fault at the nth: kill the process or fail the disk.
 
-The wrappers stand where the product has ports (`KeyValue`, `Promises`); the product knows nothing of them. A strike
-waits in a file and is armed by a signal, so that one process serves any cycle.
+The wrappers implement the product's ports (`KeyValue`, `Promises`), so the product needs no test hooks. A fault is
+described in a file and armed by a signal, so one process can serve any cycle.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class Striker:
         self._strike: Strike | None = None
         self._left = 0
         self._failed: set[str] = set()
-        """Stores whose write or sync has failed. One that writes without a sync may go on until it wants one."""
+        """The stores whose write or sync has failed. A store may still write without syncing until it next syncs."""
 
     def arm(self) -> None:
         """Read what to do from the folder; count from here on."""
@@ -83,7 +83,8 @@ class Striker:
 
     @contextmanager
     def watching(self, effect: str) -> Iterator[None]:
-        """Around an effect: strike where it is the one, note where it fails, tell where it should not have worked."""
+        """Wrap a disk operation: inject the armed fault, record a failure, and report a write that follows a
+        failure."""
         begun = self.before(effect)
         try:
             yield

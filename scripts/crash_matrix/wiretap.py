@@ -1,9 +1,8 @@
-"""Listens to every vote that leaves a node, and finds two that contradict each other.
+"""Monitor every vote that the nodes send, and detect conflicting votes.
 
-A member of the mesh without a vote: every node sends it what it broadcasts, over TLS with the node's own key, so what
-comes from a connection was said by that node. It checks what a validator promised (docs/internals/consensus.md):
-per height and
-view one prepare and one commit; per view one claim; and no view change that hides what its sender had committed to.
+The monitor is a non-voting member of the mesh. Connections are authenticated by TLS, so each vote is attributable.
+It checks the rules in docs/internals/consensus.md: one prepare and one commit per height and view, one claim per
+view, and no view change that hides its sender's commit.
 """
 
 from __future__ import annotations
@@ -31,12 +30,12 @@ FORGET_EVERY: Final = 1_000
 
 
 class Ballots:
-    """Every vote heard, by who said it and where. Knows nothing of networks."""
+    """All observed votes, by sender, height and view."""
 
     def __init__(self) -> None:
         self.votes = 0
         self.said_by: dict[bytes, int] = {}
-        """How many votes each validator was heard to say."""
+        """The number of votes observed from each validator."""
         self.contradictions: list[str] = []
         self._said: dict[int, dict[tuple[bytes, str, int], bytes]] = {}
         self._committed: dict[int, dict[bytes, int]] = {}
@@ -44,7 +43,7 @@ class Ballots:
         self._highest = 0
 
     def hear(self, sender: bytes, message: Message) -> None:
-        """One message, said by `sender` itself."""
+        """Record one message from `sender`."""
         match message:
             case PrePrepare(height, view, author) | Prepare(height, view, author):
                 if author == sender:

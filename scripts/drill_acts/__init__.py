@@ -1,1 +1,1 @@
-"""The acts of `scripts/drill`: what an operator does to a network while people write and read."""
+"""The scenarios of `scripts/drill`: operator procedures on a network under load."""

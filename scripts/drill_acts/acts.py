@@ -1,6 +1,6 @@
-"""The acts, in the order of the drill. Each leaves a healthy network behind, on which commits go on.
+"""The drill's scenarios, in order. Each leaves a healthy network that keeps committing.
 
-A node is ended and started by `LocalCluster`, which does what the transcript shows; everything else is typed.
+`LocalCluster` stops and starts nodes as the transcript shows. Everything else runs as a real command.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ from tests.cluster.load import Load, until
 from tests.s3_mock import Store
 
 GOES_ON: Final = 3
-"""So many commits belong to an act after its last command."""
+"""The number of commits that a scenario waits for after its last command."""
 TIMEOUT_S: Final = 180.0
 POLL_S: Final = 0.1
 
 
 class Drill:
-    """The network in the hands of its operators. `store` has the envelopes of node-0, and `readers[0]` reads them."""
+    """The drill's network and its procedures. `store` has node-0's envelopes, and `readers[0]` reads them."""
 
     def __init__(
         self,
@@ -54,7 +54,7 @@ class Drill:
         self._store_away_s = store_away_s
 
     async def play(self, name: str) -> None:
-        """One of ACTS. It lasts until commits and reads go on behind it."""
+        """Run one scenario, and wait until commits and reads continue."""
         act = self._said.begin(name)
         await ACTS[name](self)
         done_s = time.monotonic()
@@ -77,7 +77,8 @@ class Drill:
         await self._each(range(3), "consilium governance agree")
         await self._said.type(f"consilium governance switch {SHARED} --from 7d --node node-0")
         await self._each((1, 2), f"consilium governance switch {SHARED}")
-        # Nodes say by themselves that they have the version; before enough do, it would lapse when its time comes.
+        # Nodes announce their support for the version automatically. Without enough announcements, the activation
+        # would lapse.
         async with asyncio.timeout(TIMEOUT_S):
             while True:
                 waiting = (await rules.overview(self._cluster.clients[0])).waiting
@@ -129,7 +130,7 @@ class Drill:
         await self._status(0, lambda said: all(one["connected"] for one in said["validators"]))
 
     async def lose_store(self) -> None:
-        """The object store with the envelopes of node-0 serves nobody."""
+        """Take node-0's object store offline."""
         self._said.remark("the object store of node-0 is away")
         self._store.dialect.fails_all = "ServiceUnavailable"
         began_s = time.monotonic()

@@ -1,4 +1,4 @@
-"""What the drill leaves behind: of each act what was typed, what was seen, and how people fared meanwhile."""
+"""Record each drill scenario: its commands, their output, and the effect on clients."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ LINES_SHOWN: Final = 12
 
 @dataclass
 class Act:
-    """One act. Times are monotonic seconds."""
+    """The record of one scenario. Times are monotonic seconds."""
 
     name: str
     began_s: float
@@ -37,7 +37,7 @@ class Act:
     reads_refused: int = 0
 
     def judge(self, acknowledged_s: Sequence[float], readers: Sequence[Reader]) -> None:
-        """Take from the times of all acknowledgements and reads what belongs to this act."""
+        """Count the acknowledgements and reads that happened during this scenario."""
         for reader in readers:
             self.reads += sum(self.began_s <= at <= self.ended_s for at in reader.reads_s)
             self.reads_refused += sum(self.began_s <= at <= self.ended_s for at, _ in reader.refused)

@@ -1,6 +1,6 @@
-"""The faults, a line of the matrix each: to add one, add it to FAULTS.
+"""The faults that `scripts/faults` injects. To add one, add it to FAULTS.
 
-A fault is brought about on one node, and taken away again as the message that its operator reads says.
+Each fault is injected into one node, and repaired as the operator's error message advises.
 """
 
 from __future__ import annotations
@@ -42,10 +42,11 @@ Mend = Callable[[], None]
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """`running` and `starting` bring it about, and return how it is put right; None where there is no such case.
+    """One fault, and how to inject it.
 
-    `code` is what the operator must read when the node ends; "" where it must not end. `program` is what
-    `struck_node` plays from the start.
+    `running` and `starting` inject it and return the repair; None means that the case does not exist. `code` is the
+    error with which the node must stop, or "" if it must keep running. `program` is the fault that `struck_node`
+    injects from the start.
     """
 
     name: str
@@ -54,19 +55,19 @@ class Fault:
     starting: Callable[[Place], Mend] | None = None
     program: str = "none"
     may_go_on: bool = False
-    """A running node may go on as well."""
+    """Whether a running node may also survive the fault."""
     goes_on: bool = False
-    """The node starts and decides with it, and its status says what is wrong."""
+    """Whether the node must keep committing and report the fault in its status."""
     is_short: bool = False
     """Whether the short form has it."""
 
 
 def _nothing() -> None:
-    """A new process has none of what the system answered the last one."""
+    """Do nothing: a new process does not inherit the injected fault."""
 
 
 def _answered(name: str) -> Callable[[Place], Mend]:
-    """The system answers so to the running process."""
+    """Return a function that injects the named system call fault into the running process."""
 
     def bring(place: Place) -> Mend:
         (place.folder / FAULT_FILE).write_text(name, "utf-8")
@@ -90,7 +91,7 @@ def _system(name: str, code: str, *, may_go_on: bool = False, is_short: bool = F
 
 
 def _other_owner(place: Place) -> Mend:
-    """Another user's, as after a command that was run as root. Whoever is not root takes their own rights away."""
+    """Give the data to another user, as a command run as root would. Without root, remove the permissions instead."""
     if os.geteuid() != 0:
         place.data.chmod(0)
         return lambda: place.data.chmod(0o700)
@@ -146,7 +147,7 @@ def _of_another_network(own: bytes) -> bytes:
 
 
 def _power(place: Place) -> Mend:
-    """The process is gone at once, and the logs end in room that was never written."""
+    """Kill the process, and leave unwritten space at the end of its logs."""
     if place.child is not None:
         place.child.mark.send(signal.SIGKILL)
         place.child.process.wait()
@@ -158,7 +159,7 @@ def _power(place: Place) -> Mend:
 
 
 def _silent_store(place: Place) -> Mend:
-    """Its envelopes are where connections are taken, and nobody answers."""
+    """Point the node at an object store that accepts connections but never responds."""
     silent = socket.create_server(("127.0.0.1", 0))
     path, secret = place.folder / CONFIG_FILE, place.folder / "s3.secret"
     own = path.read_text("utf-8")

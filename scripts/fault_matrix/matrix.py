@@ -1,7 +1,7 @@
-"""Runs the matrix on a cluster of four: the last node has the faults, the others go on committing.
+"""Run the fault cases on a cluster of four, in which the last node has the faults.
 
-A case holds where the operator reads what it is and nothing that costs data, the others commit meanwhile, and the node,
-put right as it said and started again, has everything that was ever acknowledged and votes.
+A case passes if the message names the fault, its advice loses no data, the other nodes keep committing, and the
+repaired node votes again and has everything that was acknowledged.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class Row:
 
 
 class Matrix:
-    """See the module. A context manager: the node with the faults is its own."""
+    """A context manager that runs the cases and owns the faulty node."""
 
     def __init__(self, cluster: LocalCluster) -> None:
         self._cluster = cluster
@@ -109,7 +109,7 @@ class Matrix:
         return Row(fault.name, when, reads, says, advice, commits, round(took_s, 1), failed)
 
     async def _goes_on(self, fault: Fault, when: str, mend: Mend) -> Row:
-        """The node itself commits, until its status says what is wrong; then all is as it was."""
+        """Check that the node keeps committing until its status reports the fault, then repair the fault."""
         commits, says, failed = 0, "", ""
         try:
             async with asyncio.timeout(SAYS_TIMEOUT_S):
@@ -120,7 +120,7 @@ class Matrix:
                     status = await self._cluster.clients[VICTIM].status()
                     says = status["vault"].get("problem", "") or status["clock"]["note"]
         except (Refused, TimeoutError) as error:
-            failed = f"it did not go on, or did not say why: {error}"
+            failed = f"it stopped committing, or did not report the fault: {error}"
         await self._stop()
         await asyncio.to_thread(mend)
         began_s = time.monotonic()

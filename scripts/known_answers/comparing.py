@@ -1,7 +1,7 @@
-"""Compares what was answered with what a correct ledger answers: verdicts, codes and numbers, never sentences.
+"""Compare actual answers with expected ones by verdicts, codes and numbers, never by sentences.
 
-A file's sentences are for people, and another ledger has its own. What has at most three words, such as `cannot tell`,
-is a code, and so are several of them with colons between: `no: GRU: research only`.
+A text of at most three words, such as `cannot tell`, counts as a code. So do several such texts joined by colons:
+`no: GRU: research only`.
 """
 
 from __future__ import annotations
@@ -22,8 +22,11 @@ NOTHING: Final = "nothing"
 
 @dataclass(frozen=True)
 class Answer:
-    """What became of a step. `by` is who refused it: client, ledger or other; `code` is the application's own, `whys`
-    what a file may call it. `failed` is what went wrong where nobody said yes or no."""
+    """The outcome of a step.
+
+    `by` is the party that rejected it: client, ledger or other. `code` is the application's error code, and `whys`
+    are its equivalents in case files. `failed` describes a failure that is not a verdict.
+    """
 
     by: str = ""
     code: str = ""
@@ -43,7 +46,7 @@ class Answer:
 
 
 def judge(asked: Asked, answer: Answer) -> str:
-    """What differs in the answer to a step: what was expected in its place, or nothing."""
+    """Return the expected answer if the actual one differs from it, or an empty string."""
     expected = asked.verdict if asked.why is None else f"{asked.verdict} {asked.why}"
     if answer.failed or asked.verdict not in (answer.verdict, EITHER):
         return expected
@@ -57,8 +60,10 @@ def judge(asked: Asked, answer: Answer) -> str:
 def differences(
     expected: Any, told: Any, path: str = "", tolerance: float = TOLERANCE
 ) -> Iterator[tuple[str, Any, Any]]:
-    """Where what is known differs from what must be: the path to it, what was expected, what was told. More may be told
-    than is expected. Where the file says a `tolerance`, the numbers beside it and below are as close as that."""
+    """Yield the path, expected value and actual value of each difference. Extra actual values are ignored.
+
+    A `tolerance` in the file applies to the numbers at its level and below.
+    """
     if isinstance(expected, Mapping):
         said = expected.get(TOLERATED)
         tolerance = said if isinstance(said, float) else tolerance

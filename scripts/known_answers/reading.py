@@ -1,12 +1,13 @@
-"""Reads a folder of cases: what is asked, for the adapter, and apart from it what a correct ledger answers.
+"""Read a folder of cases, separating the steps that the adapter sees from the expected answers.
 
-`cases.json` has one of two forms, and each case is read by its own:
+Each case in `cases.json` has one of two forms:
 
     {"steps": [{"op": …, "by": …, "expect": "accept"}, …], "files": […], "final": {…}}
     {"input": "sequences/sold.json", "expect": {"refused": {"7": …}, "after": {…}}}
 
-In the second the steps stand in the input file. So they do in a large file of the first form, whose `refused` lists the
-lines, from 0, that are to be refused. Where a file has no steps, it is one itself; a folder stands for its files.
+In the second form, the steps are in the input file. That also holds for a large case of the first form, whose
+`refused` lists the lines to be rejected, counted from 0. A file without steps is one step, and a folder means its
+files.
 """
 
 from __future__ import annotations
@@ -48,8 +49,7 @@ class BadFolder(Exception):
 
 @dataclass(frozen=True)
 class Asked:
-    """A step, and what a correct ledger answers: the verdict; the reason in the file's words, where it is a code; what
-    else is answered."""
+    """A step with its expected verdict, reason code and other results."""
 
     step: Step
     verdict: str = ACCEPT
@@ -74,7 +74,7 @@ class KnownCase:
 
 
 def read_folder(folder: Path) -> tuple[dict[str, Any], list[Any]]:
-    """What `cases.json` says of itself, and its cases as they stand there. Raises BadFolder."""
+    """Return the metadata and the raw cases of `cases.json`. Raises BadFolder."""
     path = folder / CASES_FILE
     if not path.is_file():
         raise BadFolder(
@@ -231,8 +231,10 @@ def _verdict(raw: Mapping[str, Any]) -> str:
 
 
 def _answer(said: Any) -> tuple[str, dict[str, Any]]:
-    """A verdict that is said in a sentence, by its first word; another answer is a fact. What is accepted as one thing
-    and refused as another, was asked for the latter: `accepted as FHIR; refused as a registration`."""
+    """Derive a verdict from the first word of a sentence. Any other answer is a fact to compare.
+
+    In `accepted as FHIR; refused as a registration`, the last clause applies.
+    """
     text = str(said or "accepted")
     last = [part for part in text.split(";") if _AS.match(part)][-1:]
     word = (last or [text])[0].split()[0].strip(",;:.").lower()

@@ -1,9 +1,7 @@
-"""Replays cases on real networks: steps of all cases in the order of their time, because a network's clock only goes
-forward.
+"""Replay cases on real networks, in time order, because a network's clock only moves forward.
 
-Small cases share a network, and what several do at the same time happens at the same time. A large one has a network to
-itself, whose clock moves by days, and only when an answer depends on it; meanwhile steps about different things go at
-the same time. So it is also a measure of speed.
+Small cases share a network. A large case has its own, whose clock advances by days and only if an answer depends on
+it. Steps on different entities run concurrently, so a large case also measures speed.
 """
 
 from __future__ import annotations
@@ -89,8 +87,11 @@ async def replay(
 
 
 def in_time(outcomes: Iterable[Outcome], adapter: type[Adapter]) -> list[tuple[int, Outcome, Asked]]:
-    """The steps of all cases in the order of time. Within a case they stay in their order: what has no time, or an
-    earlier one, follows the step before it; what stands before the first time, happens just then."""
+    """Order the steps of all cases by time, keeping each case's own order.
+
+    A step with no time, or an earlier one, follows the previous step. Steps before a case's first time happen at
+    that time.
+    """
     timed: list[tuple[int | None, Outcome, Asked]] = []
     for outcome in outcomes:
         try:
@@ -112,8 +113,10 @@ def in_time(outcomes: Iterable[Outcome], adapter: type[Adapter]) -> list[tuple[i
 def moments(
     timed: Sequence[tuple[int, Outcome, Asked]], adapter: type[Adapter]
 ) -> Iterator[list[tuple[int, Outcome, Asked]]]:
-    """The steps that happen at the same time, which is that of the last of them: for small cases those of that very
-    time, for a large one all whose answers do not depend on which day of some it is."""
+    """Group the steps that run together, at the time of the last of them.
+
+    Small cases group equal times. A large case groups steps whose answers do not depend on the exact day.
+    """
     group: list[tuple[int, Outcome, Asked]] = []
     until_ms = 0
     for one in timed:
@@ -172,8 +175,7 @@ async def _replay(
 
 
 async def _reach(cluster: LocalCluster, time_ms: int) -> None:
-    """Also where the clocks are there already, because the steps before took a while: the ledger's time is that of its
-    newest block."""
+    """Advance the ledger to a time. A new block is needed even if the clocks are already past it."""
     session = cluster.session(0)
     missing_ms = time_ms - session.clock_ms
     if missing_ms > 0 or await session.tip_ms() < time_ms:
@@ -181,7 +183,7 @@ async def _reach(cluster: LocalCluster, time_ms: int) -> None:
 
 
 async def _at_once(acting: Adapter, steps: Sequence[tuple[int, Outcome, Asked]]) -> None:
-    """Steps about one thing one after the other, others at the same time."""
+    """Run steps on one entity in order, and steps on different entities concurrently."""
     places = asyncio.Semaphore(acting.at_once)
     things: dict[Hashable, list[tuple[Outcome, Asked]]] = defaultdict(list)
     for at_ms, outcome, asked in steps:
@@ -210,7 +212,7 @@ async def _step(acting: Adapter, outcome: Outcome, asked: Asked) -> None:
 
 
 async def _answer(acting: Adapter, step: Step) -> Answer:
-    """Whoever refuses says so with a code that the adapter knows; everything else went wrong."""
+    """Run a step. An error code that the adapter knows is a verdict, and any other error is a failure."""
     try:
         async with asyncio.timeout(STEP_TIMEOUT_S):
             return Answer(told=await acting.act(step))
@@ -245,6 +247,6 @@ async def _compare_facts(acting: Adapter, outcome: Outcome) -> None:
 
 
 def _fault(error: Exception) -> str:
-    """What went wrong, and where: for whoever writes the adapter."""
+    """Describe an exception and its location, for the adapter's author."""
     where = traceback.extract_tb(error.__traceback__)[-1]
     return f"{type(error).__name__}: {error} ({Path(where.filename).name}, line {where.lineno})"

@@ -79,7 +79,7 @@ class _Shared(Adapter):
 
 
 def _whose(shared: type[_Shared], case: Case) -> type[Adapter]:
-    """A case whose steps stand in `cases.json` was not shown to anybody yet."""
+    """Return a case's adapter, choosing it first if the case's steps were inline in `cases.json`."""
     if _WHOSE not in case.notes:
         shared.steps(case)
     found: type[Adapter] = case.notes[_WHOSE]

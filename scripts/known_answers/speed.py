@@ -1,4 +1,4 @@
-"""How fast cases were replayed, beside what a cluster under load commits on this machine in the same run."""
+"""Compare the replay rate with a loaded cluster's throughput in the same run."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What browsers know of the code: `web/client/shapes.js` and `web/client/refusals.js`, written whole.
+"""Generate `web/client/shapes.js` and `web/client/refusals.js` for the browser client.
 
-The JavaScript client encodes and decodes by the same types as the program does. A type is written as short as it can be
-read: a name, or a list that begins with what it is.
+The JavaScript client encodes and decodes with the same types as Python. A type is written as a name, or as a list
+that begins with its kind:
 
     "id" "digest" "signature"     16, 32 and 64 bytes         "uint" "bool"
     ["int", least, most]          ["text", least, most]       ["bytes", least, most]
@@ -49,11 +49,11 @@ FURTHER: Final[dict[str, type[msgspec.Struct]]] = {
     "Wallet2": file._Contents2,
     "Wallet3": file._Contents,
 }
-"""What a client needs beside what reaches the chain, and the names that the private ones have there."""
+"""Off-chain types that the browser client also needs, by their JavaScript names."""
 
 
 def shapes() -> str:
-    """Every type that a client encodes or decodes, and which of them belongs to what."""
+    """Generate the definitions of all types, operations, events and state that a client encodes or decodes."""
     found = ShapeBuilder()
     operations, events, state = {}, {}, {}
     contracts: tuple[Contract, ...] = (*CONTRACTS, *plugins.contracts())
@@ -91,7 +91,7 @@ def shapes() -> str:
 
 
 def refusals() -> str:
-    """Every refusal: its cause, and what to do."""
+    """Generate the cause and remedy of every error code."""
     texts = {code: [entry.cause, entry.remedy] for code, entry in sorted(load_all().items())}
     said = "By a refusal's code: the cause, and what to do."
     return f"{HEAD}\n// {said}\nexport default {{\n{''.join(_rows(texts))}}};\n"

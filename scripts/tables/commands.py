@@ -1,4 +1,4 @@
-"""docs/guides/users/cli.md, README.md and cli/help_index.json: every command, read from the program's own tree."""
+"""Generate the command reference and `cli/help_index.json` from the command tree."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from consilium.cli.main import app
 from scripts.tables.markdown import code, prose, table
 
 OF_ALL: Final = ("--help", "--json", "--long", "--node", "--passphrase-file", "--yes")
-"""What nearly every command takes: the page says it once."""
+"""Options that nearly every command takes. The page mentions them once."""
 
 
 def every() -> str:
-    """Each command with what it takes, and the first sentence of its help."""
+    """Return a table of all commands, with their parameters and the first sentence of their help."""
     rows = []
     for path, command in _commands(typer.main.get_command(app)):
         parameters = sorted(
@@ -29,7 +29,7 @@ def every() -> str:
 
 
 def groups() -> str:
-    """Each group with its commands, then the commands that stand alone."""
+    """Return a table of the command groups, followed by the top-level commands."""
     root: Any = typer.main.get_command(app)
     alone = [name for name, command in root.commands.items() if not hasattr(command, "commands")]
     rows = [
@@ -37,11 +37,11 @@ def groups() -> str:
         for name, command in root.commands.items()
         if hasattr(command, "commands")
     ]
-    return table(("group", "commands", "what for"), [*rows, ("", code(alone), "")])
+    return table(("group", "commands", "purpose"), [*rows, ("", code(alone), "")])
 
 
 def described() -> str:
-    """What help and completion need of each command."""
+    """Return the index that help and shell completion use."""
     return descriptions.written(descriptions.every(typer.main.get_command(app)))
 
 
@@ -55,7 +55,7 @@ def _commands(command: Any, path: tuple[str, ...] = ()) -> Iterator[tuple[tuple[
 
 
 def _taken(parameter: Any) -> str:
-    """An argument by its name, an option by its longest; in brackets what may be left out."""
+    """Format an argument by its name, or an option by its longest flag. Optional ones are in brackets."""
     if parameter.param_type_name == "argument":
         shown = (parameter.metavar or parameter.name).upper().strip("[.]") + "…" * (parameter.nargs == -1)
     else:

@@ -1,4 +1,4 @@
-"""docs/reference/configuration.md: every key of a node's configuration, by section."""
+"""Generate the configuration reference."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def _keys(kind: type[Section]) -> str:
 
 
 def _default(name: str, value: Any) -> str:
-    """As the file has it, and a number of bytes for people too."""
+    """Format a default as it appears in the file, with a readable size for byte counts."""
     if isinstance(value, bool) or not isinstance(value, int):
         return f"`{json.dumps(value)}`"
     size = _number(name, value)
@@ -39,7 +39,7 @@ def _default(name: str, value: Any) -> str:
 
 
 def _told(name: str, hint: Any) -> tuple[str, str]:
-    """A key's sentence and its bounds, from all annotations of its type."""
+    """Return a key's description and bounds from its type annotations."""
     sentence, least, most = "", None, None
     for meta in hint.__metadata__:
         sentence = meta.description or sentence

@@ -1,7 +1,7 @@
-"""docs/reference/contracts.md: every operation as its contract declares it, and the tables that the rules are made of.
+"""Generate the reference of ledger operations and rules from the contracts.
 
-A contract's module says what its subject is, the type of a body who may submit it and what its fields mean: these texts
-are the page's. Names of limits in them become their values.
+The text comes from the docstrings of contract modules and operation bodies. Names of limits are replaced by their
+values.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from scripts.tables.handlers import outcomes
 from scripts.tables.markdown import code, prose, table
 
 OF_ALL: Final = frozenset(outcomes(identity.authorise).refusals)
-"""What any operation is refused with before it runs: the page says it once."""
+"""Errors that every operation can raise before it runs. The page lists them once."""
 LIMIT: Final = re.compile(r"\b[A-Z]+(?:_[A-Z]+)+\b")
 TIMES: Final = (("days", 86_400_000), ("hours", 3_600_000), ("minutes", 60_000), ("seconds", 1_000))
 PLACES: Final = {Rank.TAKES_RIGHTS: "Runs first in its block.", Rank.USES_RIGHTS: "Runs last in its block."}
@@ -46,32 +46,32 @@ def operations() -> str:
 
 
 def application(name: str) -> str:
-    """An application's operations, and why their fields stand on the chain: for its own README."""
+    """Return an application's operations and the reasons for its on-chain fields, for its README."""
     (contract,) = (one for one in plugins.contracts() if one.name == name)
     return "\n".join(map(_operation, contract.operations)) + "\n\n" + _reasons([contract])
 
 
 def application_names() -> str:
-    """Each application with what it is for, and where it says more."""
+    """Return a table of the applications, with their summaries and links."""
     rows = [
         (f"[{name}](/applications/{name}/README.md)", prose(plugins.summary(name)))
         for name in plugins.names()
     ]
-    return table(("application", "what for"), rows)
+    return table(("application", "purpose"), rows)
 
 
 def _section(contract: Contract) -> str:
-    """A module opens with `Title: what it is about`. Some handlers of a contract may have been amended elsewhere."""
+    """Return a contract's section. Its module's docstring must begin with `Title: description`."""
     modules = [sys.modules[spec.handler.__module__] for spec in contract.operations]
     own = [one for one in modules if getattr(getattr(one, "CONTRACT", None), "name", "") == contract.name]
-    module = mode(own or modules)  # amended handlers stand elsewhere
+    module = mode(own or modules)  # Amended handlers are defined in other modules.
     title, _, about = (module.__doc__ or "").partition(": ")
     paragraphs = _paragraphs(about[:1].upper() + about[1:], module)
     return "\n\n".join([f"### {title}", *paragraphs, "\n".join(map(_operation, contract.operations))])
 
 
 def _operation(spec: OperationSpec) -> str:
-    """The type of a body opens with `its operation`: by whom."""
+    """Return an operation's entry. Its body's docstring must begin with the operation's name and a colon."""
     text = (spec.body.__doc__ or "").removeprefix(f"`{spec.name}`: ")
     told = outcomes(spec.handler)
     facts = [f"*Fields* {', '.join(_field(spec.body, name) for name in spec.body.__struct_fields__)}."]
@@ -85,14 +85,14 @@ def _operation(spec: OperationSpec) -> str:
         facts.append(f"*Weight* {spec.weight.fixed} + {spec.weight.each}.")
     refusals = [one for one in told.refusals if one not in OF_ALL]
     if refusals:
-        facts.append(f"*Refused* {code(refusals)}.")
+        facts.append(f"*Errors* {code(refusals)}.")
     module = sys.modules[spec.body.__module__]
     sentences = [*_paragraphs(text[:1].upper() + text[1:], module), PLACES.get(spec.rank, "")]
     return f"- **`{spec.name}`** {' '.join(filter(None, sentences))}<br>{' '.join(facts)}"
 
 
 def _field(kind: type[codec.Wire], name: str) -> str:
-    """A field, with its words where it takes one of a short list."""
+    """Format a field, with its allowed values if it is a literal type."""
     words = _words(typing.get_type_hints(kind)[name])
     return f"`{name}`" + (f" ({code(words)})" if words else "")
 
@@ -104,7 +104,7 @@ def _words(hint: Any) -> tuple[str, ...]:
 
 
 def _paragraphs(text: str, module: ModuleType) -> list[str]:
-    """Of a docstring, with the limits that its module, or a contract of the network, has under these names."""
+    """Split a docstring into paragraphs, replacing the names of limits with their values."""
 
     def valued(name: re.Match[str]) -> str:
         value = vars(module).get(name[0], _limits().get(name[0]))
@@ -117,7 +117,7 @@ def _paragraphs(text: str, module: ModuleType) -> list[str]:
 
 @cache
 def _limits() -> dict[str, int]:
-    """Every number that a contract of the network names."""
+    """Return all integer constants of the shared contracts, by name."""
     modules = [module for name, module in sys.modules.items() if name.startswith("consilium.contracts.")]
     return {
         name: value
@@ -128,7 +128,7 @@ def _limits() -> dict[str, int]:
 
 
 def duration(value_ms: int) -> str:
-    """For people: in the largest unit of which it is several."""
+    """Format a duration in the largest unit that divides it more than once."""
     return next(
         (f"{value_ms // one:,} {unit}" for unit, one in TIMES if value_ms > one and value_ms % one == 0),
         f"{value_ms} ms",
@@ -148,7 +148,7 @@ def decisions() -> str:
 
 
 def changes() -> str:
-    """What institutions vote on."""
+    """Return a table of the changes that institutions vote on."""
     rows = [
         (
             f"`{kind.__name__}`",
@@ -172,15 +172,15 @@ def terms() -> str:
 
 
 def class_names() -> str:
-    """The classes of records, in a sentence."""
-    return f"Records are of these classes: {code(classes.NAMES.values())}."
+    """Return a sentence that lists the sensitivity categories."""
+    return f"The sensitivity categories are {code(classes.NAMES.values())}."
 
 
 # --- what reaches the chain -----------------------------------------------------------------------------------------
 
 
 def reasons() -> str:
-    """Why fields of the contracts that every network has stand on the chain."""
+    """Return a table of the reasons why each field of the shared contracts is on the chain."""
     return _reasons(CONTRACTS)
 
 
@@ -198,7 +198,7 @@ def _reasons(contracts: Sequence[Contract]) -> str:
 
 
 def wire_types(contracts: Sequence[Contract]) -> dict[str, type[codec.Wire]]:
-    """Every type that these put on the chain, with those inside it, by module and name."""
+    """Return every type that the contracts put on the chain, including nested types, by qualified name."""
     todo: list[type[codec.Wire]] = []
     for contract in contracts:
         todo += [spec.body for spec in contract.operations]

@@ -1,4 +1,4 @@
-"""docs/guides/operators/running.md: what `consilium doctor` looks at, in the words of the checks themselves."""
+"""Generate the list of checks that `consilium doctor` runs."""
 
 from __future__ import annotations
 
@@ -7,5 +7,5 @@ from scripts.tables.markdown import prose
 
 
 def checks() -> str:
-    """What holds where nothing is found."""
+    """Return each check's description as a list item."""
     return "\n".join(f"- {prose(one.sentence)}" for one in CHECKS)

@@ -1,6 +1,6 @@
-"""What `consilium inspect` knows of the code: `cli/inspect/shapes.json`, written whole.
+"""Generate `cli/inspect/shapes.json`, the type definitions that `consilium inspect` uses.
 
-Types are written as browsers have them (`browser`), with one form more: `["row", type, …]` is an array of just these.
+Types are written as in `browser`, with one more form: `["row", type, …]` is an array of exactly these types.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ KINDS: Final[Mapping[str, type[msgspec.Struct]]] = {
     "proof of state": trie_proof.TrieProof,
     "proof of a place": merkle.InclusionProof,
 }
-"""What bytes without a name are held against, in this order: what says most of itself comes first."""
+"""The types that unlabelled bytes are tried against, with the most distinctive first."""
 PARTS: Final[Sequence[type[msgspec.Struct]]] = (
     backup_format._Frame,
     envelope.EnvelopeHead,
@@ -88,7 +88,7 @@ PARTS: Final[Sequence[type[msgspec.Struct]]] = (
     obligations._Sealed,
     snapshot.StateRow,
 )
-"""What stands behind a name or a length in its file."""
+"""Types that follow a name or a length prefix in their files."""
 
 VERSIONS: Final[Mapping[type[msgspec.Struct], int]] = {
     transaction.Transaction: transaction.TRANSACTION_VERSION,
@@ -104,7 +104,7 @@ VERSIONS: Final[Mapping[type[msgspec.Struct], int]] = {
     sharing.ShareParcel: sharing.PARCEL_VERSION,
     tag_keys.Deal: tag_keys.DEAL_VERSION,
 }
-"""The newest version of what begins with one."""
+"""The newest version of each type that begins with a version number."""
 DOCUMENTS: Final[Mapping[str, int]] = {
     **{
         name: int(version)
@@ -121,11 +121,11 @@ DOCUMENTS: Final[Mapping[str, int]] = {
     disclosures.PROOF_FORMAT: disclosures.PROOF_VERSION,
     "consilium-wallet": int(file.MAGIC.removeprefix(file.MAGIC_WORD)),
 }
-"""The newest version of files that say in words what they are."""
+"""The newest version of each file format that names itself in text."""
 
 
 def page(found: ShapeBuilder | None = None) -> str:
-    """Every type that reaches the chain, a file or a peer, and what belongs to which name. `found` gets the types."""
+    """Return the definitions of every type that is stored or sent. The types are also collected in `found`."""
     found = found or ShapeBuilder()
     kinds = {name: found.name(kind) for name, kind in KINDS.items()}
     for kind in PARTS:

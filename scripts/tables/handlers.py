@@ -1,8 +1,7 @@
-"""What an operation can refuse and tell, read from the source of its handler and of all that the handler calls.
+"""Find the errors and events that an operation can produce, by static analysis of its handler and everything it calls.
 
-Functions, classes and constants are found by the names under which the source has them. A code counts where it stands
-in a `Refused` or is a `Refusal`, and where a function returns it as the problem that its caller raises. A branch that
-only another caller takes counts too: this says what may happen, and golden cases what does.
+An error code counts if it appears in a `Refused`, is a `Refusal`, or is returned by a function whose caller raises
+it. The result is an over-approximation, because it includes branches that only other callers take.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from consilium.ledger.catalogue import CATALOGUE
 
 PACKAGE: Final = "consilium."
 HARMLESS: Final = frozenset({"current", "remove", "standing"})
-"""What an expiring list never refuses."""
+"""Methods of an expiring list that never raise an error."""
 
 
 class Outcomes(NamedTuple):
@@ -34,7 +33,7 @@ class Outcomes(NamedTuple):
 
 
 def outcomes(handler: Callable[..., Any]) -> Outcomes:
-    """Of a handler, with all that it calls."""
+    """Return the errors and events of a handler and everything that it calls."""
     bodies = [_body(one) for one in _called(handler, lambda _: True)]
     refusals = frozenset[str]().union(*(one.raised for one in bodies))
     for body in bodies:
@@ -45,7 +44,7 @@ def outcomes(handler: Callable[..., Any]) -> Outcomes:
 
 
 def _called(function: Any, follows: Callable[[Any], bool]) -> list[Any]:
-    """A function and all that it calls, if `follows` says so of them."""
+    """Return a function and its transitive callees, limited to those that `follows` accepts."""
     found = [function] if follows(function) else []
     for one in found:
         found += [inner for inner in _body(one).calls if follows(inner) and inner not in found]
@@ -53,18 +52,18 @@ def _called(function: Any, follows: Callable[[Any], bool]) -> list[Any]:
 
 
 class _Body(NamedTuple):
-    """What stands in one function."""
+    """The calls and error codes in one function's source."""
 
     calls: tuple[Any, ...]
     raised: frozenset[str]
     returned: frozenset[str]
     events: frozenset[str]
     raises_problems: bool
-    """Whether it raises a code that it did not write itself."""
+    """Whether the function raises a code that another function returned."""
 
 
 def _problems(function: Any) -> frozenset[str]:
-    """The codes that a function returns, its own and those that it has from others, if it returns any."""
+    """Return the error codes that a function can return, directly or from its callees."""
     tells = _called(function, lambda one: one.__annotations__.get("return") == "str | None")
     return frozenset[str]().union(*(_body(one).returned for one in tells))
 
@@ -106,7 +105,7 @@ def _body(function: Any) -> _Body:
 
 
 def _codes(expressions: Iterable[ast.expr]) -> frozenset[str]:
-    """The codes that stand in some expressions."""
+    """Return the error codes that appear in the expressions."""
     return frozenset(
         node.value
         for expression in expressions
@@ -116,7 +115,7 @@ def _codes(expressions: Iterable[ast.expr]) -> frozenset[str]:
 
 
 def _value(node: ast.expr, names: dict[str, Any]) -> Any:
-    """What a name or a dotted name stands for in a module; None for what is made while the function runs."""
+    """Resolve a name or dotted name in a module. Return None for a value that exists only at run time."""
     if isinstance(node, ast.Name):
         return names.get(node.id)
     if isinstance(node, ast.Attribute):
@@ -126,8 +125,7 @@ def _value(node: ast.expr, names: dict[str, Any]) -> Any:
 
 
 def _followed(value: Any) -> Iterator[Any]:
-    """Refusals and events themselves; the refusal that a shared part was given, such as a workflow; functions of this
-    program; the methods of a class that is named."""
+    """Yield what the analysis follows from a value: errors, events, the project's functions, and a class's methods."""
     if isinstance(value, EventKind | Refusal):
         yield value
     elif isinstance(value, ExpiringList | Workflow):
@@ -141,7 +139,7 @@ def _followed(value: Any) -> Iterator[Any]:
 
 
 def _is_written(value: Any) -> bool:
-    """Whether it is a function that this program has in a file: not one that a dataclass made."""
+    """Return whether a value is a project function with source code, unlike a generated dataclass method."""
     return (
         isinstance(value, FunctionType)
         and value.__module__.startswith(PACKAGE)

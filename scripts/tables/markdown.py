@@ -16,12 +16,12 @@ def table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
 
 
 def prose(text: str) -> str:
-    """Sentences of the program: in one line, pages as links from the project's root, and nothing taken for HTML."""
+    """Convert text from the code into one line of Markdown, with page paths as links and `<` escaped."""
     parts = _CODE.split(" ".join(text.split()))
     parts[::2] = [_PAGE.sub(r"[\2](/\1)", part.replace("<", "&lt;")) for part in parts[::2]]
     return "".join(parts)
 
 
 def code(names: Iterable[str]) -> str:
-    """Names one after the other, each as code."""
+    """Format names as a comma-separated list of code spans."""
     return ", ".join(f"`{name}`" for name in names)

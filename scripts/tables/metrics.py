@@ -1,4 +1,4 @@
-"""docs/reference/metrics.md: every series of a node, with its type and what it says."""
+"""Generate the metrics reference."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from scripts.tables.markdown import prose, table
 
 
 class _Nothing(NamedTuple):
-    """A node that owes nothing and lacks nothing."""
+    """A stub that reports no pending work."""
 
     untold: int = 0
     untold_since_ms: int | None = None
@@ -20,17 +20,17 @@ class _Nothing(NamedTuple):
 
 
 def page() -> str:
-    """In the order of `SERIES`. Raises KeyError where a text has no series."""
+    """Return the table in the order of `SERIES`. Raises KeyError if a described series does not exist."""
     types = {family.name: family.type for family in _everything().registry.collect()}
     rows = []
     for name, text in SERIES.items():
         shown = f"{name}_total" if types[name] == "counter" else name
         rows.append((f"`{shown}`", types[name], prose(text)))
-    return table(("series", "type", "what it says"), rows)
+    return table(("series", "type", "meaning"), rows)
 
 
 def _everything() -> Metrics:
-    """A node's metrics with all that they show while it runs."""
+    """Return a node's metrics with every run-time collector attached."""
     metrics = Metrics()
     metrics.watch(MeshMetrics(), lambda: 0)
     metrics.syncing(lambda: {"base_height": 0, "snapshots": [], "fetching": None})

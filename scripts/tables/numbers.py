@@ -1,4 +1,4 @@
-"""docs/guides/users/cli.md: the kinds of official numbers by which a patient can be found."""
+"""Generate the table of national identifier types for patient discovery."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from scripts.tables.markdown import prose, table
 
 
 def kinds() -> str:
-    """Every scheme, those that any country may have last."""
+    """Return the table, with the types that apply to any country last."""
     rows = [(f"`{name}`", prose(scheme.words)) for name, scheme in sorted(SCHEMES.items())]
     rows += [(f"`…-{name}`", prose(scheme.words)) for name, scheme in sorted(ANYWHERE.items())]
     return table(("kind", "what it is"), rows)

@@ -1,6 +1,4 @@
-"""docs/guides/integrators/sdk.md, and the names of applications in sdk/__init__.py: which function and which
-command does each
-operation."""
+"""Generate the tables that map operations to SDK functions and commands, and the SDK's application imports."""
 
 from __future__ import annotations
 
@@ -13,14 +11,14 @@ from scripts.tables.markdown import prose, table
 
 
 def subjects() -> str:
-    """Every module of functions, those of applications among them."""
+    """Return a table of the SDK's modules, including those of applications."""
     own = {name: plugins.summary(name) for name in plugins.names()}
     about = {**sdk.SUBJECTS, **{name: text[:1].lower() + text[1:].rstrip(".") for name, text in own.items()}}
     return table(("module", "what it is for"), [(f"`{name}`", prose(about[name])) for name in sorted(about)])
 
 
 def operations() -> str:
-    """What applications and people can do on the ledger."""
+    """Return a table of the operations that programs and users can submit."""
     rows = [(one, function, COMMANDS[one]) for one, function in _shared()] + list(_of_applications())
     return table(
         ("operation", "function", "command"),
@@ -29,7 +27,7 @@ def operations() -> str:
 
 
 def others() -> str:
-    """What nodes and founders do by themselves."""
+    """Return a table of the operations that only nodes or the genesis block submit."""
     reasons = {**sdk.NODES, **sdk.FOUNDERS}
     return table(("operation", "who submits it"), [(f"`{one}`", prose(why)) for one, why in reasons.items()])
 
@@ -51,7 +49,7 @@ def _shared() -> Iterator[tuple[str, str]]:
 
 
 def _of_applications() -> Iterator[tuple[str, str, str]]:
-    """Function and command are named as the operation is."""
+    """Yield each application operation with its function and command, which are named after it."""
     for contract in plugins.contracts():
         for spec in contract.operations:
             yield spec.name, spec.name, spec.name.replace(".", " ").replace("_", "-")

@@ -8,29 +8,29 @@ from scripts.tables.markdown import code, table
 
 
 def names() -> str:
-    """The parameters of each type, but for those that all have."""
+    """Return a table of each resource type's search parameters, listing the common ones once."""
     common = set(parameters(COMMON))
     rows = [(f"`{kind}`", code(name for name in parameters(kind) if name not in common)) for kind in types()]
     return table(("type", "parameters"), [("every type", code(sorted(common))), *rows])
 
 
 def limits() -> str:
-    """What a search may have and bring."""
+    """Return a table of the limits on searches and their results."""
     return table(
         ("limit", "of"),
         [
             (
                 f"{query.COUNT_DEFAULT}, at most {query.COUNT_MAX:,}",
-                "matches on a page; a larger `_count` gives as many",
+                "matches on a page; a larger `_count` is reduced to the maximum",
             ),
             (f"{query.PARAMETERS_MAX}", "parameters"),
-            (f"{query.VALUES_MAX}", "values, between all commas"),
-            (f"{query.QUERY_BYTES_MAX:,} bytes", "names and values together, in an address or in a form"),
+            (f"{query.VALUES_MAX}", "comma-separated values in one search"),
+            (f"{query.QUERY_BYTES_MAX:,} bytes", "names and values together, in a URL or a form"),
             ("1", "reference that a chain or `_has` follows"),
             (
                 f"{includes.ROUNDS_MAX}",
                 "references that `_include:iterate` and `_revinclude:iterate` follow",
             ),
-            (f"{includes.INCLUDED_MAX:,}", "resources that go along with a page"),
+            (f"{includes.INCLUDED_MAX:,}", "included resources for each page"),
         ],
     )

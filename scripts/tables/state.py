@@ -1,8 +1,7 @@
-"""docs/reference/state.md: every family of keys, from the sentences of `contracts/kernel/keys.py` and the slots of
-the contracts.
+"""Generate the state key reference from the comments in `contracts/kernel/keys.py` and the contracts' slots.
 
-A sentence names the parts of its keys. What the slots say of their widths and values counts: a sentence that says
-something else is an error.
+A comment names the parts of a key. It is an error if the comment disagrees with the slot about their widths or
+value type.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ PART: Final = re.compile(
 
 
 class Family(NamedTuple):
-    """Keys of one prefix, as they are told: the parts with their widths in bytes, and what is said of the value."""
+    """The documentation of one key prefix: its parts with their widths in bytes, and its value."""
 
     parts: tuple[tuple[str, int], ...]
     kind: str
@@ -35,7 +34,7 @@ class Family(NamedTuple):
 
 
 def families() -> dict[bytes, Family]:
-    """What `keys.py` says, by prefix."""
+    """Parse the comments in `keys.py`, by prefix."""
     found = {}
     for sentence in SENTENCE.finditer(Path(keys.__file__).read_text(encoding="utf-8")):
         parts = tuple((one["name"].strip(), _bytes(one["width"])) for one in PART.finditer(sentence["parts"]))
@@ -45,7 +44,7 @@ def families() -> dict[bytes, Family]:
 
 
 def slots() -> dict[bytes, tuple[Contract, Slot[Any]]]:
-    """What the contracts declare, by prefix."""
+    """Return the slots that the contracts declare, by prefix."""
     every = (*CONTRACTS, *plugins.contracts())
     return {slot.prefix: (contract, slot) for contract in every for slot in contract.slots}
 
@@ -65,7 +64,7 @@ def page() -> str:
         said = family.said or (slot.kind.__doc__ or "").strip().partition("\n")[0].rstrip(".")
         value = f"{slot.kind.__name__} [{', '.join(slot.kind.__struct_fields__)}]"
         rows.append((key, f"`{value}`", prose(said), contract.name))
-    return table(("key", "value", "what it says", "contract"), rows)
+    return table(("key", "value", "meaning", "contract"), rows)
 
 
 def _bytes(width: str) -> int:

@@ -48,7 +48,7 @@ async def running(node: HostedNode) -> AsyncIterator[asyncio.Task[None]]:
 
 
 class FakeMesh:
-    """The mesh as the service sees it."""
+    """A fake of the peer mesh methods that the RPC service calls."""
 
     def __init__(self, node: HostedNode) -> None:
         self._node = node
@@ -66,7 +66,7 @@ class FakeMesh:
 
 @dataclass
 class FakeCustody:
-    """A custodian's stores and rules, without what runs beside them."""
+    """A custodian's stores and rules, without its background tasks."""
 
     vault: EnvelopeStore
     custodian: Custodian | None
@@ -83,7 +83,7 @@ class FakeCustody:
 
 
 def service_of(node: HostedNode, vault: Vault | None = None, custodian: Custodian | None = None) -> Service:
-    """The node as its faces see it."""
+    """Build the RPC service of an in-memory node."""
     custody: Any = FakeCustody(vault or Vault(MemoryKV(), envelope_digest, create=True), custodian)
     genesis, store = node.harness.genesis, node.executor.store
     calls = CallsHere(node)
@@ -130,7 +130,7 @@ def service_of(node: HostedNode, vault: Vault | None = None, custodian: Custodia
 
 
 def carrying_of(node: HostedNode, wallet: Wallet | None, **section: Any) -> CarryingDesk:
-    """What hands in acts from home in the name of this wallet's institution."""
+    """Build the service that submits relayed operations as this wallet's institution."""
     return CarryingDesk(
         CarryingSection(**section),
         wallet=wallet,
@@ -142,7 +142,7 @@ def carrying_of(node: HostedNode, wallet: Wallet | None, **section: Any) -> Carr
 
 
 def rooms_of(node: HostedNode, own: bytes | None, **section: Any) -> RoomDesk:
-    """The rooms that an institution's node has."""
+    """Build an institution's signaling service."""
     rules: Any = node.executor
     return RoomDesk(
         own=own,
@@ -157,7 +157,7 @@ def rooms_of(node: HostedNode, own: bytes | None, **section: Any) -> RoomDesk:
 
 
 class CallsHere:
-    """Every institution's own node is this one: it answers sealed calls in the name of whom they are for."""
+    """A fake relay in which this one node answers the encrypted calls to every institution."""
 
     def __init__(self, node: HostedNode) -> None:
         self.service: Service | None = None
@@ -188,7 +188,7 @@ def _break(broken: InvariantBroken) -> None:
 
 def _letters(node: HostedNode, vault: EnvelopeStore) -> LetterDesk:
     async def confirm() -> None:
-        """This node decides alone."""
+        """Return immediately, because a single validator is always up to date."""
 
     return LetterDesk(
         chain_id=node.harness.chain_id,

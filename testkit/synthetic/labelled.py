@@ -1,8 +1,9 @@
-"""Invented patients whose records are sensitive in every way that classification knows, and what each record is of.
+"""Synthetic patients with records for every way in which the classifier detects sensitivity, and the expected
+categories.
 
-Real exports carry hardly any security label. These carry some: labels, codes, links, free text, confidentiality alone,
-and what is sensitive for none of these reasons. What is expected stands beside each resource. It is
-model-labelled, and no output of the classifier. The same seed gives the same bytes, as in `synthetic`.
+Real exports rarely have security labels. These records use labels, codes, links, free text and confidentiality
+flags, and some are sensitive for none of these reasons. The expected categories are model-labelled, and do not come
+from the classifier. The same seed gives the same bytes.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ class Labelled(NamedTuple):
 
 
 def generate_labelled(seed: int, *, minor: bool = False) -> Labelled:
-    """One patient with a record of every kind, in an order that the seed picks; an adult, or of fifteen years."""
+    """Generate an adult or a fifteen-year-old with one record of every kind, in an order that the seed selects."""
     story = _Story(Numbers(f"labelled/{seed}/{minor}"), minor)
     entries = story.entries()
     bundle = {
@@ -120,7 +121,7 @@ class _Story:
         ]
 
     def _linked(self) -> list[tuple[_Resource, set[str]]]:
-        """An encounter for depression and a note written in it. A pulse taken there, and its report, tell nothing."""
+        """Return an encounter for depression and its note, plus a pulse and its report, which are not sensitive."""
         visit = self._new("Encounter") | {
             "status": "finished",
             "class": {"system": SENSITIVITY, "code": "AMB"},

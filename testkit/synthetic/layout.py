@@ -1,4 +1,4 @@
-"""How invented bundles are written down: as varied as real exports, down to the digits of a decimal."""
+"""Serialise synthetic bundles with the formatting variations of real exports."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any, Final
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """How a bundle is written."""
+    """The formatting options of a serialised bundle."""
 
     indent: str | None
     newline: str
@@ -29,7 +29,7 @@ LAYOUTS: Final = (
 
 
 def written(value: Any, layout: Layout, depth: int = 0) -> str:
-    """JSON in a layout. The standard library's writer cannot keep the digits of a Decimal."""
+    """Serialise a value as JSON in a layout. The standard library cannot preserve the digits of a Decimal."""
     if isinstance(value, dict):
         parts = [
             written(name, layout) + layout.colon + written(item, layout, depth + 1)

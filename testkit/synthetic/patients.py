@@ -81,7 +81,7 @@ def generate_population(seed: int, patients: int, resources: int = RESOURCES_DEF
 
 
 class Numbers:
-    """Unbiased enough for invention, and fixed forever: SHA-256(label / counter)."""
+    """A reproducible pseudorandom generator, SHA-256(label / counter), whose output must never change."""
 
     def __init__(self, label: str) -> None:
         self._label = label
@@ -101,7 +101,7 @@ class Numbers:
 
 
 class _Patient:
-    """One invented life, as an endless stream of resources."""
+    """One synthetic patient, as an endless stream of resources."""
 
     def __init__(self, numbers: Numbers) -> None:
         self._numbers = numbers

@@ -1,4 +1,4 @@
-"""The words that invented patients are made of: names, places, and a few codes of the usual code systems."""
+"""The names, places and clinical codes from which synthetic patients are generated."""
 
 from __future__ import annotations
 
