@@ -226,8 +226,8 @@ async def test_who_locks_the_page_leaves_no_keys_there(consilium_cluster: Any, v
     page, held = visitor.page, "() => Boolean(document.querySelector('cs-place').session.wallet)"
     await visitor.log_in(consilium_cluster, consilium_cluster.patient.wallet, "network")
     assert await page.evaluate(held)
-    await page.get_by_role("button", name="Lock").click()
-    await page.get_by_role("button", name="Lock").wait_for(state="detached")
+    await page.get_by_role("button", name="Lock", exact=True).click()
+    await page.get_by_role("button", name="Lock", exact=True).wait_for(state="detached")
     await visitor.loaded()
     assert not await page.evaluate(held)
 

@@ -62,5 +62,5 @@ async def test_a_new_user_sees_who_read(visitor: Visitor, address: str) -> None:
     await page.get_by_role("button", name="Continue as Ada").click()
     await page.locator("h1:focus").wait_for()
     await visitor.loaded()
-    await page.get_by_role("button", name="Lock").click()
+    await page.get_by_role("button", name="Lock", exact=True).click()
     await page.get_by_role("button", name="Continue as Ada").wait_for()

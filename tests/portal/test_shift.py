@@ -26,7 +26,7 @@ async def test_a_shift_ends_when_the_screen_is_locked(consilium_cluster: Any, vi
             return 0 if found is None else len(found.keys)
 
         assert await keys() == 2  # the browser's, and the endpoint's
-        await visitor.page.get_by_role("button", name="Lock").click()
+        await visitor.page.get_by_role("button", name="Lock", exact=True).click()
         await visitor.page.get_by_role("button", name="I work here").wait_for()
         async with asyncio.timeout(30):
             while True:

@@ -73,7 +73,7 @@ async def test_a_wallet_is_at_home_in_the_browser(consilium_cluster: Any, visito
     await devtools.send("WebAuthn.addVirtualAuthenticator", {"options": options})
     await page.get_by_role("button", name="Unlock with a passkey").click()
     await page.get_by_text("Your passkey unlocks it").wait_for()
-    await page.get_by_role("button", name="Lock").click()
+    await page.get_by_role("button", name="Lock", exact=True).click()
     await page.get_by_role("button", name="Use my passkey").click()
     await visitor.loaded()
 

@@ -74,7 +74,7 @@ async def test_two_break_the_glass_and_no_note_is_lost(
         await page.get_by_text("Draft saved.").wait_for()
         await visitor.look("note")
         await page.get_by_role("textbox").press_sequentially(" No fever.")
-        await page.get_by_role("button", name="Lock").click()
+        await page.get_by_role("button", name="Lock", exact=True).click()
         assert await page.evaluate("() => localStorage.length + sessionStorage.length") == 0
 
         await log_in(visitor, cluster, 1, "Dr Lee")
