@@ -47,7 +47,7 @@ async def test_a_consent_is_granted_by_name(tmp_path: Path, monkeypatch: pytest.
         by_address = ("--node", cluster.nodes[WARD].url())
         assert (await desk.run(*grant, "St. Anna", *by_address, "--yes"))["grantee"] == anna.hex()
         missed = await desk.run(*grant, "St. Ana", *by_address, "--yes", status=2)
-        assert "known here: St. Anna" in missed["error"]["detail"]
+        assert "similar names: St. Anna" in missed["error"]["detail"]
 
         log = await desk.run("consent", "list", *ward, "--patient", ada)
         assert [one["grantee"] for one in log] == [anna.hex()] * 2

@@ -74,7 +74,7 @@ def test_one_moment_in_many_spellings(text: str) -> None:
         ("2026-10-25 02:30", "that time occurs twice"),
         ("2026-12-28 9:30 Europe/Atlantis", "no zone is called"),
         ("Thu 28 Dec 2026 9:30", "2026-12-28 is a Monday"),
-        ("tomorrow 9:30 EST", "EST is not your zone"),
+        ("tomorrow 9:30 EST", "EST is not your time zone"),
         ("tomorrow 9:30 +25:00", "no zone has the offset"),
         ("9999-12-31 23:59 -05:00", "the year 9999 is out of range"),
         ("29.2. 9:30", "'29.2.' is not a date"),

@@ -152,7 +152,7 @@ def test_an_own_name_needs_no_more_unless_another_has_it(book: AddressBook) -> N
     assert run("sign", "Dr Lee").exit_code == 0
     impostor = Known(BERT, "Dr. L\u0435e")
     done = run("sign", "Dr Lee", known=[impostor])
-    assert "others are called that too: b2b2b2b2" in done.stderr
+    assert "others have the same name: b2b2b2b2" in done.stderr
     assert done.exit_code == 2
 
 
@@ -167,7 +167,7 @@ def test_two_with_one_name_are_told_apart_by_their_ids() -> None:
 
 def test_an_unknown_name_brings_the_nearest() -> None:
     done = run("look", "St. Ana")
-    assert (done.exit_code, "known here: St. Anna" in done.stderr) == (2, True)
+    assert (done.exit_code, "similar names: St. Anna" in done.stderr) == (2, True)
     assert "config.missing" in run("look", "St. Anna", node="elsewhere").stderr
 
 

@@ -17,13 +17,13 @@ def line(colours: bool = False, **event: object) -> str:
 
 def test_a_founder_reads_for_whom_the_node_waits() -> None:
     said = line(event="node.waiting", level="warning", whom="b, c and d", reachable=1, validators=4, needed=3)
-    assert said == "waits for b, c and d: 1 of 4 answer, 3 are needed"
+    assert said == "waiting for b, c and d: 1 of 4 validators reachable, 3 are needed"
 
 
 def test_peers_have_their_names_where_they_are_known() -> None:
     away = {"event": "p2p.dial_failed", "peer": KEY, "address": "a:1", "error": "timeout"}
-    assert line(**away, peer_name="St. Anna") == "St. Anna is away: timeout (a:1)"
-    assert line(**away) == "node abababababab… is away: timeout (a:1)"
+    assert line(**away, peer_name="St. Anna") == "St. Anna is unreachable: timeout (a:1)"
+    assert line(**away) == "node abababababab… is unreachable: timeout (a:1)"
 
 
 def test_what_has_no_sentence_shows_its_fields() -> None:
