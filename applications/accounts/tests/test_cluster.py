@@ -23,7 +23,7 @@ README = Path(__file__).parents[1] / "README.md"
 
 def commands(heading: str) -> list[str]:
     """Those of a section, but for the ones that make the cluster."""
-    walk = README.read_text().partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+    walk = README.read_text().partition(f"\n### {heading}\n")[2].partition("\n##")[0]
     blocks = re.findall(r"^```\n(.*?)^```$", walk, flags=re.DOTALL | re.MULTILINE)
     typed = "".join(blocks).splitlines()
     return [line for line in typed if line and not line.startswith("consilium cluster ")]
@@ -34,7 +34,7 @@ async def test_the_walk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
     said = []
     async with LocalCluster(4, tmp_path / "town") as cluster:
         desk = Desk(cluster, tmp_path)
-        for line in (*commands("A walk"), *commands("Money that waits"), *commands("Programmes")):
+        for line in (*commands("Walkthrough"), *commands("Pledges"), *commands("Programmes")):
             program, *typed = shlex.split(line)
             assert program == "consilium"
             yes = [] if "--yes" in typed or not {"--to", "--at"} & {*typed} else ["--yes"]

@@ -23,7 +23,7 @@ README = (Path(__file__).parents[1] / "README.md").read_text()
 
 
 def section(heading: str) -> str:
-    return README.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+    return README.partition(f"\n### {heading}\n")[2].partition("\n##")[0]
 
 
 def commands(heading: str) -> list[str]:
@@ -47,7 +47,7 @@ async def test_the_walk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
     ada = ""
     async with LocalCluster(4, tmp_path / "town") as cluster:
         desk = Desk(cluster, tmp_path)
-        for line in (*commands("A walk"), *commands("The patient's word")):
+        for line in (*commands("Walkthrough"), *commands("Proof of service")):
             program, *typed = shlex.split(line.replace("$ADA", ada))
             assert program == "consilium"
             told = await desk.run(*typed)

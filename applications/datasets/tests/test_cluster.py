@@ -24,7 +24,7 @@ README = Path(__file__).parents[1] / "README.md"
 
 def blocks() -> list[tuple[str, str, str]]:
     """Of the walk, in order: the file that the text before a block names last, its language, and what is in it."""
-    walk = README.read_text().partition("\n## A walk\n")[2].partition("\n## ")[0]
+    walk = README.read_text().partition("\n### Walkthrough\n")[2].partition("\n##")[0]
     found = re.split(r"^```(\w*)\n(.*?)^```$", walk, flags=re.DOTALL | re.MULTILINE)
     return [
         ((re.findall(r"`(\w+\.\w+)`", text) or [""])[-1], language, content)

@@ -22,7 +22,7 @@ README = Path(__file__).parents[1] / "README.md"
 
 def typed() -> list[str]:
     """The lines of the section."""
-    walk = README.read_text().partition("\n## A walk\n")[2].partition("\n## ")[0]
+    walk = README.read_text().partition("\n### Walkthrough\n")[2].partition("\n##")[0]
     blocks = re.findall(r"^```\n(.*?)^```$", walk, flags=re.DOTALL | re.MULTILINE)
     return [line for line in "".join(blocks).splitlines() if line]
 

@@ -40,7 +40,7 @@ def lay_out(folder: Path, walk: str, patients: list[list[str]]) -> None:
 
 async def test_the_walk(consilium_cluster: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    walk = README.read_text().partition("\n## A walk\n")[2].partition("\n## ")[0]
+    walk = README.read_text().partition("\n### Walkthrough\n")[2].partition("\n##")[0]
     people = [await demo.patients(consilium_cluster.session(place)) for place in range(2)]
     lay_out(consilium_cluster.folder, walk, [[one.patient.hex() for one in some] for some in people])
     desk = Desk(consilium_cluster, tmp_path)

@@ -23,7 +23,7 @@ README = Path(__file__).parents[1] / "README.md"
 
 def commands() -> list[str]:
     """Those of the section, but for the ones that make the cluster."""
-    walk = README.read_text().partition("\n## A walk\n")[2].partition("\n## ")[0]
+    walk = README.read_text().partition("\n### Walkthrough\n")[2].partition("\n##")[0]
     blocks = re.findall(r"^```\n(.*?)^```$", walk, flags=re.DOTALL | re.MULTILINE)
     typed = "".join(blocks).splitlines()
     return [line for line in typed if line and not line.startswith("consilium cluster ")]

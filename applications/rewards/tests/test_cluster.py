@@ -22,7 +22,7 @@ README = Path(__file__).parents[1] / "README.md"
 
 def commands(heading: str) -> list[str]:
     """Those of a section, but for the ones that make the cluster."""
-    walk = README.read_text().partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+    walk = README.read_text().partition(f"\n### {heading}\n")[2].partition("\n##")[0]
     typed = "".join(re.findall(r"^```\n(.*?)^```$", walk, flags=re.DOTALL | re.MULTILINE)).splitlines()
     return [line for line in typed if line.startswith("consilium ") and " cluster " not in line]
 
@@ -38,7 +38,7 @@ async def test_the_walk(tmp_path: Path) -> None:
     told = {}
     async with LocalCluster(4, tmp_path / "town") as cluster:
         desk = Desk(cluster, tmp_path)
-        for line in commands("A walk"):
+        for line in commands("Walkthrough"):
             _, *typed = shlex.split(line)
             told[typed[1]] = await desk.run(*typed)
         earned = told["earn"]
@@ -46,7 +46,7 @@ async def test_the_walk(tmp_path: Path) -> None:
         assert [one["code"] for one in told["mine"]["vouchers"]] == [earned["code"]]
         taken = await desk.run("accounts", "take", earned["code"], "--node", "town/node-2")
         assert taken["amount"] == "5.00"
-        for line in commands("One person, one membership"):
+        for line in commands("One membership per person"):
             _, *typed = shlex.split(line)
             await desk.run(*typed)
         elsewhere = ("--institution", "town/node-1", "--node", "town/node-2")

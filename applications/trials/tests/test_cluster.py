@@ -32,7 +32,7 @@ NAMED = {
 
 def commands() -> list[str]:
     """Those of the walk, but for the ones that make the cluster."""
-    walk = README.read_text().partition("\n## A walk\n")[2].partition("\n## ")[0]
+    walk = README.read_text().partition("\n### Walkthrough\n")[2].partition("\n##")[0]
     blocks = re.findall(r"^```\n(.*?)^```$", walk, flags=re.DOTALL | re.MULTILINE)
     return [line for line in "".join(blocks).splitlines() if not line.startswith("consilium cluster ")]
 
