@@ -20,7 +20,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has seen no block for minutes, though an idle network makes one every half minute"
           remedy: "`consilium node status DIR` begins with whom the chain waits for: call these institutions. Restart no node."
-          page: docs/guides/operators/running.md#alive-and-healthy
+          page: docs/guides/operators/running.md#health-checks
 
       - alert: ConsiliumNotCurrent
         expr: consilium_confirmed_age_seconds > 60
@@ -29,7 +29,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is cut off or behind, and releases no records"
           remedy: "`consilium doctor DIR` asks each of the other nodes. While the node catches up, leave it alone."
-          page: docs/guides/operators/running.md#find-what-is-wrong
+          page: docs/guides/operators/running.md#diagnose-problems
 
       - alert: ConsiliumPeersLost
         expr: consilium_peers_connected < max_over_time(consilium_peers_connected[1d])
@@ -38,7 +38,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reaches {{ $value }} nodes, and reached more within a day"
           remedy: "`consilium top DIR` shows who is away: ask that institution. If all are, look at this machine's own network."
-          page: docs/guides/operators/running.md#find-what-is-wrong
+          page: docs/guides/operators/running.md#diagnose-problems
 
       - alert: ConsiliumDiskNearlyFull
         expr: consilium_disk_warning > 0
@@ -65,7 +65,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} takes long to keep what the node writes ({{ $labels.store }})"
           remedy: "Each vote waits for it. Take away what else writes there, or give the node a disk of its own."
-          page: docs/guides/operators/running.md#find-what-is-wrong
+          page: docs/guides/operators/running.md#diagnose-problems
 
       - alert: ConsiliumPartsFailing
         expr: consilium_parts_failing > 0
@@ -74,7 +74,7 @@ groups:
         annotations:
           summary: "{{ $value }} parts of {{ $labels.instance }} do not work"
           remedy: "`failing` in `consilium node status DIR` names them, with the reason."
-          page: docs/guides/operators/running.md#what-may-fail
+          page: docs/guides/operators/running.md#component-failures
 
       - alert: ConsiliumEndsSoon
         expr: consilium_ending_soon > 0
@@ -83,7 +83,7 @@ groups:
         annotations:
           summary: "A certificate, credential or vote of {{ $labels.instance }} ends soon"
           remedy: "`consilium doctor DIR` names it, and says what to do."
-          page: docs/guides/operators/running.md#change-keys
+          page: docs/guides/operators/running.md#rotate-keys-and-certificates
 
       - alert: ConsiliumClockWrong
         expr: consilium_clock_ahead_seconds != 0
@@ -92,7 +92,7 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.instance }} is {{ $value }} seconds ahead of most validators'"
           remedy: "Set it, and let the machine keep it right, with chrony or systemd-timesyncd."
-          page: docs/guides/operators/running.md#find-what-is-wrong
+          page: docs/guides/operators/running.md#diagnose-problems
 
       - alert: ConsiliumRulesMissing
         expr: consilium_rules_missing > 0

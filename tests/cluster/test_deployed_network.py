@@ -65,7 +65,7 @@ def stop(child: processes.Child) -> None:
 
 @pytest.fixture(scope="module")
 def hospitals(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hospitals]:
-    """Follows "Found a network" in docs/guides/users/cli.md. The operators exchange only their cards and the
+    """Follows "Create a network" in docs/guides/users/cli.md. The operators exchange only their cards and the
     genesis document."""
     folders = {name: tmp_path_factory.mktemp(name) / "srv" / "node" for name in NAMES}
     mail = tmp_path_factory.mktemp("mail")

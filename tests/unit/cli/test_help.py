@@ -1,5 +1,5 @@
 """Every command can be learnt from its own help, and can be used by programs. `scripts/docs` writes
-docs/guides/users/cli.md."""
+docs/reference/commands.md."""
 
 from __future__ import annotations
 
