@@ -12,7 +12,7 @@ from tests.architecture.rules import PROJECT, product_files
 
 DOCUMENT = (PROJECT / "docs/internals/consensus.md").read_text(encoding="utf-8")
 HEADINGS = re.findall(r"^##+ (.+)$", DOCUMENT, re.MULTILINE)
-CITATION = re.compile(r'docs/consensus\.md, ((?:"[^"]+"(?:,? and |, )?)+)')
+CITATION = re.compile(r'docs/internals/consensus\.md, ((?:"[^"]+"(?:,? and |, )?)+)')
 MODULES = sorted(path for path in (PROJECT / "consensus").glob("*.py") if path.name != "__init__.py")
 SCENARIOS = PROJECT / "tests" / "scenarios"
 INVARIANTS = (
