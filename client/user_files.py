@@ -1,6 +1,7 @@
-"""Files that commands read and write: bounded; whole or not at all; none in place of another that nobody meant to lose.
+"""Read and write users' files for commands, with size limits, atomic writes and no accidental overwrites.
 
-Whoever does what cannot be done twice (opens a summary, makes a key) asks first whether the result can be kept.
+A command with an irreversible effect, such as opening a summary or creating a key, first checks that it can save
+the result.
 """
 
 from __future__ import annotations
@@ -26,31 +27,37 @@ _GIVEN: Final = {
     "config.missing": "cli.unreadable",
     "config.unreadable": "cli.unreadable",
 }
-"""Codes that speak of a node's own files, and what they are called where a command was given the file."""
+"""Maps the error codes for a node's own files to the codes for files given to a command."""
 
 _T = TypeVar("_T")
 
 
 def require_free(*paths: Path) -> None:
-    """That new files can be written there, as far as that can be known. Raises Refused `cli.unwritable`."""
+    """Check that these paths do not exist and their folders are writable. Raises Refused `cli.unwritable`."""
     for path in paths:
         if path.exists():
             raise Refused("cli.unwritable", f"{path} exists")
         if not os.access(path.absolute().parent, os.W_OK | os.X_OK):
-            raise Refused("cli.unwritable", f"{path}: no folder that can be written to")
+            raise Refused("cli.unwritable", f"{path}: the folder does not exist or is not writable")
 
 
 def named_file(text: str) -> Path | None:
-    """The file that a text names, where a code or a name may stand instead of one."""
+    """Return an argument as a path if it names an existing file, otherwise None.
+
+    The argument may be a code or a name.
+    """
     path = Path(text)
     try:
         return path if path.is_file() else None
-    except OSError:  # no file has so long a name
+    except OSError:  # the text is too long to be a file name
         return None
 
 
 def free_path(text: str) -> Path:
-    """A `parser` for a new file's path: nothing is done for what cannot be kept. Raises Refused `cli.unwritable`."""
+    """Parse an output path option, and fail early if a new file cannot be written there.
+
+    Raises Refused `cli.unwritable`.
+    """
     path = Path(text)
     require_free(path)
     return path
@@ -63,12 +70,15 @@ def write_new(path: Path, raw: bytes, mode: int = 0o644) -> None:
 
 
 def write_json(path: Path, value: object) -> None:
-    """Write a new document, for people to look into and hand on. Raises Refused `cli.unwritable`."""
+    """Write a value to a new, human-readable JSON file. Raises Refused `cli.unwritable`."""
     write_new(path, json.dumps(value, indent=2).encode() + b"\n")
 
 
 def read_given(path: Path, bytes_max: int) -> bytes:
-    """What a file has that the command was given. Raises Refused `cli.unreadable`, `cli.bad_value` (too long)."""
+    """Read a file that was given to a command.
+
+    Raises Refused `cli.unreadable`, or `cli.bad_value` if it is too large.
+    """
     try:
         return read_bounded(path, bytes_max)
     except Refused as refusal:
@@ -79,10 +89,12 @@ def read_given(path: Path, bytes_max: int) -> bytes:
 
 
 def read_json(path: Path, kind: type[_T]) -> _T:
-    """A document that somebody handed over. Raises Refused `cli.bad_value`, `codec.malformed` (a member comes twice),
-    `config.*` (the file)."""
+    """Read and decode a small JSON file.
+
+    Raises Refused `cli.bad_value`, `codec.malformed` (duplicate key) or `config.*` (unreadable).
+    """
     from consilium.client.rpc.values import (
-        decode_json,  # brings aiohttp, which few commands need for their files
+        decode_json,  # imports aiohttp, which most commands do not need
     )
 
     raw = read_edited(path, DOCUMENT_BYTES_MAX)
@@ -94,7 +106,7 @@ def read_json(path: Path, kind: type[_T]) -> _T:
 
 
 def write_over(path: Path, raw: bytes, mode: int = 0o644) -> None:
-    """Write a file, in place of what is there. Raises Refused `cli.unwritable`."""
+    """Write a file atomically, replacing any existing one. Raises Refused `cli.unwritable`."""
     try:
         files.write_atomically(path, raw, mode)
     except OSError as error:
@@ -102,7 +114,7 @@ def write_over(path: Path, raw: bytes, mode: int = 0o644) -> None:
 
 
 def private_folder(path: Path) -> None:
-    """Make a folder for its owner alone, unless it is there. Raises Refused `cli.unwritable`."""
+    """Create an owner-only folder if it does not exist. Raises Refused `cli.unwritable`."""
     try:
         path.mkdir(mode=PRIVATE_FOLDER_MODE, parents=True, exist_ok=True)
     except OSError as error:

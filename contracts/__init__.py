@@ -1,1 +1,1 @@
-"""What transactions mean: one file per health application. Pure."""
+"""The shared contracts: the deterministic logic that executes transactions, one module per subject. They do no I/O."""

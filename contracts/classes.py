@@ -1,4 +1,4 @@
-"""Sensitivity classes stand in `contracts.kernel.classes`. Programs know it by this name, which stays."""
+"""A compatibility alias for `contracts.kernel.classes`, which defines the sensitivity categories."""
 
 from __future__ import annotations
 

@@ -1,14 +1,13 @@
-"""The one way in for an application: a session with a node, and a function for every act on the ledger.
+"""The Python SDK: a session with a node, and a function for every ledger operation.
 
     async with sdk.connect("http://127.0.0.1:7200", wallet, chain_id=known) as session:
         granted, _ = await sdk.consent.grant(session, reader, ["TREAT"], not_before_ms=now, not_after_ms=end)
         asked = await sdk.access.request(session, "TREAT", record_ids=[record])
         opened = await sdk.access.fetch(session, asked)
 
-The functions stand in modules by subject, all of them here; `SUBJECTS` says what each is for, those too that submit
-nothing: charts, studies, pseudonyms, recovery words. `OPERATIONS` says which function does each of the ledger's
-operations, `NODES` and `FOUNDERS` which are nobody's to call and why. Tests hold all of it against the registry and the
-page, docs/guides/integrators/sdk.md.
+The functions are grouped in modules by subject, which `SUBJECTS` describes. `OPERATIONS` maps each ledger operation
+to its function, and `NODES` and `FOUNDERS` list the operations that applications never submit. Tests check these
+tables against the contract registry and docs/guides/integrators/sdk.md.
 """
 
 from __future__ import annotations
@@ -158,7 +157,7 @@ __all__ = [
     "writing",
 ]
 
-# The names that programs of the first release know these modules by.
+# Aliases for the module names of the first release.
 attesting = attestation
 consenting = consent
 credentialing = credentials
@@ -231,78 +230,78 @@ OPERATIONS: Final[dict[str, Callable[..., Any]]] = {
     "writing.order": writing.order,
     "writing.stop": writing.stop,
 }
-"""Operation to function."""
+"""Maps each ledger operation to the SDK function that submits it."""
 
 NODES: Final[dict[str, str]] = {
-    "disclosure.attest": "a custodian's node says what it released",
-    "erasure.attest": "a holder's node says what it destroyed",
-    "governance.ready": "a candidate's node says that it has caught up",
-    "governance.report_evidence": "a node brings the contradiction that it saw",
-    "governance.replace_key": "`consilium node new-key` has it signed by both keys of a node",
-    "governance.returned": "a validator's node says that it lost its memory",
-    "readings.commit": "an author's node commits to its log of who read the institution's own records",
-    "rules.equipped": "a validator's node says which proposed rules it has",
+    "disclosure.attest": "a custodian's node attests what it released",
+    "erasure.attest": "a holder's node attests what it destroyed",
+    "governance.ready": "a candidate validator's node reports that it has caught up",
+    "governance.report_evidence": "a node reports evidence of equivocation",
+    "governance.replace_key": "`consilium node new-key` signs it with the node's old and new keys",
+    "governance.returned": "a validator's node reports that it lost its vote log",
+    "readings.commit": "an author's node commits to its log of reads of the institution's own records",
+    "rules.equipped": "a validator's node reports which proposed contract versions it supports",
 }
-"""Operations that nodes submit by themselves: there is nothing for an application to say."""
+"""The operations that nodes submit automatically, which have no SDK function."""
 
 FOUNDERS: Final[dict[str, str]] = {
     "identity.found": "in the genesis document only: `consilium network found`",
     "rules.found": "in the genesis document only; later by vote: `consilium governance switch`",
     "settings.found": "in the genesis document only; later by vote: `consilium governance propose --settings`",
 }
-"""Operations of the genesis document."""
+"""The operations that appear only in the genesis document."""
 
 
 SUBJECTS: Final[dict[str, str]] = {
-    "access": "asking, and opening what custodians release",
-    "accounting_export": "a patient's accounting as a table, each line with its receipt",
-    "attestation": "acts that take two, as a draft that goes from one to the other",
-    "carried": "acts signed with a thing's own key, by who is not enrolled, as a file for a member to hand in",
-    "carrying": "having such acts handed in by an institution's node, where no member is by",
-    "charts": "reading more than one decision has room for: a patient's chart, a ward round",
-    "consent": "consents, their conditions, and passing on",
-    "contradictions": "validators that contradicted themselves, as the ledger proves it",
-    "copies": "which records of two institutions are one document, for who reads both",
-    "corrections": "a new version in the place of a record, and who is told",
-    "credentials": "licences and other credentials: issued, bound to a key, taken back",
-    "decisions": "decisions that outlast a process, for readings that go on after a crash",
-    "did_document": "identities as other systems read them: DIDs and DID documents",
-    "disclosures": "to whom a patient's records went, with proof that no line is missing",
-    "documents": "what institutions publish for everybody, and adopt together: protocols, rules, forms",
-    "emergency": "breaking the glass, reviews, notices",
-    "epochs": "new keys for a compartment, the same custodians or others",
-    "erasure": "erasure, holds, certificates",
-    "erasure_certificate": "verifying a certificate of erasure offline",
-    "fhir": "a FHIR bundle into a patient's chart, checked and classified, in one call",
-    "files": "files of any size, such as imaging: recorded, and read by whom the ledger allows",
-    "governance": "proposals and votes of institutions",
-    "guests": "sharing by a link, with somebody whom no member enrolled",
-    "history": "what happened to somebody: records, accesses, consents",
-    "identity": "keys that are added and revoked; staff that is suspended",
-    "linked_denials": "denials of linked accounts, kept in step",
-    "linking": "two accounts of one person: linking them, and finding who is linked",
-    "mandates": "legal mandates, countersigned",
-    "moving": "moving a record to another class or account, and who read the old one",
-    "own_records": "an institution's own records, read without the ledger; and who read them, for the patient",
-    "patients": "finding a patient by a card, a one-time key or an official number",
-    "preferences": "what a patient decides once for everybody",
-    "pseudonyms": "one wallet, another identity at every institution",
-    "readers": "who was allowed to read a record, for whom it concerns that it changed",
-    "records": "enrolling, compartments, shares, recording",
-    "recovery_words": "a wallet as 24 words, and again from these and the chain",
-    "representation": "delegates, guardians, take-over",
-    "research": "charts for research: only of who permits it, and only the general class",
-    "rules": "which rules the network runs, and switching them",
-    "sessions": "session keys for staff",
-    "staff": "what institutions call those who work for them, for the patients whom that concerns",
-    "studies": "as `files`, for an institution's own: recorded and read by their author",
-    "summaries": "emergency summaries, opened without a quorum",
-    "teams": "teams of an institution",
-    "treatment": "treatment relationships",
-    "unlinking": "parting linked accounts, and whose each new record is",
-    "writing": "orders, and what somebody wrote into a chart without a reason",
+    "access": "request access to records, and decrypt what custodians release",
+    "accounting_export": "export a patient's accounting of disclosures as a table, with a receipt for each entry",
+    "attestation": "co-sign operations, on one computer or by exchanging a draft",
+    "carried": "sign relayed operations with a one-time key, as a file for a member to submit",
+    "carrying": "ask an institution's node to submit relayed operations",
+    "charts": "read any number of records, such as a patient's chart or a ward round",
+    "consent": "grant, revoke and delegate consents, with optional conditions",
+    "contradictions": "list the ledger's evidence of validator equivocation",
+    "copies": "detect records from different institutions that duplicate one document",
+    "corrections": "supersede a record with a corrected version, and notify its readers",
+    "credentials": "issue and revoke licences and other credentials",
+    "decisions": "store access decisions, so that a read can resume after a crash",
+    "did_document": "represent identities as DIDs and DID documents",
+    "disclosures": "fetch a patient's accounting of disclosures, with proof of completeness",
+    "documents": "publish and adopt public documents, such as protocols, rules and forms",
+    "emergency": "declare and review break-glass emergencies, and list notifications",
+    "epochs": "rotate a compartment's key or change its custodians",
+    "erasure": "request erasure, place legal holds and build erasure certificates",
+    "erasure_certificate": "verify an erasure certificate offline",
+    "fhir": "validate, classify and import a FHIR bundle into a patient's chart",
+    "files": "upload and download files of any size, such as imaging studies",
+    "governance": "propose and vote on changes to the network",
+    "guests": "share records by link with a recipient who has no account",
+    "history": "list a subject's records, access log and consents",
+    "identity": "add and revoke keys, and suspend staff",
+    "linked_denials": "synchronise denials between linked accounts",
+    "linking": "link two accounts of one patient, and find linked accounts",
+    "mandates": "issue and withdraw countersigned legal mandates",
+    "moving": "move a record to another sensitivity category or account",
+    "own_records": "read an institution's own records without the ledger, and audit those reads as a patient",
+    "patients": "find a patient by card, one-time key or national identifier",
+    "preferences": "set a patient's network-wide preferences",
+    "pseudonyms": "derive a separate identity for each institution from one wallet",
+    "readers": "list a record's past readers, to notify them of a change",
+    "records": "enrol identities, create compartments, deliver key shares and write records",
+    "recovery_words": "export a wallet as a 24-word recovery phrase, and restore it",
+    "representation": "appoint delegates and guardians, and claim a managed account",
+    "research": "read the general category of charts whose patients permit research",
+    "rules": "query and upgrade protocol and contract versions",
+    "sessions": "authorise session keys for staff",
+    "staff": "look up practitioners' display names on behalf of a patient",
+    "studies": "write large files and read them back as their author",
+    "summaries": "place emergency summaries, and open them without a quorum",
+    "teams": "manage an institution's teams",
+    "treatment": "attest and end treatment relationships",
+    "unlinking": "unlink accounts, and assign the records made while they were linked",
+    "writing": "authorise writing to a chart, and confirm or hide records written without a basis",
 }
-"""Module to what it is for."""
+"""Maps each SDK module to a one-line description."""
 
 
 # written by scripts/docs: application modules
@@ -344,11 +343,14 @@ if TYPE_CHECKING:
     recovering = recovery
 
 _RENAMED: Final = {"recovering": "recovery"}
-"""Applications that programs of the first release know by another name."""
+"""Maps first-release application names to their current names."""
 
 
 def __getattr__(name: str) -> ModuleType:
-    """An application's functions, by its name; and what takes the definitions of FHIR to import."""
+    """Import an application's client module, or the FHIR importer, on first use.
+
+    The FHIR definitions are slow to load.
+    """
     if name == "fhir":
         return importlib.import_module("consilium.ingest.importer")
     wanted = _RENAMED.get(name, name)
@@ -366,16 +368,25 @@ async def connect(
     token: str | None = None,
     sender: bytes | None = None,
 ) -> AsyncIterator[Session]:
-    """A session of a wallet with a node, or with the first of several that answers.
+    """Open a session for a wallet, as an async context manager.
 
-    `chain_id` (32 bytes) is the network that is meant: whoever does not trust the node must give it. `token` opens the
-    node's privileged methods. `sender` is whom the key speaks for, as in `Session`. Raises Refused
-    `genesis.wrong_network`, `rpc.*`.
+    Args:
+        urls: One node's address, or several for failover.
+        wallet: The wallet that signs transactions.
+        chain_id: The expected 32-byte network id. It is required if the node is not trusted.
+        token: The token for the first node's privileged methods.
+        sender: The identity that the wallet signs for, as in `Session`.
+
+    Yields:
+        The session.
+
+    Raises:
+        Refused: `genesis.wrong_network`, `rpc.*`.
     """
     async with RpcClient(urls, token) as rpc:
         genesis = await rpc.genesis()
         if chain_id is not None and genesis.chain_id != chain_id:
-            raise Refused("genesis.wrong_network", f"the node's is {genesis.chain_id.hex()}")
+            raise Refused("genesis.wrong_network", f"the node belongs to network {genesis.chain_id.hex()}")
         yield Session(rpc, genesis, wallet, sender=sender)
 
 

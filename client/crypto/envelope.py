@@ -1,15 +1,15 @@
-"""The envelope: one record, sealed. Wire types, digests, and where each byte stands. `docs/concepts/encryption.md`
-is its page.
+"""The envelope format, which holds one encrypted record. See `docs/concepts/encryption.md`.
 
     envelope = head length:u32be || head || stream
 
-The *head* is a canonical Wire value: the author-signed header, sealed to the custodians; the data key wrapped to the
-compartment and to the author's institution; the commitment to the data key. The *stream* is the payload's secretstream,
-whose associated data is a digest of context and head: no part of an envelope can be exchanged.
+The *head* is a canonical Wire value with the author-signed header (encrypted to the custodians), the data key
+wrapped to the compartment and to the author's institution, and a commitment to the data key. The *stream* is the
+payload's secretstream. Its associated data is a digest of context and head, so no part of an envelope can be
+substituted. The *context* is not stored in the envelope: the reader takes it from the chain, and every part depends
+on it.
 
-The *context* is not in the envelope: whoever opens it takes it from the chain, and everything inside depends on it.
-The chain carries two digests and nothing else of an envelope: `envelope_digest`, by which vaults keep it, and the
-`anchor`, which commits to the parts one by one.
+The chain stores only two digests of an envelope: `envelope_digest`, its key in vaults, and the `anchor`, which
+commits to each part separately.
 """
 
 from __future__ import annotations

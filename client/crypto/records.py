@@ -1,9 +1,9 @@
-"""Payload to envelope, and envelope to payload. No function here takes a nonce, a data key or an ephemeral secret.
+"""Encrypt payloads into envelopes and decrypt them. Encryption generates all nonces and secrets internally.
 
-Sealing: a random data key; the author-signed header, sealed to the custodians; the key, wrapped to the compartment and
-to the author's institution; the payload as a padded stream bound to all of these. Opening: the wrap's proof, each
-custodian's proof, the key commitment, the author's signature, every chunk, the final tag: nothing is returned before
-the last of them held. The formats stand in `docs/concepts/encryption.md`.
+Encryption generates a random data key, encrypts the signed header to the custodians, wraps the key to the
+compartment and the author's institution, and encrypts the padded payload bound to all of these. Decryption returns
+nothing until it has verified the wrap proof, each custodian's proof, the key commitment, the author's signature,
+every chunk and the final tag. See `docs/concepts/encryption.md` for the formats.
 """
 
 from __future__ import annotations

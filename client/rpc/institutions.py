@@ -30,10 +30,13 @@ async def ask_institution(
     params: dict[str, Any],
     kind: type[_T],
 ) -> _T:
-    """A method of an institution's own node, wherever that is; docs/reference/rpc.md says which there are. The key
-    is what the
-    ledger has for the institution. Raises Refused `institutions.unreached`, `sealing.*`, `rpc.*`,
-    `codec.oversized`, and what it says."""
+    """Call a method on an institution's node through any node. docs/reference/rpc.md lists the available methods.
+
+    `encryption_key` is the institution's key from the ledger.
+
+    Raises:
+        Refused: `institutions.unreached`, `sealing.*`, `rpc.*`, `codec.oversized`, and the method's own errors.
+    """
     number, body = request(method, params)
     call = seal_call(encryption_key, body)
     if len(call.sealed) > CALL_BYTES_MAX:

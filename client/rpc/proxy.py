@@ -24,10 +24,11 @@ _T = TypeVar("_T")
 
 
 class ProxyClient(RpcClient):
-    """Calls the methods that an institution answers to sealed calls (docs/reference/rpc.md, `institutions.ask`).
+    """A client for the methods that an institution accepts as relayed calls (docs/reference/rpc.md,
+    `institutions.ask`).
 
-    It borrows the connections of `own`, so it needs no `async with`. It has no token. If the own node cannot reach the
-    institution, a call raises Refused `rpc.unreachable`, as a direct client does.
+    It borrows the connections of `own`, so it needs no `async with`, and it has no token. If the relaying node
+    cannot reach the institution, calls raise Refused `rpc.unreachable`, as with a direct client.
     """
 
     def __init__(self, own: RpcClient, institution: bytes, encryption_key: bytes) -> None:

@@ -210,7 +210,7 @@ class StateValue(msgspec.Struct, frozen=True):
 
 
 class NewestResult(msgspec.Struct, frozen=True):
-    """Validators' signed answers to a question for their newest block (docs/internals/consensus.md, "Freshness")."""
+    """The validators' signed statements of their newest block (docs/internals/consensus.md, "Freshness")."""
 
     answers: list[bytes]
 

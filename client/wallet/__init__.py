@@ -1,4 +1,4 @@
-"""Keys at rest, and what follows from them: identities, recovery words, pseudonyms, class maps."""
+"""Wallet files and what derives from their keys: identities, recovery phrases, pseudonyms and category maps."""
 
 from __future__ import annotations
 

@@ -1,13 +1,13 @@
-"""What a patient shows at a desk: a card of 152 characters, as text or a QR code, that says who they are for minutes.
+"""Patient cards: short-lived, signed 152-character codes that a patient presents at reception as text or a QR code.
 
-The wallet signs, as for an act that somebody carries, that its owner is present until a time, and if they like for one
-institution only. Whoever reads the card checks that against the keys on the chain. So a card cannot be made by somebody
-who merely knows an id, and a photograph of it is worth nothing the next day.
+The wallet signs, in the format of a relayed operation, that its owner is present until a given time, optionally for
+one institution only. The reader verifies this against the keys on the chain. Knowing an id is therefore not enough
+to forge a card, and a photograph expires within minutes.
 
     card = base32(version 1 byte || network 4 || patient 16 || end 5, seconds || signature 64 || check 5)
 
-A *one-time key* stands for a card that lies at a node: twelve characters, for who has no camera. The node gives the
-card out once.
+A *one-time key* is a twelve-character alternative for readers without a camera. It retrieves a card from a node
+once.
 """
 
 from __future__ import annotations
@@ -28,29 +28,29 @@ from consilium.ledger.errors import Refused
 
 CARD_CHARS: Final = 152
 CARD_TTL_MS: Final = 10 * 60 * 1000
-"""No card holds for longer, by the clock of who reads it."""
+"""The maximum validity of a card, by the reader's clock."""
 CLOCK_MS_MAX: Final = 60 * 1000
-"""The clocks of who shows it and who reads it may differ by so much."""
+"""The tolerated clock skew between the patient and the reader."""
 KEY_CHARS: Final = 12
 
 _VERSION: Final = 1
 _OPERATION: Final = "patients.show"
-"""No operation of the ledger: what is signed here can be handed in nowhere."""
+"""A name that is not a ledger operation, so that a card's signature can never be submitted."""
 _KEY_ALPHABET: Final = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
-"""Without I, L, O and U, which are read as others (Crockford's base 32)."""
+"""Crockford's base 32, which omits the easily misread I, L, O and U."""
 _MISREAD: Final = str.maketrans("ILO", "110")
 _CHECK: Final = Tag("consilium/card-check/1")
 _PLACE: Final = Tag("consilium/card-place/1")
 
 
 class Shown(codec.Wire, frozen=True):
-    """What the wallet signs, beside the network and the end: this patient is here."""
+    """The signed body of a card, which asserts that this patient is present."""
 
     patient: Bytes16
 
 
 class Card(NamedTuple):
-    """What a card says. Who it is has yet to be checked: `is_signed_by`."""
+    """A parsed patient card, whose signature must still be verified with `is_signed_by`."""
 
     network: bytes
     patient: bytes
@@ -58,7 +58,7 @@ class Card(NamedTuple):
     signature: bytes
 
     def is_signed_by(self, key: bytes, chain_id: bytes, reader: bytes) -> bool:
-        """Whether this key signed the card, for this reader or for any."""
+        """Return whether `key` signed the card, either for this reader or for any reader."""
         return any(
             verify(key, _digest(chain_id, key, one, self.patient, self.not_after_ms), self.signature)
             for one in (None, reader)
@@ -68,7 +68,9 @@ class Card(NamedTuple):
 def make_card(
     wallet: Wallet, patient: bytes, chain_id: bytes, not_after_ms: int, reader: bytes | None = None
 ) -> str:
-    """A card of the wallet's owner until a time, which is rounded down to a second; for one institution, or for any."""
+    """Create a patient card that is valid until `not_after_ms` (rounded down to a second), optionally for one `reader`
+    only.
+    """
     seconds = not_after_ms // 1000
     digest = _digest(chain_id, wallet.signing.public, reader, patient, seconds * 1000)
     raw = (
@@ -78,7 +80,7 @@ def make_card(
 
 
 def read_card(text: str) -> Card:
-    """A card as it was scanned or typed, in either case, with or without spaces. Raises Refused `patients.bad_card`."""
+    """Parse a scanned or typed card, ignoring case, spaces and hyphens. Raises Refused `patients.bad_card`."""
     bare = re.sub(r"[\s-]+", "", text).upper()
     try:
         raw = base64.b32decode(bare)
@@ -90,7 +92,7 @@ def read_card(text: str) -> Card:
 
 
 def new_one_time_key() -> str:
-    """Twelve characters in three groups; the last one checks the others."""
+    """Generate a one-time key of twelve characters in three groups. The last character is a check digit."""
     while True:
         drawn = "".join(_KEY_ALPHABET[one % 32] for one in random(KEY_CHARS - 1))
         key = drawn + _key_check(drawn)
@@ -99,9 +101,10 @@ def new_one_time_key() -> str:
 
 
 def place_of(one_time_key: str) -> bytes:
-    """Under which a card lies at a node (32 bytes). Raises Refused `patients.bad_card` for what is no such key.
+    """Validate a one-time key and return the hash under which a node stores its card. Raises Refused
+    `patients.bad_card`.
 
-    Nodes see this hash: an official number, typed where a key is asked for, must not get so far.
+    Nodes see this hash, so a national identifier that was typed by mistake must be rejected here.
     """
     bare = re.sub(r"[\s-]+", "", one_time_key).upper().translate(_MISREAD)
     if len(bare) != KEY_CHARS or bare.isdigit() or any(one not in _KEY_ALPHABET for one in bare):

@@ -1,8 +1,8 @@
-"""Which of a patient's compartments is of which class: known to the patient, and to whom the patient tells it.
+"""The class map, which reveals the sensitivity category of each of a patient's compartments.
 
-The chain has a commitment for each compartment: a tagged hash over network, patient, compartment, class, and 32 bytes
-that only the patient's wallet can derive. A *class map* opens all of them. Who seals for the patient is given the map,
-and checks it against the chain; a map that lies about one compartment is refused whole.
+The chain holds only a commitment per compartment: a tagged hash of network, patient, compartment, category and a
+blinding value that only the patient's wallet can derive. The class map opens all these commitments. The patient
+gives it to authors, who verify it against the chain and reject the whole map if one entry is wrong.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _COMMITMENT: Final = Tag("consilium/class-commitment/1")
 
 
 class ClassEntry(codec.Wire, frozen=True):
-    """The opening of one compartment's commitment."""
+    """The sensitivity category and blinding value that open one compartment's commitment."""
 
     compartment: codec.Bytes16
     class_code: ClassCode
@@ -39,7 +39,10 @@ class ClassEntry(codec.Wire, frozen=True):
 
 
 class ClassMap(codec.Wire, frozen=True):
-    """All of a patient's compartments with their classes. Secret: only whom the patient chose has it."""
+    """A patient's compartments with their sensitivity categories.
+
+    It is secret, and shared only as the patient chooses.
+    """
 
     version: codec.Uint
     chain_id: codec.Bytes32
@@ -47,14 +50,14 @@ class ClassMap(codec.Wire, frozen=True):
     entries: Annotated[tuple[ClassEntry, ...], msgspec.Meta(min_length=1, max_length=CLASSES_MAX)]
 
     def compartment(self, class_code: int) -> bytes:
-        """The compartment of a class. Raises Refused `records.unknown_class`."""
+        """Return the compartment of a sensitivity category. Raises Refused `records.unknown_class`."""
         for entry in self.entries:
             if entry.class_code == class_code:
                 return entry.compartment
         raise Refused("records.unknown_class", NAMES.get(class_code, str(class_code)))
 
     def class_of(self, compartment: bytes) -> int | None:
-        """The class of a compartment, or None where it is not in the map."""
+        """Return a compartment's sensitivity category, or None if it is not in the map."""
         for entry in self.entries:
             if entry.compartment == compartment:
                 return entry.class_code
@@ -67,12 +70,12 @@ class ClassMap(codec.Wire, frozen=True):
 def class_commitment(
     chain_id: bytes, patient: bytes, compartment: bytes, class_code: int, blinding: bytes
 ) -> Digest:
-    """What the chain carries of a compartment's class (32 bytes)."""
+    """Return the on-chain commitment that conceals a compartment's sensitivity category."""
     return _COMMITMENT.digest(codec.encode((chain_id, patient, compartment, class_code, blinding)))
 
 
 def committed(chain_id: bytes, wallet: Wallet, compartment: bytes, class_code: int) -> Digest:
-    """The commitment for a compartment of the wallet's owner."""
+    """Return the category commitment for one of the wallet owner's compartments."""
     blinding = wallet.class_blinding(compartment)
     return class_commitment(chain_id, wallet.identity, compartment, class_code, blinding)
 
@@ -80,9 +83,9 @@ def committed(chain_id: bytes, wallet: Wallet, compartment: bytes, class_code: i
 def class_map_of(
     chain_id: bytes, wallet: Wallet, compartments: Mapping[bytes, records.Compartment]
 ) -> ClassMap:
-    """The patient's own map, from the wallet and the chain alone.
+    """Recover a patient's class map from the wallet and the on-chain compartments.
 
-    Raises Refused `records.class_map_wrong` where a commitment was not made with this wallet.
+    Raises Refused `records.class_map_wrong` if another wallet made a commitment.
     """
     entries = []
     for identifier in sorted(compartments):
@@ -95,8 +98,10 @@ def class_map_of(
 
 
 def hidden_anew(chain_id: bytes, wallet: Wallet, known: ClassMap) -> list[bytes]:
-    """Commitments to the same classes, under what follows from the root of another wallet of the patient, in the order
-    of the compartments' ids: with them on the chain, that wallet's words find the map again."""
+    """Recompute the category commitments with a new wallet's blinding values, ordered by compartment id.
+
+    Once they are on the chain, the new wallet's recovery phrase can recover the class map.
+    """
     entries = sorted(known.entries, key=lambda one: one.compartment)
     return [committed(chain_id, wallet, one.compartment, one.class_code) for one in entries]
 
@@ -104,7 +109,10 @@ def hidden_anew(chain_id: bytes, wallet: Wallet, known: ClassMap) -> list[bytes]
 def verify_class_map(
     class_map: ClassMap, chain_id: bytes, compartments: Mapping[bytes, records.Compartment]
 ) -> None:
-    """Raises Refused `records.class_map_wrong` unless the map opens exactly the commitments of these compartments."""
+    """Check that a class map opens exactly these compartments' commitments.
+
+    Raises Refused `records.class_map_wrong`.
+    """
     opened = {entry.compartment: entry for entry in class_map.entries}
     codes = {entry.class_code for entry in class_map.entries}
     whole = len(codes) == len(class_map.entries) and sorted(opened) == sorted(compartments)

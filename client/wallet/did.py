@@ -1,7 +1,7 @@
-"""did:key: a public key as an identifier that needs no registry.
+"""Encode and parse `did:key` identifiers, which embed a public key and need no registry.
 
-`did:key:` and multibase base58btc (`z`) of a multicodec prefix and the raw key: 0xed for Ed25519, 0xec for X25519, each
-as an unsigned varint of two bytes. Exactly one text belongs to a key, and only that one is accepted.
+The format is `did:key:` followed by multibase base58btc (`z`) of a multicodec prefix and the raw key. The prefix is
+a two-byte unsigned varint: 0xed for Ed25519 and 0xec for X25519. Only the canonical encoding of a key is accepted.
 
 Sources: W3C CCG, "The did:key Method", sections 2 and 3.1; draft-msporny-base58-03; the multicodec table.
 """
@@ -23,14 +23,14 @@ _PREFIX: Final = "did:key:z"
 
 
 class KeyKind(Enum):
-    """The kinds that this network uses, with their multicodec prefixes."""
+    """The supported key types, with their multicodec prefixes."""
 
     ED25519 = b"\xed\x01"
     X25519 = b"\xec\x01"
 
 
 class DidKey(NamedTuple):
-    """A kind and its raw public key (32 bytes)."""
+    """A parsed did:key: the key type and the raw 32-byte public key."""
 
     kind: KeyKind
     key: bytes
@@ -50,7 +50,9 @@ def did_of_encryption_key(key: bytes) -> str:
 
 
 def parse_did(text: str) -> DidKey:
-    """The key behind an identifier. Raises Refused `did.malformed`: another method, kind, length, or no valid key."""
+    """Parse a did:key. Raises Refused `did.malformed` for another method or key type, a wrong length or an invalid
+    key.
+    """
     if len(text) > DID_CHARS_MAX or not text.startswith(_PREFIX):
         raise Refused(
             "did.malformed", f"a did:key has at most {DID_CHARS_MAX} characters and starts with {_PREFIX}"
@@ -59,13 +61,13 @@ def parse_did(text: str) -> DidKey:
     for kind in KeyKind:
         if raw[:2] == kind.value and len(raw) == 2 + KEY_BYTES:
             if kind is KeyKind.ED25519 and not group.is_point(raw[2:]):
-                raise Refused("did.malformed", "the bytes are no Ed25519 public key")
+                raise Refused("did.malformed", "the DID does not contain a valid Ed25519 public key")
             return DidKey(kind, raw[2:])
     raise Refused("did.malformed", "the identifier holds no Ed25519 or X25519 public key of 32 bytes")
 
 
 def base58_encode(raw: bytes) -> str:
-    """base58btc: a leading zero byte is a leading `1`. Quadratic in the length; for keys."""
+    """Encode bytes as base58btc. The cost is quadratic in the length, so use it only for keys."""
     number = int.from_bytes(raw, "big")
     digits = []
     while number:
@@ -76,12 +78,15 @@ def base58_encode(raw: bytes) -> str:
 
 
 def base58_decode(text: str) -> bytes:
-    """The bytes of a base58btc text; the caller has bounded it. Raises Refused `did.malformed` for other characters."""
+    """Decode base58btc text, whose length the caller must limit.
+
+    Raises Refused `did.malformed` for an invalid character.
+    """
     number = 0
     for character in text:
         value = _VALUES.get(character)
         if value is None:
-            raise Refused("did.malformed", f"{character!r} is no base58btc character")
+            raise Refused("did.malformed", f"{character!r} is not a base58btc character")
         number = number * 58 + value
     zeros = len(text) - len(text.lstrip("1"))
     return bytes(zeros) + number.to_bytes((number.bit_length() + 7) // 8, "big")

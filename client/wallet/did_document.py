@@ -1,10 +1,9 @@
-"""DID documents: what the ledger knows of an identity, in the form that other systems read.
+"""Represent ledger identities as W3C DID documents.
 
-The method is `did:consilium`: the network's chain id, a colon, and the identity, both in hexadecimal. The identity
-outlives its keys, so the identifier stays what it was when keys are rotated; a `did:key` names one key only, and
-resolves to the identity that the key belongs to. A key's purpose follows from what it is: a lasting signing key
-authenticates and asserts, a session key authenticates until it expires, the encryption key agrees on keys. A document
-is a node's word; a receipt of the state entry behind it is proof.
+A `did:consilium` identifier is the chain id and the identity in hexadecimal, separated by a colon, so it survives
+key rotation. A `did:key` names one key and resolves to the identity that owns it. Permanent signing keys
+authenticate and assert, session keys authenticate until they expire, and the encryption key is for key agreement. A
+node's DID document is unverified; a receipt of the underlying state entry provides proof.
 
 Sources: W3C Decentralized Identifiers (DIDs) v1.0, sections 3.1 and 5; W3C DID Resolution v0.3, sections 3 and 4
 (metadata); W3C Controlled Identifiers v1.0, section 2.2 (Multikey, `expires`).
@@ -43,38 +42,38 @@ _HEX: Final = frozenset("0123456789abcdef")
 
 
 class ShiftKey(NamedTuple):
-    """A session key that may speak (32 bytes), and until when (ms, exclusive)."""
+    """An authorised 32-byte session key and its exclusive expiry time in milliseconds."""
 
     key: bytes
     not_after_ms: int
 
 
 def did_of_identity(chain_id: bytes, identity: bytes) -> str:
-    """The identifier of an identity (16 bytes) on a network (chain id: 32 bytes)."""
+    """Return the `did:consilium` identifier of an identity on a network."""
     return f"{_PREFIX}{chain_id.hex()}:{identity.hex()}"
 
 
 def parse_subject(text: str, chain_id: bytes) -> bytes | DidKey:
-    """Whom a DID names on this network: an identity (16 bytes), or a key whose identity is to be looked up.
+    """Parse a DID into an identity's id on this network, or a key whose identity the caller must look up.
 
-    Raises Refused `did.malformed`, `did.other_network`.
+    Raises Refused `did.malformed` or `did.other_network`.
     """
     if text.startswith(_KEY_PREFIX):
         return parse_did(text)
     if len(text) > DID_METHOD_CHARS_MAX or not text.startswith(_PREFIX):
-        raise Refused("did.malformed", f"it starts with neither {_PREFIX} nor {_KEY_PREFIX}")
+        raise Refused("did.malformed", f"a DID must start with {_PREFIX} or {_KEY_PREFIX}")
     network, colon, identity = text[len(_PREFIX) :].partition(":")
     if not colon or not _is_hex(network, DIGEST_BYTES) or not _is_hex(identity, ID_BYTES):
-        raise Refused("did.malformed", f"after {_PREFIX} stand a chain id, a colon and an identity")
+        raise Refused("did.malformed", f"{_PREFIX} must be followed by a chain id, a colon and an identity")
     if network != chain_id.hex():
-        raise Refused("did.other_network", f"it is of the network {network[:16]}")
+        raise Refused("did.other_network", f"the DID belongs to the network {network[:16]}")
     return bytes.fromhex(identity)
 
 
 def document(
     chain_id: bytes, identity: bytes, known: Identity, shift: Sequence[ShiftKey] = ()
 ) -> dict[str, Any]:
-    """The DID document of an identity, as JSON values. A suspended one has no keys in force, so none are shown."""
+    """Build an identity's DID document as JSON values. A suspended identity's document lists no keys."""
     did = did_of_identity(chain_id, identity)
     if known.status != "active":
         return {"@context": list(CONTEXTS), "id": did}
@@ -99,9 +98,9 @@ def document(
 def resolution(
     chain_id: bytes, identity: bytes, known: Identity, shift: Sequence[ShiftKey], height: int, asked: str
 ) -> dict[str, Any]:
-    """The result of resolving a DID: the document, and metadata about it and about the resolution.
+    """Build a DID resolution result: the document with its document and resolution metadata.
 
-    `height` is the certified height whose state was read; it is the document's version.
+    `height` is the certified height at which state was read, and becomes the document's version.
     """
     did = did_of_identity(chain_id, identity)
     metadata: dict[str, Any] = {"created": timestamp(known.since_ms), "versionId": str(height)}
@@ -117,7 +116,7 @@ def resolution(
 
 
 def timestamp(time_ms: int) -> str:
-    """An XML Schema dateTime in UTC without fractions, as DID metadata wants it (DID Core, section 7.3)."""
+    """Format a time as an XML Schema dateTime in UTC without fractions (DID Core, section 7.3)."""
     return datetime.fromtimestamp(time_ms // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 

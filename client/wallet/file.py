@@ -1,15 +1,14 @@
-"""Keys at rest: one file, one passphrase. The secrets exist in memory only while the Wallet does.
+"""The wallet and its passphrase-encrypted file. Secrets are in memory only while the Wallet object exists.
 
-    file = MAGIC || canonical [argon2id passes, memory bytes, salt, nonce, sealed contents, checksum]
+    file = MAGIC || canonical [argon2id passes, memory bytes, salt, nonce, encrypted contents, checksum]
 
-The key of the file is Argon2id of the passphrase; the contents are XChaCha20-Poly1305 under it, with magic and
-parameters as associated data. The checksum needs no passphrase: it tells a damaged file from a wrong passphrase.
-Whoever can write the file can forge it, and gains nothing: the tag stands behind it. Everything the wallet signs,
-decrypts and opens with is derived from one 32-byte root, so that a backup of the file, once made, stays complete for
-these; compartment secrets are random (a derived secret could never be forgotten), and need a new backup. So does a
-signing key that took the place of the root's.
+The contents are encrypted with XChaCha20-Poly1305 under the Argon2id hash of the passphrase, with the magic and
+parameters as associated data. The unkeyed checksum only distinguishes a corrupt file from a wrong passphrase; the
+authentication tag prevents forgery. All keys derive from one 32-byte root, so one backup covers them permanently. A
+new backup is needed after adding compartment secrets, which are random so that they can be destroyed, and after
+replacing the signing key.
 
-Sources: RFC 9106 section 4 (Argon2id; its second recommended choice: 3 passes over 64 MiB; libsodium has one lane);
+Sources: RFC 9106 section 4 (Argon2id, second recommended option: 3 passes over 64 MiB; libsodium uses one lane);
 RFC 8265 section 4.2 (passphrases are compared in normalisation form C).
 """
 
@@ -39,11 +38,14 @@ from consilium.runtime.files import alone
 
 MAGIC_WORD: Final = b"consilium wallet "
 MAGIC_4: Final = MAGIC_WORD + b"4\n"
-"""Of files whose signing key was replaced, or is about to be."""
+"""The prefix of wallet files whose signing key has been or is being replaced."""
 MAGIC: Final = MAGIC_WORD + b"3\n"
 MAGIC_2: Final = MAGIC_WORD + b"2\n"
 MAGIC_1: Final = MAGIC_WORD + b"1\n"
-"""Of files without blindings, and of files that do not say for whom their keys speak either: read, not written."""
+"""The prefixes of older formats, which are read but not written.
+
+Version 2 lacks blindings; version 1 also lacks the identity.
+"""
 WALLET_BYTES_MAX: Final = 4 * 1024 * 1024
 COMPARTMENTS_MAX: Final = 4_096
 BLINDINGS_MAX: Final = 64
@@ -67,7 +69,7 @@ Nonce = Annotated[bytes, msgspec.Meta(min_length=24, max_length=24)]
 
 
 class Cost(NamedTuple):
-    """What one guess of the passphrase costs: Argon2id's passes, and its memory in bytes."""
+    """The Argon2id parameters: the number of passes and the memory in bytes."""
 
     passes: int
     memory_bytes: int
@@ -75,7 +77,7 @@ class Cost(NamedTuple):
 
 STANDARD: Final = Cost(passes=3, memory_bytes=64 * 1024 * 1024)
 LOCAL_COST: Final = Cost(passes=1, memory_bytes=64 * 1024)
-"""For a passphrase that is 32 random bytes: there is nothing to guess, so a guess need not be dear."""
+"""Cheap parameters for a passphrase of 32 random bytes, which cannot be guessed."""
 
 
 class _File(codec.Wire, frozen=True):
@@ -88,7 +90,7 @@ class _File(codec.Wire, frozen=True):
 
 
 class KeptCompartment(codec.Wire, frozen=True):
-    """The secret of one epoch of a compartment that this wallet made."""
+    """The secret of one epoch of a compartment that this wallet created."""
 
     compartment: Bytes16
     epoch: Uint
@@ -96,7 +98,9 @@ class KeptCompartment(codec.Wire, frozen=True):
 
 
 class KeptBlinding(codec.Wire, frozen=True):
-    """What hides the class of a compartment that another wallet of the same identity opened."""
+    """The blinding value of a compartment's category commitment, inherited from an earlier wallet of the same
+    identity.
+    """
 
     compartment: Bytes16
     blinding: Bytes32
@@ -117,17 +121,20 @@ class _Contents1(codec.Wire, frozen=True):
 
 class _Contents2(_Contents1, frozen=True):
     speaks_for: Bytes16 | None
-    """Another identity than that of the signing key: where keys were rotated, or taken over with a new wallet."""
+    """The wallet's identity if it differs from that of the signing key, as after key rotation or an account claim."""
 
 
 class _Contents(_Contents2, frozen=True):
     blindings: Annotated[tuple[KeptBlinding, ...], msgspec.Meta(max_length=BLINDINGS_MAX)]
-    """Of compartments that an earlier wallet opened; of all others they follow from the root."""
+    """Blinding values for compartments that an earlier wallet created. All others derive from the root."""
 
 
 class Signing(codec.Wire, frozen=True):
-    """What replaces a signing key, step by step: `seed` is that of the key that signs, None for the root's; `coming` of
-    the one that is to take its place; `former` is the key that speaks until it is revoked."""
+    """The state of a signing key rotation.
+
+    `seed` is the current key's seed, or None for the root's key. `coming` is the next key's seed. `former` is the
+    previous key, which is valid until revoked.
+    """
 
     seed: Bytes32 | None
     coming: Bytes32 | None
@@ -148,70 +155,74 @@ class _Contents4(_Contents, frozen=True):
 
 
 class Wallet:
-    """An identity's keys. Immutable: what changes a wallet returns another one, to be saved."""
+    """An identity's keys. A wallet is immutable: methods that change it return a new one, which the caller must
+    save."""
 
     __slots__ = ("_contents", "encryption", "identity", "point", "point_secret", "signing")
 
     def __init__(self, contents: _Contents) -> None:
         self._contents = contents
         self.signing: SigningKey = SigningKey(self.replacing.seed or _SIGNING.digest(contents.root))
-        """Signs transactions and headers."""
+        """The key that signs transactions and record headers."""
         self.encryption: Final = boxes.box_key_of(_ENCRYPTION.digest(contents.root))
-        """X25519: receives headers, share parcels, releases."""
+        """The X25519 key pair that decrypts record headers, key shares and custodians' releases."""
         self.point_secret: Final = group.hash_to_scalar(_POINT, contents.root)
-        """`a`: opens what its institution authored."""
+        """The secret scalar `a`, which decrypts the records that this institution authored."""
         self.point: Final = group.multiply_base(self.point_secret)
-        """`A = a · G`, public."""
+        """The public point `A = a · G`."""
         self.identity: Final = contents.speaks_for or identity_of(self.signing.public)
-        """Whom this wallet speaks for (16 bytes): the identity that was founded with its signing key, or another."""
+        """The 16-byte id of the identity that this wallet signs for, by default the one derived from its signing key.
+        """
 
     @classmethod
     def create(cls, label: str, role: str = "") -> Wallet:
-        """A wallet with a fresh root. The label is for its owner, and never leaves the encrypted file."""
+        """Create a wallet with a random root. The label is for the owner and never leaves the encrypted file."""
         if len(label) > LABEL_CHARS_MAX or len(role) > ROLE_CHARS_MAX:
             raise ValueError(f"a label has at most {LABEL_CHARS_MAX} characters, a role {ROLE_CHARS_MAX}")
         return cls.of_root(random(ROOT_BYTES), label, role)
 
     @classmethod
     def of_root(cls, root: bytes, label: str = "", role: str = "") -> Wallet:
-        """The wallet with a known root (32 bytes). Everything but the secrets of compartments follows from it."""
+        """Create the wallet of a known 32-byte root, from which everything except compartment secrets derives."""
         return cls(_Contents(label, role, root, (), None, ()))
 
     @property
     def replacing(self) -> Signing:
-        """How far the signing key is replaced."""
+        """The state of the signing key's rotation."""
         return self._contents.signing if isinstance(self._contents, _Contents4) else _BY_ROOT
 
     def with_signing(self, signing: Signing) -> Wallet:
-        """This wallet, of the same identity, with its signing key replaced as far as that."""
+        """Return a copy for the same identity with the given key rotation state."""
         known = {name: getattr(self._contents, name) for name in _Contents.__struct_fields__}
         known["speaks_for"] = self.identity
         return Wallet(_Contents(**known) if signing == _BY_ROOT else _Contents4(**known, signing=signing))
 
     @property
     def root(self) -> bytes:
-        """The 32 bytes from which all keys follow, but for a signing key that was replaced: for recovery words and
-        pseudonyms, and for nobody's eyes."""
+        """The secret 32 bytes from which all keys derive, except a replaced signing key.
+
+        Use it only for recovery phrases and pseudonyms.
+        """
         return self._contents.root
 
     def speaking_for(self, identity: bytes) -> Wallet:
-        """This wallet, as one of an identity (16 bytes) that was founded with another key."""
+        """Return a copy that signs for `identity`, which may have been created with another key."""
         other = None if identity == identity_of(self.signing.public) else identity
         return Wallet(msgspec.structs.replace(self._contents, speaks_for=other))
 
     @property
     def label(self) -> str:
-        """What its owner calls it."""
+        """The owner's name for this wallet."""
         return self._contents.label
 
     @property
     def role(self) -> str:
-        """What it is used for, as its owner says."""
+        """The owner's description of what this wallet is for."""
         return self._contents.role
 
     @property
     def encryption_public(self) -> bytes:
-        """The X25519 key (32 bytes) that others seal to."""
+        """The 32-byte X25519 public key to which others encrypt."""
         return self.encryption.public
 
     @property
@@ -226,30 +237,32 @@ class Wallet:
 
     @property
     def author_keys(self) -> AuthorKeys:
-        """What `sealing.seal` needs of an author."""
+        """The keys needed to sign and encrypt records as an author."""
         return AuthorKeys(self.signing, self.point)
 
     @property
     def compartments(self) -> tuple[KeptCompartment, ...]:
-        """The compartment secrets that are kept here."""
+        """The compartment secrets stored in this wallet."""
         return self._contents.compartments
 
     def compartment_secret(self, compartment: bytes, epoch: int) -> CompartmentSecret | None:
-        """The secret of a compartment's epoch, when it is kept here."""
+        """Return the secret of a compartment's epoch, or None if this wallet does not have it."""
         for kept in self._contents.compartments:
             if (kept.compartment, kept.epoch) == (compartment, epoch):
                 return kept.secret
         return None
 
     def class_blinding(self, compartment: bytes) -> bytes:
-        """What hides the class of a compartment in its commitment (32 bytes): kept (`knowing`), else from the root."""
+        """Return the blinding value of a compartment's category commitment, either stored (`knowing`) or derived from
+        the root.
+        """
         for kept in self._contents.blindings:
             if kept.compartment == compartment:
                 return kept.blinding
         return _CLASS.digest(self._contents.root, compartment)
 
     def keeping(self, *added: KeptCompartment) -> Wallet:
-        """This wallet with further compartment secrets; one that is kept already is replaced.
+        """Return a copy with these compartment secrets added or replaced.
 
         Raises Refused `wallet.full` beyond COMPARTMENTS_MAX.
         """
@@ -259,7 +272,7 @@ class Wallet:
         return Wallet(msgspec.structs.replace(self._contents, compartments=tuple(places.values())))
 
     def knowing(self, *blindings: KeptBlinding) -> Wallet:
-        """This wallet, for compartments whose classes an earlier wallet of the same identity hid.
+        """Return a copy with an earlier wallet's blinding values added.
 
         Raises Refused `wallet.full` beyond BLINDINGS_MAX.
         """
@@ -269,12 +282,12 @@ class Wallet:
         return Wallet(msgspec.structs.replace(self._contents, blindings=tuple(known.values())))
 
     def with_change(self, before: Wallet, after: Wallet) -> Wallet:
-        """This wallet with what `after` has otherwise than `before`.
+        """Return a copy with the changes from `before` to `after` merged in (a three-way merge).
 
-        Raises Refused `wallet.changed` where it is another wallet, or has another secret in the place of a new one.
+        Raises Refused `wallet.changed` if the roots differ or a change conflicts.
         """
         if not self.root == before.root == after.root:
-            raise Refused("wallet.changed", "it is another wallet")
+            raise Refused("wallet.changed", "the file now holds another wallet")
         mine, old, new = self._contents, before._contents, after._contents
         secrets, earlier, later = (
             {(one.compartment, one.epoch): one for one in each.compartments} for each in (mine, old, new)
@@ -305,9 +318,9 @@ class Wallet:
         return changed_wallet.with_signing(after.replacing)
 
     def sealed(self, passphrase: str, cost: Cost = STANDARD) -> bytes:
-        """The bytes of the wallet's file. Takes about 0.1 s and 64 MiB by design: call it from a thread.
+        """Encrypt the wallet and return its file's bytes. Raises Refused `wallet.weak_passphrase`.
 
-        Raises Refused `wallet.weak_passphrase`.
+        This takes about 0.1 s and 64 MiB by design, so call it from a thread.
         """
         secret = _passphrase(passphrase)
         _check_cost(cost)
@@ -320,10 +333,11 @@ class Wallet:
 
     @classmethod
     def opened(cls, raw: bytes, passphrase: str) -> Wallet:
-        """The wallet in the bytes of a file, which may be hostile. Costs as `sealed`.
+        """Decrypt a wallet from untrusted file bytes. This costs as much as `sealed`.
 
-        Raises Refused: `wallet.too_large`, `wallet.wrong_version`, `wallet.damaged`, `wallet.too_costly`,
-        `wallet.wrong_passphrase`.
+        Raises:
+            Refused: `wallet.too_large`, `wallet.wrong_version`, `wallet.damaged`, `wallet.too_costly`,
+                `wallet.wrong_passphrase`.
         """
         magic, file = _parse(raw)
         cost = Cost(file.passes, file.memory_bytes)
@@ -344,14 +358,14 @@ class Wallet:
             speaks_for = old.speaks_for if isinstance(old, _Contents2) else None
             return cls(_Contents(old.label, old.role, old.root, old.compartments, speaks_for, ()))
         except Refused:
-            raise Refused("wallet.damaged", "the wallet's contents are not of this version") from None
+            raise Refused("wallet.damaged", "the wallet's contents do not match its format version") from None
 
     def __repr__(self) -> str:
         return f"Wallet({self.did})"
 
 
 class HeldWallet(Wallet):
-    """A wallet that a running program holds: its signing key may be replaced under all who sign with it."""
+    """A mutable wallet for long-running programs, whose signing key can be replaced in place for all its users."""
 
     __slots__ = ()
 
@@ -359,13 +373,16 @@ class HeldWallet(Wallet):
         super().__init__(wallet._contents)
 
     def as_it_is(self) -> Wallet:
-        """The wallet as it is at this moment, which stays so."""
+        """Return an immutable snapshot of the wallet."""
         return Wallet(self._contents)
 
     def take(self, fresh: Wallet) -> None:
-        """Go on as that. Raises Refused `wallet.changed` where it is another wallet than this one."""
+        """Adopt the contents and signing key of `fresh`.
+
+        Raises Refused `wallet.changed` if its root or identity differs.
+        """
         if (fresh.root, fresh.identity) != (self.root, self.identity):
-            raise Refused("wallet.changed", "it is another wallet")
+            raise Refused("wallet.changed", "the file now holds another wallet")
         self._contents = fresh._contents
         self.signing = fresh.signing
 
@@ -373,9 +390,9 @@ class HeldWallet(Wallet):
 def save(
     wallet: Wallet, path: Path, passphrase: str, cost: Cost = STANDARD, *, replace: bool = False
 ) -> None:
-    """Write a wallet so that a crash leaves the old file or the new one; only its owner may read it.
+    """Write a wallet atomically to an owner-only file.
 
-    Raises Refused: `wallet.exists` unless `replace`, `wallet.unwritable`, `wallet.weak_passphrase`.
+    Raises Refused `wallet.exists` (unless `replace` is set), `wallet.unwritable` or `wallet.weak_passphrase`.
     """
     if not replace and os.path.lexists(path):
         raise Refused("wallet.exists", f"{path} exists")
@@ -390,10 +407,10 @@ def save(
 
 
 def save_change(before: Wallet, after: Wallet, path: Path, passphrase: str, cost: Cost = STANDARD) -> Wallet:
-    """Write what `after` has otherwise than `before` into a wallet's file. What another command put there since stays:
-    a secret that is lost there is lost for good. Returns the wallet that the file has.
+    """Merge the changes from `before` to `after` into a wallet file, and return the saved wallet.
 
-    Raises Refused as `load`, `save` and `Wallet.with_change`.
+    Changes by other commands are preserved, because a lost secret cannot be recovered. Raises Refused as `load`,
+    `save` and `Wallet.with_change`.
     """
     with alone(path.parent):
         kept = load(path, passphrase).with_change(before, after)
@@ -402,10 +419,7 @@ def save_change(before: Wallet, after: Wallet, path: Path, passphrase: str, cost
 
 
 def change_passphrase(path: Path, old: str, new: str, cost: Cost = STANDARD) -> None:
-    """Seal a wallet's file under another passphrase. Where it has that already, nothing changes.
-
-    Raises Refused as `load` and `save`.
-    """
+    """Re-encrypt a wallet file with a new passphrase. This is idempotent. Raises Refused as `load` and `save`."""
     require_passphrase(new, str(path))
     with alone(path.parent):
         try:
@@ -422,7 +436,7 @@ def change_passphrase(path: Path, old: str, new: str, cost: Cost = STANDARD) -> 
 
 
 def require_passphrase(passphrase: str, what: str) -> None:
-    """Raises Refused `wallet.weak_passphrase`, for `what`, where no wallet is sealed under this passphrase."""
+    """Check that a passphrase is acceptable for the wallet named `what`. Raises Refused `wallet.weak_passphrase`."""
     try:
         _passphrase(passphrase)
     except Refused as refusal:
@@ -430,20 +444,20 @@ def require_passphrase(passphrase: str, what: str) -> None:
 
 
 def load(path: Path, passphrase: str) -> Wallet:
-    """Read and open a wallet. Raises Refused `wallet.missing`, and as `Wallet.opened`, with the file's name."""
+    """Read and decrypt a wallet file. Raises Refused `wallet.missing`, and as `Wallet.opened`, naming the file."""
     try:
         with open(path, "rb", opener=_without_waiting) as file:
             if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
-                raise Refused("wallet.missing", "it is no regular file")
+                raise Refused("wallet.missing", "it is not a regular file")
             return Wallet.opened(file.read(WALLET_BYTES_MAX + 1), passphrase)
     except OSError as error:
         raise Refused("wallet.missing", f"{path}: {error.strerror}") from None
-    except Refused as refusal:  # commands open two wallets: people must know which is meant
+    except Refused as refusal:  # some commands open two wallets, so name the file
         raise Refused(refusal.code, f"{path}: {refusal.detail or refusal.entry.cause}") from None
 
 
 def _without_waiting(path: str, flags: int) -> int:
-    """Opening a pipe would wait for its writer."""
+    """Open a file without blocking, because opening a named pipe would wait for a writer."""
     return os.open(path, flags | os.O_NONBLOCK)
 
 
@@ -457,7 +471,7 @@ def _write(path: Path, raw: bytes, replace: bool) -> None:
         if replace:
             os.replace(name, path)
         else:
-            os.link(name, path)  # fails where a rename would overwrite what appeared meanwhile
+            os.link(name, path)  # unlike a rename, this never overwrites a file created meanwhile
             os.unlink(name)
     except BaseException:
         os.unlink(name)
@@ -477,8 +491,11 @@ def _parse(raw: bytes) -> tuple[bytes, _File]:
         version, newline, _ = raw[len(MAGIC_WORD) : len(MAGIC_WORD) + 4].partition(b"\n")
         if raw.startswith(MAGIC_WORD) and newline and version.isdigit():
             newest = int(MAGIC_4[len(MAGIC_WORD) :])
-            raise Refused("wallet.wrong_version", f"version {int(version)}; this program knows 1 to {newest}")
-        raise Refused("wallet.damaged", "it does not start as a wallet does")
+            raise Refused(
+                "wallet.wrong_version",
+                f"the wallet has format version {int(version)}; this program supports 1 to {newest}",
+            )
+        raise Refused("wallet.damaged", "it is not a Consilium wallet file")
     try:
         file = codec.decode(raw[len(MAGIC) :], _File, WALLET_BYTES_MAX)
     except Refused as refusal:
@@ -499,10 +516,12 @@ def _passphrase(text: str) -> bytes:
     try:
         encoded = normalised.encode()
     except UnicodeEncodeError:
-        raise Refused("wallet.weak_passphrase", "it holds what is no Unicode character") from None
+        raise Refused("wallet.weak_passphrase", "the passphrase contains invalid Unicode") from None
     if len(normalised) < PASSPHRASE_CHARS_MIN or len(encoded) > PASSPHRASE_BYTES_MAX:
         raise Refused(
-            "wallet.weak_passphrase", f"{PASSPHRASE_CHARS_MIN} characters to {PASSPHRASE_BYTES_MAX} bytes"
+            "wallet.weak_passphrase",
+            f"a passphrase must have at least {PASSPHRASE_CHARS_MIN} characters and at most "
+            f"{PASSPHRASE_BYTES_MAX} bytes",
         )
     return encoded
 
@@ -514,7 +533,9 @@ def _stretch(passphrase: bytes, salt: bytes, cost: Cost) -> bytes:
         )
     except nacl_errors.RuntimeError:
         raise Refused(
-            "wallet.too_costly", f"this computer has not {cost.memory_bytes} bytes to spare"
+            "wallet.too_costly",
+            f"this computer does not have {cost.memory_bytes} bytes of free memory to derive the "
+            "wallet's key",
         ) from None
 
 

@@ -1,8 +1,8 @@
-"""Ids that look drawn at random, and that their owner finds again with the wallet alone.
+"""Derive ids that look random but that a wallet's owner can recompute.
 
-Whoever makes a thing on the chain chooses its id. An id that follows from the wallet, and from what the thing is for,
-lets an act that was cut off go on where it stopped, and lets patients recognise what is theirs, without a note that
-could be lost or read. To everybody else such ids have nothing in common.
+The creator of a state object chooses its id. Deriving it from the wallet and a purpose lets an interrupted
+operation resume, and lets patients recognise their own objects without a local index that could be lost or read.
+Others cannot link such ids.
 """
 
 from __future__ import annotations
@@ -21,21 +21,24 @@ _SHARED: Final = Tag("consilium/wallet-shared-id/1")
 
 
 def own_id(wallet: Wallet, purpose: str, *parts: bytes) -> bytes:
-    """The id (16 bytes) of what this wallet makes for a purpose. Only this wallet can tell it from a random one."""
+    """Derive a 16-byte id from the wallet, a purpose and `parts`.
+
+    Without the wallet it is indistinguishable from random.
+    """
     return _OWN.digest(codec.encode((wallet.root, purpose, [bytes(part) for part in parts])))[:ID_BYTES]
 
 
 def hidden_id(wallet: Wallet, identifier: bytes, purpose: str, *parts: bytes) -> bytes:
-    """Another id (16 bytes) as only this wallet can read it; hidden twice, it is itself again.
+    """Mask a 16-byte id with a one-time pad derived from the wallet. Applying it twice restores the id.
 
-    Hide one id at most for the same purpose and parts: of two, everybody sees how they differ.
+    Mask at most one id per purpose and parts, because two would reveal their XOR.
     """
     pad = own_id(wallet, purpose, *parts)
     return bytes(one ^ other for one, other in zip(identifier, pad, strict=True))
 
 
 def shared_id(wallet: Wallet, other: bytes, purpose: str, *parts: bytes) -> bytes:
-    """An id (16 bytes) that two wallets find alike: this one, and that whose X25519 key is `other`."""
+    """Derive a 16-byte id that both this wallet and the owner of the X25519 key `other` can compute."""
     secret = bindings.crypto_scalarmult(wallet.encryption_secret, other)
     keys = sorted((wallet.encryption_public, other))
     return _SHARED.digest(codec.encode((secret, keys, purpose, [bytes(part) for part in parts])))[:ID_BYTES]

@@ -1,13 +1,11 @@
-"""Pseudonyms: one patient, another identity at every institution, all from one wallet.
+"""Pseudonyms: derive a separate patient identity for each institution from one wallet.
 
-An institution anchors its records under the patient's identity, in that identity's compartments. Were it the same
-everywhere, the chain would show which institutions treat one person. So a wallet derives an identity for each
-institution, and the patient is enrolled there under that one. To everybody but the wallet's owner, and those whom the
-owner tells, they are strangers to each other.
+Records are anchored under the patient's identity, so a single identity would reveal on the chain which institutions
+treat the same person. The patient therefore enrols at each institution under a derived identity, which only the
+wallet's owner can link to the others.
 
-The root of a pseudonym is a tagged hash of the wallet's root, the network and the institution: nothing more is kept,
-and words and chain find all of them again. What still links them is when and by whom they are used:
-docs/concepts/privacy.md.
+A pseudonym's root is a tagged hash of the wallet's root, the network and the institution, so the recovery phrase
+and the chain restore them all. Timing and usage patterns can still link them; see docs/concepts/privacy.md.
 """
 
 from __future__ import annotations
@@ -31,26 +29,26 @@ from consilium.ledger.crypto import Tag
 from consilium.ledger.execution import EVENT_BYTES_MAX
 
 LOOK_UPS_MAX: Final = 8
-"""At a time."""
+"""The maximum number of concurrent lookups."""
 
 _TAG: Final = Tag("consilium/wallet-pseudonym/1")
 
 
 @dataclass(frozen=True, slots=True)
 class Pseudonym:
-    """Who a patient is at an institution (16 bytes)."""
+    """A patient's pseudonymous wallet at one institution."""
 
     institution: bytes
     wallet: Wallet
 
 
 def pseudonym(wallet: Wallet, chain_id: bytes, institution: bytes) -> Wallet:
-    """The wallet of the same person at one institution (16 bytes) of a network. It keeps no compartment secrets yet."""
+    """Derive the wallet's pseudonym for one institution of a network. It has no compartment secrets yet."""
     return Wallet.of_root(_TAG.digest(wallet.root, chain_id, institution), wallet.label, wallet.role)
 
 
 async def institutions_of(rpc: RpcClient) -> list[bytes]:
-    """Every institution of the network, in the order in which they joined, by the node's word. Reads all enrolments."""
+    """Return all institutions in joining order, as the node reports them. This reads every enrolment event."""
     events = events_of(rpc, [ENROLLED.name], None)
     enrolled = (codec.decode(item.event.data, Enrolled, EVENT_BYTES_MAX) async for item in events)
     return [one.identity async for one in enrolled if one.kind == INSTITUTION]
@@ -59,10 +57,9 @@ async def institutions_of(rpc: RpcClient) -> list[bytes]:
 async def discover(
     rpc: RpcClient, wallet: Wallet, chain_id: bytes, institutions: Iterable[bytes]
 ) -> list[Pseudonym]:
-    """The pseudonyms of a wallet that are enrolled, of the institutions asked for, by the node's word.
+    """Return the wallet's pseudonyms that are enrolled at these institutions, as the node reports them.
 
-    A node that is asked for one pseudonym after the other learns that they are one person's: ask a node of the
-    patient's own choice.
+    The node can link the pseudonyms that it is asked about, so use a node that the patient trusts.
     """
     room = asyncio.Semaphore(LOOK_UPS_MAX)
 

@@ -1,14 +1,13 @@
-"""Recovery words: a wallet's root as 24 words on paper, and the wallet again from these words and the chain.
+"""Recovery phrases: encode a wallet's root as a 24-word BIP-39 mnemonic, and restore the wallet from it and the chain.
 
-A word stands for 11 bits of the root, the last one also for a checksum of 8, so that a word that was misread is noticed
-with a chance of 255 in 256. The words are the root itself, not a password to it: whoever has them is the owner.
+Each word encodes 11 bits, and the last includes an 8-bit checksum that detects a misread word with probability
+255/256. The phrase is the root itself, so whoever has it owns the wallet. A replaced signing key adds 24 more
+words.
 
-A signing key that took the place of the root's follows from nothing: it has 24 words of its own, behind those of the
-root. From the root follow all other keys, and what hides the classes of the compartments that this wallet opened, or
-took over: then they are hidden anew. What does not follow, because a secret that can be derived can never be forgotten,
-are the secrets of compartments; they are needed to hand out shares, never to read, so that a wallet from words reads
-everything and ends an epoch by beginning the next. Which identity the keys speak for,
-where keys were rotated since, is asked of the chain.
+The root yields all other keys and the blinding values of the compartments that this wallet created or claimed.
+Compartment secrets are not derived, because a derived secret could never be destroyed. They are needed only to
+distribute key shares, so a restored wallet can read everything and can start new epochs. After a key rotation, the
+identity is looked up on the chain.
 
 Source: BIP-39, "Mnemonic code for generating deterministic keys", section "Generating the mnemonic", for 256 bits.
 """
@@ -42,28 +41,34 @@ _LANGUAGE: Final = "english"
 
 @dataclass(frozen=True, slots=True)
 class Restored:
-    """A wallet from words, and what the chain says of it. `known` is whether its key is registered there."""
+    """A wallet restored from its recovery phrase. `known` says whether its key is registered on the chain."""
 
     wallet: Wallet
     known: bool
 
 
 def words_of(wallet: Wallet) -> str:
-    """The 24 words of a wallet's root, and 24 more for a signing key that was replaced, a space between them. As secret
-    as the wallet itself."""
+    """Return a wallet's recovery phrase: 24 words, or 48 if the signing key was replaced.
+
+    It is as secret as the wallet.
+    """
     seed = wallet.replacing.seed
     return " ".join(_english().to_mnemonic(one) for one in (wallet.root, seed) if one is not None)
 
 
 def wallet_of(words: str, label: str = "", role: str = "") -> Wallet:
-    """The wallet whose words they are. Raises Refused `wallet.bad_words`, which never repeats a word."""
+    """Rebuild a wallet from its recovery phrase.
+
+    Raises Refused `wallet.bad_words`, whose message never includes a word.
+    """
     if len(words) > WORDS_CHARS_MAX:
         raise Refused("wallet.bad_words", f"more than {WORDS_CHARS_MAX} characters")
     given = unicodedata.normalize("NFKD", words).lower().split()
     if len(given) not in (WORDS, 2 * WORDS):
         raise Refused(
             "wallet.bad_words",
-            f"{len(given)} words; there are {WORDS}, or {2 * WORDS} where the signing key was replaced",
+            f"{len(given)} words were given; a recovery phrase has {WORDS}, or {2 * WORDS} if the signing "
+            "key was replaced",
         )
     known = frozenset(_english().wordlist)
     for place, word in enumerate(given, 1):
@@ -89,10 +94,10 @@ def _secret(words: list[str]) -> bytes:
 
 
 async def restore(rpc: RpcClient, words: str, label: str = "") -> Restored:
-    """The wallet from its words and the chain: it speaks for the identity that its key belongs to there.
+    """Restore a wallet from its recovery phrase, and look up its identity on the chain.
 
-    Raises Refused `wallet.bad_words`, and `identity.key_not_authorised` where the key was revoked: then the words are
-    those of an older wallet.
+    Raises Refused `wallet.bad_words`, or `identity.key_not_authorised` if the phrase belongs to an older wallet
+    whose key was revoked.
     """
     wallet = wallet_of(words, label)
     entry = await key_entry(rpc, wallet.signing.public)
@@ -100,7 +105,8 @@ async def restore(rpc: RpcClient, words: str, label: str = "") -> Restored:
         return Restored(wallet, known=False)
     if entry.revoked_ms is not None:
         raise Refused(
-            "identity.key_not_authorised", "the key of these words was revoked: they are an older wallet's"
+            "identity.key_not_authorised",
+            "this recovery phrase belongs to an older wallet, whose key was revoked",
         )
     raw, _ = await rpc.state(IDENTITIES.key(entry.identity))
     role = "" if raw is None else IDENTITIES.decode(raw).kind
@@ -108,7 +114,7 @@ async def restore(rpc: RpcClient, words: str, label: str = "") -> Restored:
 
 
 async def key_entry(rpc: RpcClient, key: bytes) -> KeyEntry | None:
-    """Whose a signing key is, by the node's word."""
+    """Return the state entry that names a signing key's owner, as the node reports it, or None."""
     raw, _ = await rpc.state(KEYS.key(key))
     return None if raw is None else KEYS.decode(raw)
 

@@ -1,1 +1,1 @@
-"""Who may read what, and on what ground: consents, treatment, mandates, emergencies, the decision and its log. Pure."""
+"""Access control contracts: consents, treatment relationships, mandates, emergencies, decisions and the access log."""

@@ -1,18 +1,18 @@
-"""Access: a reader asks, the contract decides on every node, and custodians obey what was decided.
+"""Access: a reader requests records, every node evaluates the request, and custodians enforce the decision.
 
-A request names records or whole compartments, and a purpose. The verdict is per patient and compartment, and a denial
-is a verdict: the transaction takes effect, and stands in the log beside the allows. An event tells each patient
-(`access.decided`), with a line of the accounting for each compartment. An allow opens what it names, for
-RELEASE_WINDOW_MS of block time or until the consent ends if that is sooner, to the ephemeral key of the request, and
-nothing else. One on a compartment means every record that is visible in it.
+A request names records or whole compartments, and a purpose. The decision has one verdict per patient and
+compartment. A denial is a successful transaction and is logged like an allow. The event `access.decided` notifies
+each patient and adds an accounting entry per compartment. An allow releases only what it names, only to the
+request's ephemeral key, for RELEASE_WINDOW_MS of block time or until the consent ends. An allow on a compartment
+covers all its visible records.
 
-The decision is kept in state under its transaction and operation, so that a custodian has a proof of it and not only a
-receipt, and asks `still_stands` before it releases anything: the window is open, the reader and the key that asked
-still stand, the compartment's epoch is the same, the consent has not ended, and the table still says allow.
+The decision is stored in state under its transaction and operation, so a custodian has a state proof of it. Before
+releasing anything, the custodian calls `still_stands`, which checks that the window is open, the reader and its key
+are still valid, the epoch is unchanged, the consent has not ended, and the decision table still allows access.
 
-An allow by break-glass or mandate is told to the patient (`access.notice`). Representatives hear of it only if nothing
-but the general class is opened: which sensitive class it is nobody can see, so no proxy learns of violence, or of what
-an adolescent told in confidence.
+The patient is notified of an allow by break-glass or mandate (`access.notice`). Representatives are notified only
+if it covers just the general category. The chain cannot tell sensitive categories apart, and a proxy must not learn
+of violence or of an adolescent's confidential care.
 """
 
 from __future__ import annotations
@@ -80,15 +80,16 @@ from consilium.ledger.weight import Weight
 DECISION_VERSION: Final = 1
 RECORDS_PER_REQUEST_MAX: Final = RECORDS_NAMED_MAX
 COMPARTMENTS_PER_REQUEST_MAX: Final = VERDICTS_MAX
-"""How many compartments a request may touch, named or by way of records: so many verdicts fit into a result."""
+"""The most compartments that a request may touch, directly or through records, so that the verdicts fit in a result.
+"""
 RELEASE_WINDOW_MS: Final = 15 * 60 * 1000
 TRANSACTION_ID_BYTES: Final = 32
 OPERATION_INDEX_BYTES: Final = 2
 
 UNKNOWN: Final = "unknown"
-"""The basis of a denial of what does not exist, or is not visible yet."""
+"""The denial basis for something that does not exist or is not yet visible."""
 ERASED: Final = "erased"
-"""The basis of a denial of records that were erased; of an erased patient, the table's."""
+"""The denial basis for erased records. The decision table uses the same basis for an erased patient."""
 
 Obligations = Annotated[list[codec.Bytes32], msgspec.Meta(max_length=OBLIGATIONS_MAX)]
 RecordIds = Annotated[list[codec.Bytes16], msgspec.Meta(min_length=1, max_length=RECORDS_PER_REQUEST_MAX)]
@@ -98,14 +99,14 @@ CompartmentIds = Annotated[
 
 
 class AccessRequest(codec.Wire, frozen=True):
-    """`access.request`: by anybody but an application, up to RECORDS_PER_REQUEST_MAX `records` or
-    COMPARTMENTS_PER_REQUEST_MAX `compartments`. `ephemeral` is an X25519 key made for this request: what is released is
-    sealed to it.
+    """`access.request`: requests up to RECORDS_PER_REQUEST_MAX `records` or COMPARTMENTS_PER_REQUEST_MAX
+    `compartments`. Any identity except an application may send it. Custodians encrypt their responses to `ephemeral`,
+    a new X25519 key.
 
-    `application` is through which the reader asks, one of the reader's institution unless a patient reads, and
-    `automated` says that a machine does so by itself: the reader's word, which the accounting shows. A verdict has room
-    for OBLIGATIONS_MAX sealed conditions, and a transaction weighs CONSENTS_WEIGHED_MAX consents, each once for every
-    compartment.
+    `application` is the application used, which must belong to the reader's institution unless the reader is a
+    patient. `automated` means that no user action triggered the request. The reader asserts both, and the
+    accounting shows them. A verdict holds at most OBLIGATIONS_MAX encrypted conditions, and a transaction evaluates
+    at most CONSENTS_WEIGHED_MAX consents, counted once per compartment.
     """
 
     records: Annotated[RecordIds | None, fields.NAMED]
@@ -117,14 +118,13 @@ class AccessRequest(codec.Wire, frozen=True):
 
 
 class Verdict(codec.Wire, frozen=True):
-    """What was decided for one compartment of one patient.
+    """The access decision for one compartment of one patient.
 
-    `records` are those of the request that it holds, or None where the compartment itself was named: then every
-    record visible in it is meant. `also` are the compartments of these records' further classes: an allow is one for
-    each. `patient` is None where nothing visible was named; `compartment` is then the unknown one that was named, or
-    None for unknown records. `ground` is the id of what decided: a consent, mandate, emergency or relationship.
-    `obligations` are the digests of the sealed conditions that a custodian must ask of each record. `valid_until`
-    (block time, the first instant at which nothing is released) is 0 for a denial.
+    `records` are the requested records in it, or None for all its visible records. `also` lists the compartments of
+    their additional categories, which an allow also covers. If nothing visible was named, `patient` is None and
+    `compartment` is the unknown compartment, or None for unknown records. `ground` is the id of the deciding
+    consent, mandate, emergency or relationship. `obligations` are the digests of the encrypted conditions that
+    custodians must check per record. `valid_until` is the exclusive end in block time, or 0 for a denial.
     """
 
     patient: fields.Patient | None
@@ -137,21 +137,23 @@ class Verdict(codec.Wire, frozen=True):
     ground: fields.Id | None
     obligations: Annotated[
         Obligations,
-        fields.Why("tagged hashes of sealed conditions: custodians must ask them, nobody else reads them"),
+        fields.Why("tagged hashes of encrypted conditions, which only custodians can read and must enforce"),
     ]
     valid_until: fields.Instant
 
 
 class Decision(codec.Wire, frozen=True):
-    """The result of `access.request`, and what state holds under its transaction and operation.
+    """The result of `access.request`, also stored in state under its transaction and operation.
 
-    `key` is the signing key that asked; `institution` is a practitioner's employer, or None for everybody else.
+    `key` is the requester's signing key. `institution` is a practitioner's employer, or None for other readers.
     """
 
     version: Annotated[codec.Uint, fields.VERSION]
     reader: fields.Reader
     institution: fields.Reader | None
-    key: Annotated[codec.Bytes32, fields.Why("the key that asked: revoking it must stop the release")]
+    key: Annotated[
+        codec.Bytes32, fields.Why("the requester's key, because revoking it must stop the release")
+    ]
     purpose: Annotated[Purpose, fields.PURPOSE]
     time_ms: fields.Time
     ephemeral: Annotated[codec.Bytes32, fields.EPHEMERAL]
@@ -165,7 +167,7 @@ class Decision(codec.Wire, frozen=True):
 
 
 class _Place(NamedTuple):
-    """A compartment, and those of the further classes of the records that are meant."""
+    """A group of requested records: their compartment and the compartments of their additional categories."""
 
     compartment: bytes | None
     also: tuple[bytes, ...] = ()
@@ -173,7 +175,7 @@ class _Place(NamedTuple):
 
 
 class AccessNotice(codec.Wire, frozen=True):
-    """The data of `access.notice`: the subjects were opened on a basis that nobody asked them about."""
+    """The data of `access.notice`, which reports access granted without the patient's consent."""
 
     reader: fields.Who
     basis: Annotated[Basis, fields.CLOSED]
@@ -185,16 +187,16 @@ DECISIONS: Final = Slot(
 )
 NOTICE: Final = EventKind("access.notice", AccessNotice)
 NOTIFIED: Final = ("break-glass", "legal-mandate")
-"""The bases of which the patient is told at once."""
+"""The access bases that trigger an immediate notice to the patient."""
 
 
 def operation_bytes(operation: int) -> bytes:
-    """The index of an operation as a part of a state key."""
+    """Encode an operation index as part of a state key."""
     return operation.to_bytes(OPERATION_INDEX_BYTES, "big")
 
 
 def decision_key(transaction: bytes, operation: int) -> bytes:
-    """The state key of the decision on a request: operation number `operation` of the transaction (32-byte id)."""
+    """Return the state key of the decision made by an operation of a transaction."""
     return DECISIONS.key(transaction, operation_bytes(operation))
 
 
@@ -213,7 +215,8 @@ def _request(body: AccessRequest, context: OperationContext) -> Decision:
     named = _by_compartment(body, context.state)
     if len(named) > COMPARTMENTS_PER_REQUEST_MAX:
         raise Refused(
-            "access.too_many_compartments", f"{len(named)}; the limit is {COMPARTMENTS_PER_REQUEST_MAX}"
+            "access.too_many_compartments",
+            f"the request touches {len(named)} compartments; the limit is {COMPARTMENTS_PER_REQUEST_MAX}",
         )
     weighing = Weighing(context)
     verdicts = [_verdict(place, chosen, body.purpose, weighing, context) for place, chosen in named.items()]
@@ -230,7 +233,7 @@ def _request(body: AccessRequest, context: OperationContext) -> Decision:
         automated=body.automated,
     )
     if len(codec.encode(decision)) > RESULT_BYTES_MAX:
-        raise Refused("access.too_many_compartments", "the decision would be longer than a result may be")
+        raise Refused("access.too_many_compartments", "the decision would exceed the size limit of a result")
     DECISIONS.put(context.state, decision, context.transaction, operation_bytes(context.operation))
     _tell(decision, context)
     return decision
@@ -239,7 +242,7 @@ def _request(body: AccessRequest, context: OperationContext) -> Decision:
 def _check_application(
     body: AccessRequest, reader: identity.Identity, institution: bytes, context: OperationContext
 ) -> None:
-    """An application that is named stands, and is the reader's institution's; a patient may use anybody's."""
+    """Check that a named application is active and belongs to the reader's institution. A patient may use any."""
     if body.application is None:
         return
     known = identity.IDENTITIES.get(context.state, body.application)
@@ -250,9 +253,9 @@ def _check_application(
 
 
 def _by_compartment(body: AccessRequest, state: StateReader) -> dict[_Place, list[bytes] | None]:
-    """What is named, by where it is, in the order of the request; no compartment stands for what is not visible.
+    """Group the request's records by compartment, in request order and without duplicates.
 
-    A record or compartment that is named twice counts once.
+    Invisible records have none.
     """
     if body.compartments is not None:
         return dict.fromkeys(_Place(compartment) for compartment in body.compartments)
@@ -274,7 +277,7 @@ def _verdict(
     compartment, also, erased = place
     known = records.COMPARTMENTS.get(context.state, compartment) if compartment is not None else None
     if compartment is None or known is None:
-        # State is open to every member with proofs of absence, so a denial that hid this would hide nothing.
+        # Every member can prove absence from state, so concealing this in the denial would protect nothing.
         return Verdict(None, compartment, [], 0, chosen, False, UNKNOWN, None, [], 0)
     if erased:
         return Verdict(
@@ -328,10 +331,10 @@ def _tell(decision: Decision, context: OperationContext) -> None:
 
 
 def _give_notice(decision: Decision, context: OperationContext) -> None:
-    """Tell a patient that was opened against or without a consent; representatives of what is general alone.
+    """Notify patients of access by break-glass or mandate, and their representatives only for the general category.
 
-    The chain does not know which compartment is of violence or of what an adolescent told in confidence: so nothing
-    of a sensitive one is told to a proxy.
+    The chain cannot tell which compartment concerns violence or an adolescent's confidential care, so proxies learn
+    of no sensitive one.
     """
     for verdict in decision.verdicts:
         if not verdict.allow or verdict.basis not in NOTIFIED or verdict.patient is None:
@@ -345,13 +348,14 @@ def _give_notice(decision: Decision, context: OperationContext) -> None:
         NOTICE.emit(context, subjects, AccessNotice(decision.reader, verdict.basis, verdict.ground))
 
 
-# --- obeying --------------------------------------------------------------------------------------------------------
+# --- enforcement by custodians ----------------------------------------------------------------------------------------
 
 
 def opens(verdict: Verdict, record: records.Record, record_id: bytes) -> bool:
-    """Whether the verdict is an allow that names the record, by itself or by its compartment.
+    """Return whether a verdict allows a record, directly or through its compartment.
 
-    A record of several classes is opened by a verdict on all of them, and so never by that on one compartment.
+    A record with several categories needs a verdict on all of them, so a single-compartment verdict never covers
+    it.
     """
     named = verdict.records is None or record_id in verdict.records
     same = verdict.compartment == record.compartment and verdict.also == record.also
@@ -359,11 +363,10 @@ def opens(verdict: Verdict, record: records.Record, record_id: bytes) -> bool:
 
 
 def still_stands(state: StateReader, decision: Decision, verdict: Verdict, time_ms: int) -> str | None:
-    """None where a custodian may release at block time `time_ms`, else the catalogue code that says why not.
+    """Return None if a custodian may release under a verdict at block time `time_ms`, otherwise the error code.
 
-    The verdict must still be what it was: its window open, the reader's credential and key good, the compartment in
-    the same epoch, the consent that decided not ended, and the table must still say allow (a denial granted since
-    counts). `decision` is one that the caller read from certified state.
+    The window must be open, the reader and its key valid, the epoch unchanged and the deciding consent in force.
+    The decision table must still allow access, so a later denial counts. `decision` must come from certified state.
     """
     if not verdict.allow or verdict not in decision.verdicts:
         return "access.not_allowed"
@@ -394,9 +397,9 @@ def permits_record(
     record: RecordFacts,
     conditions: Mapping[bytes, Conditions],
 ) -> bool:
-    """Whether a standing allow holds for this very record, now that its author's header is known.
+    """Return whether a valid allow covers this record, given its decrypted header.
 
-    `conditions` are the opened obligations, by digest. A condition that is missing counts against the reader.
+    `conditions` are the decrypted consent conditions by digest. A missing condition counts against the reader.
     """
     return _again(state, decision, verdict, time_ms, record, conditions).allow
 
@@ -404,9 +407,9 @@ def permits_record(
 def owed_conditions(
     state: StateReader, decision: Decision, verdict: Verdict, time_ms: int
 ) -> dict[bytes, list[bytes]]:
-    """The conditions to open before `permits_record`: their digests, and the consents that each may be written for.
+    """Return the digests of the conditions that `permits_record` needs, each with the consents it may belong to.
 
-    They are those of now, which may be more than when it was decided.
+    They reflect current state, so there may be more than at the time of the decision.
     """
     if verdict.patient is None:
         return {}
@@ -415,7 +418,7 @@ def owed_conditions(
     }
     for identifier, consent in gather(state, decision.reader, verdict.patient, time_ms).consents:
         if consent.obligations is not None and consent.obligations in owed:
-            # what was passed on has the conditions of what it came from
+            # A delegated consent inherits its parent's conditions.
             owed[consent.obligations].append(consent.parent or identifier)
     return owed
 

@@ -1,11 +1,11 @@
-"""The accounting of disclosures: for each patient one numbered chain of lines, so that a missing one is seen.
+"""The accounting of disclosures: a numbered hash chain of access log entries per patient, so that omissions are
+detectable.
 
-A line is what was *decided* on a request for one compartment, allow or deny; what a custodian attests to have
-*released* on it; an emergency summary that was *opened* with the quorum cut off; and who *consulted* the accounting
-itself. State holds for each patient how many lines there are and
-the head of a hash chain over them: whoever has the lines, or for some of them only the digests, and a receipt of the
-head, knows that none is missing, changed or exchanged. A line follows from an event and needs nothing else
-(`lines_of`), so the chain keeps no line twice.
+An entry records a *decided* request for one compartment (allow or deny), a custodian's attestation of what it
+*released*, an emergency summary *opened* without a quorum, or who *consulted* the accounting itself. State holds
+only each patient's entry count and chain head. The entries (or their digests) and a receipt of the head prove that
+none is missing, altered or reordered. Entries derive entirely from events (`lines_of`), so they are not stored
+twice.
 
 45 CFR 164.528; Regulation (EU) 2025/327 (European Health Data Space), article 9.
 """
@@ -35,10 +35,10 @@ from consilium.ledger.state import StateReader
 from consilium.ledger.transaction import OPERATIONS_MAX
 
 VERDICTS_MAX: Final = 120
-"""So many verdicts fit into one decision."""
+"""The maximum number of verdicts in one decision."""
 RECORDS_NAMED_MAX: Final = 256
 RELEASED_RECORDS_MAX: Final = 65_536
-"""Records that one decision on a whole compartment releases at most."""
+"""The maximum number of records released under one verdict on a whole compartment."""
 LINE_BYTES_MAX: Final = 1_024
 
 PATIENT: Final = "patient"
@@ -56,23 +56,25 @@ ReleasedCount = Annotated[int, msgspec.Meta(ge=1, le=RELEASED_RECORDS_MAX)]
 _LINE: Final = Tag("consilium/accounting-line/1")
 _LINK: Final = Tag("consilium/accounting-link/1")
 EMPTY_HEAD: Final = bytes(DIGEST_BYTES)
-"""The head of a patient of whom nothing was ever asked."""
+"""The chain head of an empty access log."""
 
 
-# --- what events carry ----------------------------------------------------------------------------------------------
+# --- event data -------------------------------------------------------------------------------------------------------
 
 
 class AccessLine(codec.Wire, frozen=True):
-    """One verdict for the access log. `records` is how many were named; None means the whole compartment.
+    """One verdict in an access event. `records` is the number requested, or None for the whole compartment.
 
-    `verdict` is its index in the decision; `also` are the compartments of the records' further classes.
+    `verdict` is its index in the decision, and `also` lists the compartments of the records' additional categories.
     """
 
-    verdict: Annotated[VerdictIndex, fields.Why("its place in the decision, so that a release can name it")]
+    verdict: Annotated[
+        VerdictIndex, fields.Why("its index in the decision, so that a release can refer to it")
+    ]
     compartment: fields.Compartment | None
     also: Annotated[records.FurtherCompartments, fields.ALSO]
     records: Annotated[
-        RecordCount | None, fields.Why("how many were asked for: the ids stand in the decision only")
+        RecordCount | None, fields.Why("the number requested; the ids are only in the decision")
     ]
     allow: Annotated[bool, fields.ALLOW]
     basis: Annotated[Basis, fields.BASIS]
@@ -81,10 +83,10 @@ class AccessLine(codec.Wire, frozen=True):
 
 
 class AccessDecided(codec.Wire, frozen=True):
-    """The data of `access.decided`: one event for each patient that the request touched.
+    """The data of `access.decided`, emitted once for each patient that a request concerns.
 
-    `application` is through which the reader says to have asked, `automated` that no hand did. `first` is the number
-    of the first line in the patient's accounting, and 0 where no patient is concerned.
+    `application` and `automated` are as the reader asserted them. `first` is the number of the first new entry in
+    the patient's accounting, or 0 if no patient is concerned.
     """
 
     patient: fields.Patient | None
@@ -97,7 +99,7 @@ class AccessDecided(codec.Wire, frozen=True):
     lines: Annotated[
         list[AccessLine],
         msgspec.Meta(min_length=1, max_length=VERDICTS_MAX),
-        fields.Why("a line of the access log for each compartment"),
+        fields.Why("one access log entry for each compartment"),
     ]
 
 
@@ -122,7 +124,7 @@ class RecordsReleased(codec.Wire, frozen=True):
 
 
 class AccountingConsulted(codec.Wire, frozen=True):
-    """The data of `disclosure.consulted`: who asked for a patient's accounting, and whether it is theirs to see."""
+    """The data of `disclosure.consulted`: who requested a patient's accounting, and whether it was allowed."""
 
     patient: fields.Patient
     number: Annotated[codec.Uint, fields.LINE]
@@ -134,9 +136,9 @@ class AccountingConsulted(codec.Wire, frozen=True):
 
 
 class SummaryDisclosed(codec.Wire, frozen=True):
-    """The data of `disclosure.opened`: an emergency summary was opened while no quorum answered, and is now reported.
+    """The data of `disclosure.opened`: the report of an emergency summary that was opened without a quorum.
 
-    `glass` is the emergency that is reviewed; `opened_ms` is the institution's own clock.
+    `glass` is the emergency to review. `opened_ms` is by the institution's own clock.
     """
 
     patient: fields.Patient
@@ -144,7 +146,9 @@ class SummaryDisclosed(codec.Wire, frozen=True):
     opener: fields.Reader
     second: fields.Reader
     institution: fields.Reader
-    glass: Annotated[codec.Bytes16, fields.Why("a hash of the entry: names the emergency that is reviewed")]
+    glass: Annotated[
+        codec.Bytes16, fields.Why("a hash of the log entry, which identifies the emergency to review")
+    ]
     reason: Annotated[Reason, fields.BASIS]
     opened_ms: Annotated[codec.Uint, fields.RELEASED]
 
@@ -154,14 +158,14 @@ RELEASED: Final = EventKind("disclosure.attested", RecordsReleased)
 CONSULTED: Final = EventKind("disclosure.consulted", AccountingConsulted)
 OPENED: Final = EventKind("disclosure.opened", SummaryDisclosed)
 KINDS: Final = (DECIDED.name, RELEASED.name, CONSULTED.name, OPENED.name)
-"""The events that make the accounting."""
+"""The names of the events that produce accounting entries."""
 
 
-# --- lines ----------------------------------------------------------------------------------------------------------
+# --- access log entries -----------------------------------------------------------------------------------------------
 
 
 class Decided(codec.Wire, frozen=True, tag=1):
-    """A verdict on a request: the line's transaction and operation are the request's."""
+    """An access log entry for a verdict. Its transaction and operation are those of the request."""
 
     reader: codec.Bytes16
     institution: codec.Bytes16 | None
@@ -178,7 +182,7 @@ class Decided(codec.Wire, frozen=True, tag=1):
 
 
 class Released(codec.Wire, frozen=True, tag=2):
-    """What a custodian attests: the line's transaction and operation are the attestation's."""
+    """An access log entry for a custodian's release. Its transaction and operation are those of the attestation."""
 
     custodian: codec.Bytes16
     reader: codec.Bytes16
@@ -193,7 +197,7 @@ class Released(codec.Wire, frozen=True, tag=2):
 
 
 class Consulted(codec.Wire, frozen=True, tag=3):
-    """Who asked for the accounting itself."""
+    """An access log entry for a request to see the accounting itself."""
 
     reader: codec.Bytes16
     institution: codec.Bytes16 | None
@@ -203,7 +207,10 @@ class Consulted(codec.Wire, frozen=True, tag=3):
 
 
 class Opened(codec.Wire, frozen=True, tag=4):
-    """Two persons opened an emergency summary without a decision: the line's time is that of the report."""
+    """An access log entry for an emergency summary that two clinicians opened offline.
+
+    Its time is that of the report.
+    """
 
     opener: codec.Bytes16
     second: codec.Bytes16
@@ -217,7 +224,9 @@ Content: TypeAlias = Decided | Released | Consulted | Opened
 
 
 class Line(codec.Wire, frozen=True):
-    """One line: number `number` (from 1) of the patient's accounting, and what put it there, at a block time."""
+    """One entry of a patient's accounting of disclosures, numbered from 1, with the operation and block time that
+    created it.
+    """
 
     patient: codec.Bytes16
     number: codec.Uint
@@ -228,37 +237,37 @@ class Line(codec.Wire, frozen=True):
 
 
 class AccountingHead(codec.Wire, frozen=True):
-    """How many lines a patient's accounting has, and what commits to all of them (32 bytes)."""
+    """The number of entries in a patient's accounting, and the 32-byte head of their hash chain."""
 
     lines: Annotated[codec.Uint, fields.LINE]
-    head: Annotated[codec.Bytes32, fields.Why("a tagged hash over lines that are public already")]
+    head: Annotated[codec.Bytes32, fields.Why("a tagged hash of entries that are already public")]
 
 
 HEADS: Final = Slot(keys.ACCOUNTING, (ID_BYTES,), AccountingHead, 64)
 
 
 def head_of(state: StateReader, patient: bytes) -> AccountingHead:
-    """The head of a patient's accounting; an empty one where nothing was ever asked."""
+    """Return the head of a patient's accounting, which is empty if there are no entries."""
     return HEADS.get(state, patient) or AccountingHead(0, EMPTY_HEAD)
 
 
 def line_digest(line: Line) -> Digest:
-    """What the chain commits to in place of a line (32 bytes)."""
+    """Return the 32-byte digest of an access log entry."""
     return digest_of_bytes(codec.encode(line))
 
 
 def digest_of_bytes(line: bytes) -> Digest:
-    """The same, from the line's bytes: also of a line that only newer rules know."""
+    """Return the digest of an encoded access log entry, even one from a newer protocol version."""
     return _LINE.digest(line)
 
 
 def link(head: bytes, digest: bytes) -> Digest:
-    """The head after one more line (32 bytes), from the head before it and the line's digest."""
+    """Return the new chain head after appending an entry's digest to `head`."""
     return _LINK.digest(head, digest)
 
 
 def compartments_of(line: Line) -> tuple[bytes, ...]:
-    """The compartments that a line is about; none for a consultation, or for a summary, which is of none."""
+    """Return the compartments that an access log entry concerns. Consultations and emergency summaries have none."""
     content = line.content
     if isinstance(content, Consulted | Opened) or content.compartment is None:
         return ()
@@ -266,7 +275,7 @@ def compartments_of(line: Line) -> tuple[bytes, ...]:
 
 
 def lines_of(event: Event) -> list[Line]:
-    """The lines that an event of KINDS made. Raises Refused `codec.*` where it is none of them."""
+    """Return the access log entries that an event produced. Raises Refused `codec.*` if its kind is not in KINDS."""
     if event.kind == DECIDED.name:
         decided = codec.decode(event.data, AccessDecided, EVENT_BYTES_MAX)
         if decided.patient is None:
@@ -282,7 +291,7 @@ def lines_of(event: Event) -> list[Line]:
     if event.kind == OPENED.name:
         opened = codec.decode(event.data, SummaryDisclosed, EVENT_BYTES_MAX)
         return _numbered(event, opened.patient, opened.number, [_opened(opened)])
-    raise Refused("codec.malformed", f"{event.kind} is no event of the accounting")
+    raise Refused("codec.malformed", f"{event.kind} is not an accounting event")
 
 
 def _numbered(event: Event, patient: bytes, first: int, contents: Sequence[Content]) -> list[Line]:
@@ -339,7 +348,7 @@ def _opened(data: SummaryDisclosed) -> Opened:
 
 
 def tell_decided(data: AccessDecided, context: OperationContext) -> None:
-    """Enter the verdicts into the patient's accounting, and tell; `data.first` is filled in here."""
+    """Append verdicts to the patient's accounting and emit the event, filling in `data.first`."""
     if data.patient is not None:
         first = _enter(data.patient, _decided(data), context)
         data = msgspec.structs.replace(data, first=first)
@@ -348,7 +357,7 @@ def tell_decided(data: AccessDecided, context: OperationContext) -> None:
 
 
 def tell_released(data: RecordsReleased, context: OperationContext) -> None:
-    """Enter a release, and tell; `data.number` is filled in here."""
+    """Append a release to the patient's accounting and emit the event, filling in `data.number`."""
     number = _enter(data.patient, [_released(data)], context)
     subjects = [
         one for one in (data.patient, data.custodian, data.reader, data.institution) if one is not None
@@ -357,21 +366,21 @@ def tell_released(data: RecordsReleased, context: OperationContext) -> None:
 
 
 def tell_consulted(data: AccountingConsulted, context: OperationContext) -> None:
-    """Enter a consultation, and tell; `data.number` is filled in here."""
+    """Append a consultation to the patient's accounting and emit the event, filling in `data.number`."""
     number = _enter(data.patient, [_consulted(data)], context)
     subjects = [one for one in (data.patient, data.reader, data.institution) if one is not None]
     CONSULTED.emit(context, list(dict.fromkeys(subjects)), msgspec.structs.replace(data, number=number))
 
 
 def tell_opened(data: SummaryDisclosed, context: OperationContext) -> None:
-    """Enter an opening without a quorum, and tell; `data.number` is filled in here."""
+    """Append offline emergency access to the patient's accounting and emit the event, filling in `data.number`."""
     number = _enter(data.patient, [_opened(data)], context)
     subjects = dict.fromkeys((data.patient, data.opener, data.second, data.institution))
     OPENED.emit(context, list(subjects), msgspec.structs.replace(data, number=number))
 
 
 def _enter(patient: bytes, contents: Sequence[Content], context: OperationContext) -> int:
-    """Append lines to a patient's chain. Returns the number of the first."""
+    """Append entries to a patient's hash chain and return the number of the first."""
     known = head_of(context.state, patient)
     head: bytes = known.head
     for offset, content in enumerate(contents):

@@ -1,29 +1,29 @@
-"""Consent: what a patient lets somebody read, for which purposes, from when to when.
+"""Consent: who may read a patient's records, for which purposes and during which period.
 
-A consent is a list of provisions, each with its full conditions and a depth: the root at 0, exceptions below it. Of the
-provisions that match a question, the deepest decide; at one depth a denial wins; if none matches, the consent says
-nothing. A provision names actors (institutions, and with them those they employ, practitioners, teams) or everybody;
-purposes, each of which covers those below it, and which only a denial may leave open; compartments or all, the
-sensitive ones too; and a period.
+A consent is a list of self-contained provisions, each with a depth: the root at 0 and exceptions below it. The
+deepest matching provisions decide, and at equal depth a denial wins. If none matches, the consent has no effect. A
+provision names actors (institutions including their staff, practitioners, teams) or everyone; purposes, which
+include their descendants and which only a denial may omit; compartments or all of them, including sensitive ones;
+and a period.
 
-*Conditions* must not show on the chain: types of resource, single records, who authored them, what they belong to,
-their labels and confidentiality, the period that the data is from. They stand in one document for each consent, which
-is sealed to the patient's custodians and kept by its digest. The contract decides as far as it can know: a permit that
-is possible is an allow, and only a denial that is certain is a denial. The verdict lists the digests that are still
-owed, and each custodian asks the same table again for each record, with the conditions opened. What a record's header
-leaves open counts against the reader.
+*Conditions* must stay off the chain: resource types, single records, authors, related resources, labels,
+confidentiality and data period. They are stored in one document per consent, encrypted to the patient's custodians
+and referenced by digest. The contract allows if a permit may apply, and denies only if a denial certainly applies.
+The verdict lists the digests still to be checked, and each custodian re-evaluates the decision table per record
+with the decrypted conditions. Anything that a record's header leaves unknown counts against the reader.
 
-*Bounds* hold for who speaks for the patient. A manager or delegate permits care (`TREAT` and below), in the general
-class, to named actors, for at most the network's `managed_consent_ms_max`. A guardian permits any purpose, in the
-general class, to named actors, within the lease. More takes the countersignature of an institution that is neither the
-sender nor an actor, employs none of them and formed no team among them; so does a transferable consent from anybody but
-the patient. Denials are free. A manager does any of this only if the patient appointed it as a delegate. A session key
-represents nobody, for employers open session keys for all of their staff.
+*Bounds* limit representatives. A managing organisation or delegate may permit care (`TREAT` and below) in the
+general category, to named actors, for at most the network's `managed_consent_ms_max`. A guardian may permit any
+purpose in the general category, to named actors, within the appointment's term. Anything more, and any transferable
+consent not granted by the patient, needs the countersignature of an institution that is not the sender or an actor,
+employs none of them and created none of their teams. Denials are unrestricted. A managing organisation may act only
+if the patient appointed it as a delegate. A session key cannot act as a representative, because employers can
+create session keys for all their staff.
 
-A decision must not search: `GRANTS` holds, for a patient and an actor, the ids of the consents that may still matter,
-CONSENTS_PER_GRANTEE_MAX at most. Others than the patient grant or pass on CONSENTS_OF_OTHERS_MAX of these at most, so
-that there is room for the patient's own denial. Revoked ones leave it at once; expired ones, and those behind whom
-nobody stands any more, when the next is granted. In state they all stay: the history is part of what can be proved.
+To avoid searching, `GRANTS` indexes up to CONSENTS_PER_GRANTEE_MAX live consents per patient and actor. At most
+CONSENTS_OF_OTHERS_MAX of them come from representatives or delegation, which leaves space for the patient's own
+denial. Revoked consents leave the index immediately, and expired or lapsed ones at the next grant. All remain in
+state, so their history can be proved.
 """
 
 from __future__ import annotations
@@ -73,17 +73,19 @@ PURPOSES_PER_CONSENT_MAX: Final = 16
 COMPARTMENTS_PER_CONSENT_MAX: Final = CLASSES_MAX
 ACTORS_PER_CONSENT_MAX: Final = 8
 CONSENTS_PER_GRANTEE_MAX: Final = 16
-"""A request looks at all of them, for each patient that it names: this bounds what one request costs every node."""
+"""The limit of live consents per patient and grantee. A request evaluates all of them, so this bounds its cost."""
 CONSENTS_OF_OTHERS_MAX: Final = 8
-"""So many may be of those who speak for the patient, or passed on: room is left for the patient's own denial."""
+"""The limit for consents from representatives or delegation, which leaves space for the patient's own denial."""
 DEPTH_MAX: Final = 3
 
 PERMIT: Final = "permit"
 DENY: Final = "deny"
 EVERYBODY: Final = bytes(ID_BYTES)
-"""Under what the consents to no actor in particular are found; nobody can have this id."""
+"""The index key for consents that name no specific actor. No identity can have this id."""
 CARE_PURPOSES: Final = ("TREAT",)
-"""What a manager or delegate may consent to alone, with what lies below."""
+"""The purposes, with their descendants, that a managing organisation or delegate may permit without a
+countersignature.
+"""
 
 Effect = Literal["deny", "permit"]
 Purposes = Annotated[list[Purpose], msgspec.Meta(min_length=1, max_length=PURPOSES_PER_CONSENT_MAX)]
@@ -95,10 +97,11 @@ Depth = Annotated[int, msgspec.Meta(ge=0, le=DEPTH_MAX)]
 
 
 class Provision(codec.Wire, frozen=True):
-    """One rule. `actors` None means everybody, `purposes` None any purpose (of a denial), `compartments` None all.
+    """One rule of a consent. None means everyone in `actors`, any purpose in `purposes` (denials only) and all
+    `compartments`.
 
-    It holds while not_before <= block time < not_after. `conditional` says that the sealed document has a condition
-    for it, at its place in the list.
+    It applies while not_before <= block time < not_after. `conditional` means that the encrypted conditions have an
+    entry at this provision's index.
     """
 
     depth: Annotated[Depth, fields.CLOSED]
@@ -115,12 +118,12 @@ Provisions = Annotated[list[Provision], msgspec.Meta(min_length=1, max_length=PR
 
 
 class GrantConsent(codec.Wire, frozen=True):
-    """`consent.grant`: by the patient, or within bounds by who speaks for the patient. It has at most PROVISIONS_MAX
-    `provisions`, the root first, and names at most ACTORS_PER_CONSENT_MAX actors in all.
+    """`consent.grant`: grants a consent, sent by the patient or, within bounds, by a representative. It has at most
+    PROVISIONS_MAX `provisions`, the root first, and at most ACTORS_PER_CONSENT_MAX actors in total.
 
-    `obligations` is the digest of the sealed conditions, if a provision is conditional; `source` the record that keeps
-    the consent as the patient signed it. `transferable` lets its actors pass it on, once. `countersignature` is another
-    institution's, for more than the bounds allow.
+    `obligations` is the digest of the encrypted conditions if a provision is conditional. `source` is the record
+    that holds the signed consent form. `transferable` lets the actors delegate it, one level deep.
+    `countersignature` is another institution's signature, needed to exceed the bounds.
     """
 
     consent: fields.Id
@@ -133,17 +136,19 @@ class GrantConsent(codec.Wire, frozen=True):
 
 
 class RevokeConsent(codec.Wire, frozen=True):
-    """`consent.revoke`: by the patient, by whoever granted it, or by a guardian; but a guardian does not take back the
-    patient's own denial of anything beyond the general class."""
+    """`consent.revoke`: revokes a consent, sent by the patient, its grantor or a guardian.
+
+    A guardian cannot revoke the patient's own denial of anything beyond the general category.
+    """
 
     consent: fields.Id
 
 
 class Consent(codec.Wire, frozen=True):
-    """A consent in state. `revoked_ms` is None while it was not revoked.
+    """A consent in state. `revoked_ms` is None unless it was revoked.
 
-    `granted_by` is the patient, or who spoke for it in `generation` of its account. `parent` is the consent that was
-    passed on, or None.
+    `granted_by` is the patient or a representative in that `generation` of the account. `parent` is the consent
+    from which it was delegated, or None.
     """
 
     patient: fields.Patient
@@ -164,7 +169,7 @@ class Consent(codec.Wire, frozen=True):
 
 
 class Grants(codec.Wire, frozen=True):
-    """Ids of the consents between one patient and one actor that may still matter, oldest first."""
+    """The ids of the live consents between one patient and one actor, oldest first."""
 
     consents: Annotated[list[codec.Bytes16], msgspec.Meta(max_length=CONSENTS_PER_GRANTEE_MAX), fields.ID]
 
@@ -176,18 +181,18 @@ GRANTED: Final = EventKind("consent.granted", GrantConsent)
 REVOKED: Final = EventKind("consent.revoked", RevokeConsent)
 
 
-# --- questions others ask -------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def actors_of(provisions: list[Provision]) -> list[bytes]:
-    """Under whom a consent is found: its actors, or everybody where a provision names none."""
+    """Return the actors under which a consent is indexed: EVERYBODY if any provision names none."""
     if any(provision.actors is None for provision in provisions):
         return [EVERYBODY]
     return list(dict.fromkeys(actor for provision in provisions for actor in provision.actors or []))
 
 
 def consents_between(state: StateReader, patient: bytes, actor: bytes) -> list[tuple[bytes, Consent]]:
-    """The consents of the patient to the actor that may still matter, with their ids, oldest first."""
+    """Return the indexed consents from a patient to an actor with their ids, oldest first."""
     grants = GRANTS.get(state, patient, actor)
     if grants is None:
         return []
@@ -196,9 +201,10 @@ def consents_between(state: StateReader, patient: bytes, actor: bytes) -> list[t
 
 
 def stands(state: StateReader, consent: Consent) -> bool:
-    """Whether a consent still has somebody behind it: not revoked, granted by who may have, its parent alive.
+    """Return whether a consent is in force: not revoked, from a grantor who is still authorised, and with a live
+    parent.
 
-    Of what was signed with the patient's key before a take-over its denials stand, and nothing else (`opens`).
+    After an account claim, only denials signed with the patient's own key stay in force (see `opens`).
     """
     if consent.revoked_ms is not None:
         return False
@@ -211,21 +217,24 @@ def stands(state: StateReader, consent: Consent) -> bool:
 
 
 def opens(state: StateReader, consent: Consent) -> bool:
-    """Whether what it permits is permitted still: no take-over came since.
+    """Return whether a consent's permits are still valid, which ends when the patient claims the account.
 
-    Who opened the account may have made the patient's first key, and signed with it what outlasts it: who takes over
-    permits anew. A denial opens nothing, and so it stays until it is revoked.
+    The organisation that created the account may have signed permits with the patient's first key, so the patient
+    must grant them again. Denials expose nothing and remain until revoked.
     """
     return consent.generation == representation.account_of(state, consent.patient).generation
 
 
 def permits_still(state: StateReader, consent: Consent, time_ms: int) -> bool:
-    """Whether what was permitted has neither ended nor lost whoever stood behind it."""
+    """Return whether a consent's permits are in force and unexpired at `time_ms`."""
     return stands(state, consent) and opens(state, consent) and time_ms < consent.not_after
 
 
 def without_permits(consent: Consent) -> Consent:
-    """The consent as if its permits were over; provisions keep their places, by which conditions name them."""
+    """Return a copy of a consent with its permits expired.
+
+    Provisions keep their indexes, to which conditions refer.
+    """
     return msgspec.structs.replace(
         consent,
         provisions=[
@@ -239,7 +248,7 @@ def without_permits(consent: Consent) -> Consent:
 
 
 def _grant(body: GrantConsent, context: OperationContext) -> None:
-    """What version 1 refuses is refused alike; beyond that, a manager consents for nobody who did not appoint it."""
+    """Apply version 1's checks, and also reject a managing organisation that the patient has not appointed."""
     _grant_released(body, context)
     if representation.speaks_as(context, body.patient) != representation.MANAGER:
         return
@@ -273,13 +282,13 @@ def _grant_released(body: GrantConsent, context: OperationContext) -> None:
 
 
 def subjects_of(consent: Consent) -> list[bytes]:
-    """Who is told: the patient, then actors as far as an event has room, then who granted it."""
+    """Return a consent event's subjects: the patient, as many actors as fit, and the grantor."""
     named = [consent.patient, *actors_of(consent.provisions)[:6], consent.granted_by]
     return list(dict.fromkeys(named))
 
 
 def keep(identifier: bytes, consent: Consent, context: OperationContext) -> None:
-    """Write a new consent, and let it be found. Raises Refused `consent.id_taken`, `consent.too_many`."""
+    """Store and index a new consent. Raises Refused `consent.id_taken` or `consent.too_many`."""
     state = context.state
     if CONSENTS.get(state, identifier) is not None:
         raise Refused("consent.id_taken", identifier.hex())
@@ -291,17 +300,22 @@ def keep(identifier: bytes, consent: Consent, context: OperationContext) -> None
             if value.not_after > context.time_ms and one != identifier and stands(state, value)
         ]
         if len(current) >= CONSENTS_PER_GRANTEE_MAX:
-            raise Refused("consent.too_many", f"the limit is {CONSENTS_PER_GRANTEE_MAX}")
+            raise Refused(
+                "consent.too_many",
+                f"the limit is {CONSENTS_PER_GRANTEE_MAX} consents per patient and grantee",
+            )
         of_others = sum(value.granted_by != value.patient for _, value in current)
         if consent.granted_by != consent.patient and of_others >= CONSENTS_OF_OTHERS_MAX:
             raise Refused(
-                "consent.too_many", f"the limit is {CONSENTS_OF_OTHERS_MAX} that are not the patient's"
+                "consent.too_many",
+                f"the limit is {CONSENTS_OF_OTHERS_MAX} consents per grantee that the patient did not "
+                "grant personally",
             )
         GRANTS.put(state, Grants([*(one for one, _ in current), identifier]), consent.patient, actor)
 
 
 def check_provisions(provisions: list[Provision], patient: bytes, context: OperationContext) -> None:
-    """Whether the provisions mean something here. Raises Refused `consent.*`."""
+    """Validate the provisions' depths, actors, purposes, compartments and periods. Raises Refused `consent.*`."""
     state = context.state
     depths = [provision.depth for provision in provisions]
     if depths[0] != 0 or depths.count(0) != 1 or sorted(depths) != depths:
@@ -341,7 +355,7 @@ def _require_source(source: bytes, patient: bytes, state: StateReader) -> None:
 
 
 def _require_may_speak(body: GrantConsent, context: OperationContext) -> None:
-    """The patient grants anything; who speaks for it, within bounds, or with another institution's signature."""
+    """Check that the sender is the patient, or a representative who stays within bounds or has a countersignature."""
     state = context.state
     capacity = representation.speaks_as(context, body.patient)
     if capacity is None:
@@ -351,7 +365,7 @@ def _require_may_speak(body: GrantConsent, context: OperationContext) -> None:
     lease = representation.lease_end(state, context.sender, body.patient, context.time_ms)
     ends = max(provision.not_after for provision in body.provisions)
     if lease is not None and ends > lease:
-        raise Refused("consent.beyond_lease", f"the lease ends at {lease} ms")
+        raise Refused("consent.beyond_lease", f"the representative's appointment ends at {lease} ms")
     reason = _beyond_bounds(body, capacity, context)
     if reason is None:
         return
@@ -363,23 +377,23 @@ def _require_may_speak(body: GrantConsent, context: OperationContext) -> None:
 
 
 def _beyond_bounds(body: GrantConsent, capacity: str, context: OperationContext) -> str | None:
-    """What of a consent goes beyond what a manager, delegate or guardian may grant alone; None where nothing does."""
+    """Return why a consent exceeds what a representative may grant without a countersignature, or None."""
     longest = context.time_ms + settings.current(context.state).managed_consent_ms_max
     if body.transferable:
-        return "it may be passed on"
+        return "the consent is transferable"
     for provision in body.provisions:
         if provision.effect == DENY:
             continue
         if _reaches_beyond_general(context.state, provision):
-            return "it opens more than the general class"
+            return "the consent covers more than the general category"
         if provision.actors is None:
-            return "it is to everybody"
+            return "the consent permits access for everyone"
         if capacity == representation.GUARDIAN:
             continue
         if not all(any(covers(care, one) for care in CARE_PURPOSES) for one in provision.purposes or []):
-            return "it is for more than care"
+            return "the consent is for purposes other than care"
         if provision.not_after > longest:
-            return "it lasts too long"
+            return "the consent lasts too long"
     return None
 
 
@@ -403,7 +417,7 @@ def _revoke(body: RevokeConsent, context: OperationContext) -> None:
 
 
 def _shuts_out(state: StateReader, consent: Consent) -> bool:
-    """Whether it is a denial of the patient's own beyond the general class: a guardian opens nothing there."""
+    """Return whether this is the patient's own denial beyond the general category, which a guardian cannot revoke."""
     own = consent.granted_by == consent.patient
     return own and any(
         one.effect == DENY and _reaches_beyond_general(state, one) for one in consent.provisions
@@ -426,7 +440,7 @@ RELEASED_CONTRACT: Final = Contract(
     slots=(CONSENTS, GRANTS),
     events=(GRANTED, REVOKED),
 )
-"""Of shared version 1."""
+"""The contract as of protocol version 1."""
 
 CONTRACT: Final = replace(
     RELEASED_CONTRACT,

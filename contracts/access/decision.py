@@ -1,13 +1,12 @@
-"""Deciding one question: may this reader read this compartment of this patient, for this purpose, now?
+"""Evaluate whether a reader may read one compartment of a patient, for a purpose, at a given time.
 
-`decision_table.json` is the rule: its rows are tried in order, and the first whose condition holds decides. This
-module gives the conditions their meaning. Nothing is read but the facts of one question (`facts.gather`): `decide` is
-a function of them alone.
+`decision_table.json` defines the policy: the first row whose condition holds decides. This module implements the
+conditions. `decide` is a pure function of the facts from `facts.gather`.
 
-The contract asks without a record, and so without the conditions that are sealed: where a consent could say one thing
-of one record and another of the next, it is *open*. A permit that is possible is an allow, only a denial that is
-certain is a denial, and the ruling names the conditions (*obligations*) that are still to be asked. A custodian asks
-again with the record, the same table and the conditions opened: then nothing is open any more.
+The contract evaluates without the record and the encrypted conditions, so a consent whose effect depends on the
+record is *open*. A possible permit allows, only a certain denial denies, and the ruling lists the conditions
+(*obligations*) still to be checked. A custodian then evaluates the same table with the record and the decrypted
+conditions, which leaves nothing open.
 """
 
 from __future__ import annotations
@@ -46,15 +45,15 @@ from consilium.ledger.execution import OperationContext
 BASIS_CHARS_MAX: Final = 16
 TABLE_VERSION: Final = 3
 CONSENTS_WEIGHED_MAX: Final = 4_096
-"""A transaction weighs so many consents, each once for every compartment that a request touches: every node does."""
+"""The limit on consent evaluations per transaction, counted once per compartment, which bounds every node's work."""
 OBLIGATIONS_MAX: Final = 64
-"""Sealed conditions that one verdict has room for; a reader's consents can have more."""
+"""The maximum number of encrypted conditions in one verdict. A reader's consents may have more."""
 REPRESENTATIVE_PURPOSE: Final = "PATRQT"
-"""A patient, or who represents one, asks at the patient's own request."""
+"""The purpose code (patient request) with which a patient or representative reads."""
 
 
 class Row(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """One row of the table: where the condition holds, this is the verdict and its basis."""
+    """One row of the decision table: the verdict and basis that apply if the condition holds."""
 
     condition: str
     allow: bool
@@ -62,7 +61,7 @@ class Row(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Table(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The decision table as its file has it."""
+    """The decision table as stored in its JSON file."""
 
     version: int
     rows: tuple[Row, ...]
@@ -70,10 +69,10 @@ class Table(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 @dataclass(frozen=True, slots=True)
 class Question:
-    """One compartment, one purpose, one instant (block time, milliseconds).
+    """The input to one access evaluation: a compartment, a purpose and a block time in milliseconds.
 
-    `general` says of which kind the compartment is. `record` and `conditions` (by obligations digest) are what a
-    custodian knows beyond the chain; the contract asks without.
+    `general` says whether the compartment is the general one. Only custodians supply `record` and `conditions`
+    (keyed by digest).
     """
 
     facts: Facts
@@ -84,11 +83,13 @@ class Question:
     record: RecordFacts | None = None
     conditions: Mapping[bytes, Conditions] | None = None
     opinions: list[Opinion] = field(default_factory=list, init=False, repr=False, compare=False)
-    """What each of the consents says, in their order, once one of the rows has asked."""
+    """Each consent's effect on this question, in order, computed on first use."""
 
 
 class Match(NamedTuple):
-    """Why a condition holds: its ground, where it has one, and until when (exclusive; None is without end)."""
+    """The result of a condition that holds: the id that supports it, if any, and its exclusive end time (None if
+    unlimited).
+    """
 
     ground: bytes | None = None
     until_ms: int | None = None
@@ -96,10 +97,11 @@ class Match(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Ruling:
-    """The verdict on one question. `ground` is the id of the consent, mandate, emergency or relationship that decided.
+    """The result of one access evaluation. `ground` is the id of the deciding consent, mandate, emergency or
+    relationship.
 
-    `until_ms` is None where nothing but the release window ends it. `obligations` are the digests of the sealed
-    conditions that are still to be asked of each record.
+    `until_ms` is None if only the release window limits it. `obligations` are the digests of the encrypted
+    conditions to check per record.
     """
 
     allow: bool
@@ -110,7 +112,10 @@ class Ruling:
 
 
 class Opinion(NamedTuple):
-    """What one consent may say of a question: a denial, a permit until then, or nothing. More than one means open."""
+    """The possible effects of one consent on a question: denial, permit until a time, or none.
+
+    Several mean that it is open.
+    """
 
     may_deny: bool
     permits_until_ms: int | None
@@ -118,17 +123,17 @@ class Opinion(NamedTuple):
 
     @property
     def is_open(self) -> bool:
-        """Whether it depends on the record."""
+        """Whether the effect depends on the individual record."""
         return self.may_deny + (self.permits_until_ms is not None) + self.may_be_silent > 1
 
     @property
     def denies(self) -> bool:
-        """Whether it is a denial, for certain."""
+        """Whether the consent certainly denies access."""
         return self.may_deny and not self.is_open
 
 
 def opinion_of(consent: Consent, question: Question) -> Opinion:
-    """The deepest provisions that match decide; at one depth a denial wins."""
+    """Evaluate one consent. The deepest matching provisions decide, and at equal depth a denial wins."""
     may_deny = False
     until_ms: int | None = None
     for depth in sorted({provision.depth for provision in consent.provisions}, reverse=True):
@@ -169,14 +174,14 @@ def _matches(consent: Consent, place: int, provision: Provision, question: Quest
         return Truth.MAYBE
     truth = _meets(consent, place, question, question.record)
     if truth == Truth.MAYBE:
-        # What the author left open: a denial counts as meant, a permit does not.
+        # If the header leaves the condition undetermined, a denial applies and a permit does not.
         return Truth.YES if provision.effect == DENY else Truth.NO
     return truth
 
 
 def _meets(consent: Consent, place: int, question: Question, record: RecordFacts) -> Truth:
     opened = (question.conditions or {}).get(consent.obligations or b"")
-    # What was passed on has the conditions of the one provision that it came from.
+    # A delegated consent inherits the conditions of its parent's single provision.
     condition = opened.of(place) if opened is not None else None
     return Truth.MAYBE if condition is None else meets(condition, record)
 
@@ -201,8 +206,9 @@ def _emergency_deny(question: Question) -> Match | None:
 
 
 def _legal_mandate(question: Question) -> Match | None:
-    """A mandate to the reader or its employer is about this compartment and purpose; its issuer stands, and is an
-    authority still."""
+    """A mandate for the reader or its employer covers this compartment and purpose, and its issuer is still an active
+    authority.
+    """
     found = [
         Match(identifier, mandate.not_after)
         for identifier, mandate in question.facts.mandates
@@ -215,7 +221,7 @@ def _legal_mandate(question: Question) -> Match | None:
 
 
 def _break_glass(question: Question) -> Match | None:
-    """The reader's emergency runs, its licence stands, and the purpose is `ETREAT` or below."""
+    """The reader has an active emergency and a valid licence, and the purpose is `ETREAT` or below."""
     if not covers(EMERGENCY_PURPOSE, question.purpose):
         return None
     return _longest(
@@ -234,7 +240,7 @@ def _opinions(question: Question) -> list[Opinion]:
 
 
 def _matching_deny(question: Question) -> Match | None:
-    """A consent denies, for certain."""
+    """A consent certainly denies access."""
     for (identifier, _), opinion in zip(question.facts.consents, _opinions(question), strict=True):
         if opinion.denies:
             return Match(identifier)
@@ -242,7 +248,10 @@ def _matching_deny(question: Question) -> Match | None:
 
 
 def _matching_permit(question: Question) -> Match | None:
-    """A consent permits, or may. Of several it is the one that ends last, and of equals the first."""
+    """A consent permits access or may do so.
+
+    If several do, the one that ends last is used, and the first among equals.
+    """
     return _longest(
         [
             Match(identifier, opinion.permits_until_ms)
@@ -253,8 +262,9 @@ def _matching_permit(question: Question) -> Match | None:
 
 
 def _representative(question: Question) -> Match | None:
-    """The purpose is `PATRQT` or below. The patient reads everything; a guardian the general class, so that what is
-    sensitive stays the patient's own."""
+    """The purpose is `PATRQT` or below, and the reader is the patient (any category) or a guardian (general category
+    only).
+    """
     facts = question.facts
     if not covers(REPRESENTATIVE_PURPOSE, question.purpose):
         return None
@@ -266,8 +276,9 @@ def _representative(question: Question) -> Match | None:
 
 
 def _network_policy(question: Question) -> Match | None:
-    """An attested treatment relationship runs, the class is general, the purpose is the policy's, and the patient has
-    not opted out."""
+    """An attested treatment relationship is active, the category is general, the network's policy covers the purpose,
+    and the patient has not opted out.
+    """
     facts = question.facts
     reached = question.general and not facts.opt_out
     if not reached or not any(covers(one, question.purpose) for one in facts.policy_purposes):
@@ -284,7 +295,7 @@ def _network_policy(question: Question) -> Match | None:
 
 
 def _always(_: Question) -> Match | None:
-    """Always."""
+    """Always holds."""
     return Match()
 
 
@@ -305,7 +316,7 @@ CONDITIONS: Final[Mapping[str, Callable[[Question], Match | None]]] = {
     "otherwise": _always,
 }
 AFTER_DENIALS: Final = ("matching_permit", "representative", "network_policy")
-"""The rows that a denial, had it been certain, would have come before."""
+"""The rows after the denial row, whose allows remain subject to encrypted conditions."""
 
 
 def _load() -> Table:
@@ -313,7 +324,7 @@ def _load() -> Table:
     table = msgspec.json.decode(raw, type=Table)
     names = [row.condition for row in table.rows]
     if table.version != TABLE_VERSION or sorted(names) != sorted(CONDITIONS) or names[-1] != "otherwise":
-        raise ValueError("the decision table is not the one that this program knows")
+        raise ValueError("the decision table does not match this program's version and conditions")
     return table
 
 
@@ -321,7 +332,7 @@ TABLE: Final = _load()
 
 
 def decide_all(questions: Sequence[Question]) -> Ruling:
-    """One ruling on several compartments at once: the first denial, or else the first allow, with the earliest end."""
+    """Combine the rulings on several compartments: the first denial, or else the first allow with the earliest end."""
     return _together([decide(question) for question in questions])
 
 
@@ -335,8 +346,8 @@ def _together(rulings: Sequence[Ruling]) -> Ruling:
 
 
 class Weighing:
-    """The rulings of one request, for one purpose at one instant: a compartment is ruled on once, however often it is
-    named, and consents are not weighed without end."""
+    """Evaluates one access request, caching the ruling per compartment and limiting the number of consents
+    evaluated."""
 
     def __init__(self, context: OperationContext) -> None:
         self._rulings: dict[bytes, Ruling] = {}
@@ -344,7 +355,7 @@ class Weighing:
         self._context = context
 
     def facts(self, patient: bytes) -> Facts:
-        """What is known of the sender and a patient, gathered once. Raises Refused `transaction.too_heavy`."""
+        """Return the cached facts about the sender and a patient. Raises Refused `transaction.too_heavy`."""
         known = self._facts.get(patient)
         if known is None:
             context = self._context
@@ -353,7 +364,10 @@ class Weighing:
         return known
 
     def decide_all(self, questions: Sequence[Question]) -> Ruling:
-        """As the function. Raises Refused `access.too_many_consents`, `access.too_many_conditions`."""
+        """Combine the rulings on several compartments.
+
+        Raises Refused `access.too_many_consents` or `access.too_many_conditions`.
+        """
         ruling = _together([self._decide(question) for question in questions])
         if len(ruling.obligations) > OBLIGATIONS_MAX:
             raise Refused("access.too_many_conditions", f"the limit is {OBLIGATIONS_MAX}")
@@ -371,17 +385,17 @@ class Weighing:
 
 
 def decide(question: Question) -> Ruling:
-    """The first row whose condition holds."""
+    """Return the ruling of the first decision table row whose condition holds."""
     for row in TABLE.rows:
         match = CONDITIONS[row.condition](question)
         if match is not None:
             owed = _obligations(question) if row.condition in AFTER_DENIALS else ()
             return Ruling(row.allow, row.basis, match.ground, match.until_ms, owed)
-    raise LookupError("the last row of the table always holds")
+    raise LookupError("no row of the decision table matched, although the last must always match")
 
 
 def _obligations(question: Question) -> tuple[bytes, ...]:
-    """The sealed conditions on which it depends what the consents say."""
+    """Return the digests of the encrypted conditions on which the consents' effects depend."""
     open_ = [
         consent.obligations
         for (_, consent), opinion in zip(question.facts.consents, _opinions(question), strict=True)

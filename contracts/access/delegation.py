@@ -1,8 +1,8 @@
-"""Delegation: a consent is passed on once, never wider, never longer, and dies with what it came from.
+"""Delegation: a grantee passes a consent on, one level deep, with no wider scope and no longer term.
 
-The actor of a transferable consent lets another read on its ground: a specialist, a laboratory. The new consent is a
-part of the old one in purposes, compartments and time, and whatever is hidden in the old one's conditions holds for it.
-What was passed on is not passed on again. A session key passes nothing on: what it opens would outlast the shift.
+The actor of a transferable consent can let another party read, such as a specialist or laboratory. The new consent
+is a subset in purposes, compartments and time, inherits the encrypted conditions, and ends with its parent. It
+cannot be delegated again. A session key cannot delegate, because the access would outlast the session.
 """
 
 from __future__ import annotations
@@ -33,8 +33,9 @@ from consilium.ledger.execution import OperationContext
 
 
 class PassOn(codec.Wire, frozen=True):
-    """`delegation.pass_on`: by an actor of `parent`, a transferable consent with a single permit. It dies with
-    `parent`, and opens nothing while whoever passed it on is suspended."""
+    """`delegation.pass_on`: delegates `parent`, a transferable consent with a single permit, sent by one of its
+    actors. The new consent ends with `parent`, and allows nothing while the delegator is suspended.
+    """
 
     consent: fields.Id
     parent: fields.Id
@@ -87,7 +88,7 @@ def _pass_on(body: PassOn, context: OperationContext) -> None:
 
 
 def _root_of(parent: Consent, identifier: bytes, context: OperationContext) -> Provision:
-    """The one provision of a consent that may be passed on. Exceptions would have to be inherited, and are not."""
+    """Return the single provision of a consent that can be delegated. A consent with exceptions cannot be."""
     if parent.parent is not None:
         raise Refused("delegation.too_deep", identifier.hex())
     if not parent.transferable or len(parent.provisions) != 1 or parent.provisions[0].effect != "permit":
@@ -106,7 +107,9 @@ def _require_within(root: Provision, new: Provision) -> None:
         if beyond:
             raise Refused("delegation.wider", "compartments")
     if new.not_before < root.not_before or new.not_after > root.not_after:
-        raise Refused("delegation.longer", f"from {root.not_before} to {root.not_after} ms")
+        raise Refused(
+            "delegation.longer", f"the original consent runs from {root.not_before} to {root.not_after} ms"
+        )
 
 
 CONTRACT: Final = Contract(

@@ -1,12 +1,12 @@
-"""Disclosures: custodians attest what they released, and who asks for a patient's accounting is written into it.
+"""Disclosures: custodians attest what they released, and requests for a patient's accounting are logged in it.
 
-Decided is not disclosed. A custodian says in batches what it has handed out on which verdict, so that a line of the
-accounting shows both; the ledger checks that the verdict was an allow, that it was this custodian's to release, and
-that it was within the window. What a custodian releases and does not attest, the ledger cannot see.
+An allow does not mean that data was disclosed, so custodians attest their releases in batches and the accounting
+shows both. The ledger checks that the verdict was an allow, that the sender is a custodian, and that the release
+was within the window. It cannot detect a release that a custodian does not attest.
 
-Who reads an accounting asks the ledger first, as whoever reads a record does. The patient may, and so may a guardian or
-delegate whose lease runs, and an auditor with a credential; the manager may not. A denial is a verdict here too, and
-stands in the accounting that it would have opened.
+Reading an accounting needs a ledger decision, like reading a record. The patient, a current guardian or delegate,
+and an auditor with a credential are allowed; the managing organisation is not. Denials are also logged in the
+accounting.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ from consilium.ledger.state import StateReader
 from consilium.ledger.weight import Weight
 
 ATTESTATIONS_MAX: Final = 256
-"""Releases in one operation: its body then has less than 15 KiB."""
+"""The maximum number of releases in one operation, which keeps its body under 15 KiB."""
 CONSULTATION_VERSION: Final = 1
 CONSULTATION_WINDOW_MS: Final = 15 * 60 * 1000
 VERDICT_BYTES: Final = 2
@@ -57,34 +57,40 @@ REPRESENTING: Final = (representation.GUARDIAN, representation.DELEGATE)
 
 
 class AttestedRelease(codec.Wire, frozen=True):
-    """How many records of one verdict the sender has released so far, and when it released the last of them (its own
-    clock, milliseconds since 1970). `epoch` is one in which the sender is a custodian of the compartment."""
+    """The number of records that the sender has released under one verdict so far, and the last release time by its
+    own clock.
+
+    `epoch` is one in which the sender is a custodian of the compartment.
+    """
 
     transaction: Annotated[codec.Bytes32, fields.REQUEST]
     operation: Annotated[OperationIndex, fields.REQUEST]
     verdict: Annotated[VerdictIndex, fields.REQUEST]
     epoch: Annotated[
-        records.EpochNumber, fields.Why("in which epoch the sender is a custodian: public already")
+        records.EpochNumber,
+        fields.Why("the epoch in which the sender is a custodian, which is already public"),
     ]
     records: Annotated[ReleasedCount, fields.RECORD_COUNT]
     released_ms: Annotated[codec.Uint, fields.RELEASED]
 
 
 class AttestReleases(codec.Wire, frozen=True):
-    """`disclosure.attest`: by a custodian, up to ATTESTATIONS_MAX releases. Each names a verdict, an `epoch` in which
-    the sender is a custodian of its compartment, how many of its `records` the sender has released so far, and when it
-    released the last of them, by its own clock. The number only grows: what is said again has no effect, so whoever is
-    not sure says it again."""
+    """`disclosure.attest`: a custodian attests up to ATTESTATIONS_MAX releases.
+
+    Each names a verdict, an `epoch` in which the sender is a custodian of its compartment, the number of `records`
+    released so far, and the last release time by the sender's clock. The count only increases, so repeating an
+    attestation is idempotent.
+    """
 
     releases: Annotated[
         list[AttestedRelease],
         msgspec.Meta(min_length=1, max_length=ATTESTATIONS_MAX),
-        fields.Why("one for each verdict that was obeyed"),
+        fields.Why("one for each verdict under which records were released"),
     ]
 
 
 class ReleaseEntry(codec.Wire, frozen=True):
-    """What state holds of one custodian's releases on one verdict."""
+    """The state entry for one custodian's releases under one verdict."""
 
     records: Annotated[ReleasedCount, fields.RECORD_COUNT]
     released_ms: Annotated[codec.Uint, fields.RELEASED]
@@ -92,28 +98,35 @@ class ReleaseEntry(codec.Wire, frozen=True):
 
 
 class ConsultAccounting(codec.Wire, frozen=True):
-    """`disclosure.consult`: by anybody but an application. `credential` is an auditor's, and None for everybody else.
-    Nodes answer on the result for CONSULTATION_WINDOW_MS, while its basis holds."""
+    """`disclosure.consult`: requests a patient's accounting.
+
+    Any identity except an application may send it, and an auditor passes its `credential`. Nodes serve the
+    accounting for CONSULTATION_WINDOW_MS while the basis remains valid.
+    """
 
     patient: fields.Patient
     credential: Annotated[codec.Bytes16 | None, fields.CREDENTIAL]
 
 
 class Consultation(codec.Wire, frozen=True):
-    """The result of `disclosure.consult`, and what state holds under its transaction and operation.
+    """The result of `disclosure.consult`, also stored in state under its transaction and operation.
 
-    `valid_until` (block time, exclusive) is 0 for a denial.
+    `valid_until` is the exclusive end in block time, or 0 for a denial.
     """
 
-    version: Annotated[codec.Uint, fields.Why("a consultation is read for as long as the chain is")]
+    version: Annotated[codec.Uint, fields.Why("a consultation must stay readable for the life of the chain")]
     patient: fields.Patient
     reader: fields.Reader
-    key: Annotated[codec.Bytes32, fields.Why("the key that asked: revoking it must stop the answer")]
+    key: Annotated[
+        codec.Bytes32, fields.Why("the requester's key, because revoking it must stop the response")
+    ]
     time_ms: fields.Time
     allow: Annotated[bool, fields.ALLOW]
     basis: Annotated[ConsultBasis, fields.BASIS]
     credential: Annotated[codec.Bytes16 | None, fields.CREDENTIAL]
-    valid_until: Annotated[codec.Uint, fields.Why("an answer is given for minutes, on every node alike")]
+    valid_until: Annotated[
+        codec.Uint, fields.Why("all nodes must serve the accounting for the same few minutes")
+    ]
 
 
 RELEASES: Final = Slot(
@@ -128,7 +141,7 @@ CONSULTATIONS: Final = Slot(
 
 
 def release_place(transaction: bytes, operation: int, verdict: int, custodian: bytes) -> tuple[bytes, ...]:
-    """The parts of a key of RELEASES."""
+    """Return the key parts of an entry in RELEASES."""
     number = verdict.to_bytes(VERDICT_BYTES, "big")
     return (transaction, access.operation_bytes(operation), number, custodian)
 
@@ -137,7 +150,7 @@ def release_place(transaction: bytes, operation: int, verdict: int, custodian: b
 
 
 def _attest(body: AttestReleases, context: OperationContext) -> None:
-    # No role is asked for: who was one of the custodians of an epoch still answers for what it releases of it.
+    # No role is required, because a former custodian still attests releases of its epochs.
     for one in body.releases:
         _attest_one(one, context)
 
@@ -161,7 +174,7 @@ def _attest_one(one: AttestedRelease, context: OperationContext) -> None:
     place = release_place(one.transaction, one.operation, one.verdict, context.sender)
     known = RELEASES.get(state, *place)
     if known is not None and known.records >= one.records:
-        return  # said before: a custodian that is not sure says it again
+        return  # already attested; custodians resend if they are unsure
     entry = ReleaseEntry(one.records, one.released_ms, context.time_ms)
     RELEASES.put(state, entry, *place)
     if known is None:
@@ -190,9 +203,9 @@ def _attest_one(one: AttestedRelease, context: OperationContext) -> None:
 def basis_of(
     state: StateReader, reader: bytes, patient: bytes, credential: bytes | None, time_ms: int
 ) -> ConsultBasis:
-    """On what ground somebody may see a patient's accounting at that block time: `no-basis` where on none.
+    """Return the basis on which a reader may see a patient's accounting at `time_ms`, or `no-basis`.
 
-    A manager is not among them: it opened the account, and represents nobody in law.
+    The managing organisation has none, because it only created the account and is not a legal representative.
     """
     if reader == patient:
         return "patient"
@@ -241,7 +254,7 @@ def _consult(body: ConsultAccounting, context: OperationContext) -> Consultation
 
 
 def consultation_problem(state: StateReader, consultation: Consultation, time_ms: int) -> str | None:
-    """None where a node may answer a committed consultation at block time `time_ms`, else the code of why not."""
+    """Return None if a node may serve a committed consultation at block time `time_ms`, otherwise the error code."""
     if not consultation.allow:
         return "accounting.denied"
     if not consultation.time_ms <= time_ms < consultation.valid_until:

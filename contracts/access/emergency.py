@@ -1,16 +1,16 @@
-"""Break-glass: in an emergency a clinician opens what nobody permitted, with a second person, for a short time.
+"""Break-glass: a clinician and a second signer obtain short-term emergency access without consent.
 
-It takes a licence from an issuer other than the employer, a reason of a closed list, and, unless the network does
-without, a second licensed practitioner who signs. Both sign with the keys that their licences are bound to: an employer
-opens session keys for all of its staff, and would otherwise be both persons. Nothing of this opens anything by itself:
-requests for emergency purposes (`ETREAT` and below) are then allowed, unless the patient denies emergencies.
+A declaration needs a licence from an issuer other than the employer, a coded reason and, unless the network waives
+it, a second licensed practitioner's signature. Both sign with the keys bound to their licences, because an employer
+can create session keys for all its staff and could otherwise act as both. The declaration itself releases nothing:
+it allows later requests for emergency purposes (`ETREAT` and below), unless the patient denies emergency access.
 
-The patient is told. Another institution reviews within the network's `review_ms`, and what it has not reviewed by then
-is overdue: anybody may say so on the chain. Each institution's open and overdue reviews are counted in state, where one
-entry names the institutions that owe any; nodes look there, show what is overdue, and report it. More than
-`glass_alarm_count` emergencies of one clinician in `glass_alarm_ms` raise an alarm.
+The patient is notified. Another institution must review within the network's `review_ms`; after that, any identity
+may report the review as overdue. State counts each institution's open and overdue reviews, and one entry lists the
+institutions that have any, so that nodes can show and report them. More than `glass_alarm_count` emergencies by one
+clinician within `glass_alarm_ms` raise an alarm.
 
-docs/adr/0030-break-glass-takes-two-persons.md says what is not prevented.
+docs/adr/0030-break-glass-takes-two-persons.md describes what this does not prevent.
 """
 
 from __future__ import annotations
@@ -52,16 +52,17 @@ GLASSES_PER_PAIR_MAX: Final = 4
 OPEN_REVIEWS_MAX: Final = 256
 OWING_MAX: Final = 1_024
 EMERGENCY_PURPOSE: Final = "ETREAT"
-"""Purposes at and below it are those that an emergency opens, and that a patient's emergency denial closes."""
+"""The purpose code, with its descendants, that an emergency allows and that a patient's emergency denial blocks."""
 
 Reason = Literal["cannot-be-asked", "danger-to-life", "danger-to-others"]
 Outcome = Literal["justified", "unclear", "unjustified"]
 
 
 class Declare(codec.Wire, frozen=True):
-    """`emergency.declare`: by a practitioner, for one patient, with the key that the licence `credential` is bound to.
-    `second` signs this body without it, with the key that the licence `second_credential` is bound to. `not_after` is
-    at most the network's `glass_ms_max` ahead."""
+    """`emergency.declare`: a practitioner declares an emergency for one patient, signing with the key bound to the
+    licence `credential`. `second` is a co-signature over the rest of the body, by the key bound to
+    `second_credential`. `not_after` is at most the network's `glass_ms_max` ahead.
+    """
 
     glass: fields.Id
     patient: fields.Patient
@@ -73,28 +74,35 @@ class Declare(codec.Wire, frozen=True):
 
 
 class Close(codec.Wire, frozen=True):
-    """`emergency.close`: by the clinician or the employer, before its end."""
+    """`emergency.close`: the clinician or their employer ends an emergency early."""
 
     glass: fields.Id
 
 
 class ReviewEmergency(codec.Wire, frozen=True):
-    """`emergency.review`: by an institution that is neither the clinician's nor the second person's. The event says
-    whether it came late."""
+    """`emergency.review`: an institution that employs neither signer records its review.
+
+    The event says whether it was late.
+    """
 
     glass: fields.Id
     outcome: Annotated[Outcome, fields.REVIEW]
 
 
 class ReportOverdue(codec.Wire, frozen=True):
-    """`emergency.report_overdue`: by anybody, once for each emergency whose review is overdue. It is counted for the
-    institution."""
+    """`emergency.report_overdue`: any identity reports an overdue review, once per emergency.
+
+    It counts against the institution.
+    """
 
     glass: fields.Id
 
 
 class Glass(codec.Wire, frozen=True):
-    """An emergency in state, for ever. `reviewer`, `outcome` and `reviewed_ms` are None while nobody reviewed it."""
+    """The permanent state entry of a break-glass emergency.
+
+    `reviewer`, `outcome` and `reviewed_ms` are None until it is reviewed.
+    """
 
     patient: fields.Patient
     clinician: fields.Who
@@ -112,13 +120,13 @@ class Glass(codec.Wire, frozen=True):
 
 
 class Opened(codec.Wire, frozen=True):
-    """Ids of the emergencies of one clinician about one patient that may still run."""
+    """The ids of one clinician's possibly active emergencies for one patient."""
 
     glasses: Annotated[list[codec.Bytes16], msgspec.Meta(max_length=GLASSES_PER_PAIR_MAX), fields.LIST]
 
 
 class Recent(codec.Wire, frozen=True):
-    """When a clinician declared emergencies lately, oldest first."""
+    """The times of a clinician's recent emergency declarations, oldest first."""
 
     declared_ms: Annotated[
         list[codec.Uint], msgspec.Meta(max_length=settings.ALARM_COUNT_MAX + 1), fields.TIME
@@ -133,7 +141,10 @@ class OpenReview(codec.Wire, frozen=True):
 
 
 class Reviews(codec.Wire, frozen=True):
-    """What an institution's clinicians owe. `uncounted` are open ones beyond the list, `reported` overdue ones told."""
+    """An institution's emergencies that await review.
+
+    `uncounted` counts those beyond the list, and `reported` those reported overdue.
+    """
 
     open: Annotated[list[OpenReview], msgspec.Meta(max_length=OPEN_REVIEWS_MAX), fields.LIST]
     uncounted: fields.Count
@@ -141,13 +152,16 @@ class Reviews(codec.Wire, frozen=True):
 
 
 class Owing(codec.Wire, frozen=True):
-    """The institutions that owe a review: where alarms begin to look. Beyond the limit one is found by its events."""
+    """The institutions with outstanding emergency reviews, which alarms scan.
+
+    Any beyond the limit are found through events.
+    """
 
     institutions: Annotated[list[codec.Bytes16], msgspec.Meta(max_length=OWING_MAX), fields.WHO]
 
 
 class Declared(codec.Wire, frozen=True):
-    """The data of `emergency.declared`: what the patient is told."""
+    """The data of `emergency.declared`, which notifies the patient."""
 
     glass: fields.Id
     reason: Annotated[Reason, fields.REASON]
@@ -164,7 +178,7 @@ class Reviewed(codec.Wire, frozen=True):
 
 
 class RateAlarm(codec.Wire, frozen=True):
-    """The data of `emergency.rate_alarm`: how many emergencies in the network's window."""
+    """The data of `emergency.rate_alarm`: the clinician's number of emergencies within the alarm window."""
 
     count: fields.Count
 
@@ -182,11 +196,11 @@ OVERDUE: Final = EventKind("emergency.review_overdue", ReportOverdue)
 RATE_ALARM: Final = EventKind("emergency.rate_alarm", RateAlarm)
 
 
-# --- questions others ask -------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def glasses_between(state: StateReader, patient: bytes, clinician: bytes) -> list[tuple[bytes, Glass]]:
-    """A clinician's emergencies about a patient that may still run, with their ids, oldest first."""
+    """Return a clinician's possibly active emergencies for a patient with their ids, oldest first."""
     opened = OPENED.get(state, patient, clinician)
     if opened is None:
         return []
@@ -195,7 +209,7 @@ def glasses_between(state: StateReader, patient: bytes, clinician: bytes) -> lis
 
 
 def is_valid(state: StateReader, glass: Glass, time_ms: int) -> bool:
-    """Whether an emergency runs at that block time, and the licence behind it still stands."""
+    """Return whether an emergency is active at `time_ms` and the clinician's licence is still valid."""
     if not glass.declared_ms <= time_ms < glass.not_after:
         return False
     problem = credentials.problem_of(state, glass.credential, glass.clinician, credentials.LICENCE, time_ms)
@@ -203,18 +217,18 @@ def is_valid(state: StateReader, glass: Glass, time_ms: int) -> bool:
 
 
 def institutions_owing(state: StateReader) -> list[bytes]:
-    """The institutions whose clinicians' emergencies wait for a review, in the order in which they came to owe."""
+    """Return the institutions with emergencies that await review, in the order they were added."""
     known = OWING.get(state)
     return list(known.institutions) if known is not None else []
 
 
 def reviews_of(state: StateReader, institution: bytes) -> Reviews:
-    """What reviews an institution's clinicians owe."""
+    """Return an institution's outstanding emergency reviews."""
     return REVIEWS.get(state, institution) or Reviews([], 0, 0)
 
 
 def overdue_reviews(owed: Reviews, time_ms: int) -> tuple[OpenReview, ...]:
-    """Those whose review is overdue at that block time, as far as the list goes."""
+    """Return the listed reviews that are overdue at `time_ms`."""
     return tuple(one for one in owed.open if time_ms >= one.due_ms)
 
 
@@ -231,7 +245,10 @@ def declare(body: Declare, context: OperationContext) -> None:
     if GLASSES.get(state, body.glass) is not None:
         raise Refused("emergency.id_taken", body.glass.hex())
     if not context.time_ms < body.not_after <= context.time_ms + settled.glass_ms_max:
-        raise Refused("emergency.bad_period", f"at most {settled.glass_ms_max} ms from now")
+        raise Refused(
+            "emergency.bad_period",
+            f"an emergency must end in the future, at most {settled.glass_ms_max} ms from now",
+        )
     _require_persons(body, clinician.sponsor, settled, context)
     glass = Glass(
         patient=body.patient,
@@ -260,7 +277,7 @@ def declare(body: Declare, context: OperationContext) -> None:
 def _require_persons(
     body: Declare, employer: bytes, settled: settings.Settings, context: OperationContext
 ) -> None:
-    """Two licensed persons, each with the key of the licence. Raises Refused `attestation.*`, `credential.*`."""
+    """Check that both signers used the keys of valid licences. Raises Refused `attestation.*` or `credential.*`."""
     state = context.state
     if body.second is None:
         if settled.second_person:
@@ -296,8 +313,10 @@ def _let_be_found(identifier: bytes, glass: Glass, context: OperationContext) ->
 
 
 def owe_review(identifier: bytes, glass: Glass, context: OperationContext) -> None:
-    """Have another institution review it. One that lets reviews lie loses sight of the oldest, never the right to save
-    a life."""
+    """Queue an emergency for review.
+
+    If the list is full, drop the oldest entry, so that a backlog never blocks emergency care.
+    """
     owed = reviews_of(context.state, glass.institution)
     kept = owed.open if len(owed.open) < OPEN_REVIEWS_MAX else owed.open[1:]
     changed = Reviews(

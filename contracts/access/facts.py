@@ -1,7 +1,7 @@
-"""What a decision is made from: everything about one reader and one patient, taken from state by key.
+"""Collect from state, by key lookups only, everything that an access decision needs about one reader and one patient.
 
-`gather` reads; nothing here decides. A request looks at one set of facts for each patient that it names, so everything
-in it is bounded.
+This module makes no decisions. A request gathers one set of facts per patient, so every collection in it is
+bounded.
 """
 
 from __future__ import annotations
@@ -34,13 +34,11 @@ from consilium.ledger.state import StateReader
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    """See the module.
+    """The state that an access decision about one reader and one patient depends on.
 
-    `standing` is False where the reader, its employer or the patient is unknown or suspended, `erased` says that the
-    patient was erased. `parties` are the
-    ids under which a consent may name the reader. `consents`, `mandates`, `glasses` and `relationships` may or may not
-    hold at the time and purpose in question, but nobody took them back. `lease_ms` is until when the reader is the
-    patient's guardian; `is_patient` says that the reader is the patient.
+    `standing` is False if the reader, its employer or the patient is unknown or suspended. `parties` are the ids by
+    which a consent may name the reader. `consents`, `mandates`, `glasses` and `relationships` are unrevoked, but
+    may not match the time or purpose. `lease_ms` is the end of the reader's guardianship, if any.
     """
 
     patient: bytes
@@ -60,20 +58,20 @@ class Facts:
 
     @property
     def count(self) -> int:
-        """How many there are: of the ids under which something may name the reader, and of what does."""
+        """The total number of parties, consents, mandates, emergencies and relationships, used for metering."""
         named = (self.parties, self.consents, self.mandates, self.glasses, self.relationships)
         return sum(map(len, named))
 
 
 def gather(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> Facts:
-    """The facts about a reader and a patient. `time_ms` is for what expires by itself and is not in a period here."""
+    """Read the facts about a reader and a patient. `time_ms` is used to drop expired guardianships and emergencies."""
     standing = identity.standing(state, reader) is None and identity.standing(state, patient) is None
     known = identity.IDENTITIES.get(state, reader)
     chosen = preferences.preferences_of(state, patient)
     if known is None:
         return Facts(patient, reader, False)
     if known.kind == identity.PATIENT:
-        # Nobody grants a patient anything; but a denial to everybody shuts out whoever represents this one.
+        # Consents never permit a patient, but a denial to everyone also excludes this patient's representatives.
         shut = () if reader == patient else _consents(state, patient, (EVERYBODY,), is_opened=False)
         guardians = representation.current(
             representation.account_of(state, patient), representation.GUARDIAN, time_ms
@@ -91,7 +89,7 @@ def gather(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> F
             erased=tombstones.patient_erased(state, patient),
         )
     if known.kind == identity.GUEST:
-        # Only what names the guest opens; whom the patient shuts out with everybody stays out.
+        # Only consents that name the guest can permit, and a denial to everyone still applies.
         named = _consents(state, patient, (reader,), is_opened=True)
         return Facts(
             patient,
@@ -134,7 +132,10 @@ def gather(state: StateReader, reader: bytes, patient: bytes, time_ms: int) -> F
 def _consents(
     state: StateReader, patient: bytes, parties: tuple[bytes, ...], *, is_opened: bool
 ) -> tuple[tuple[bytes, Consent], ...]:
-    """The consents to these parties behind which somebody stands; of some, or of all, only what they deny."""
+    """Return the consents in force for these parties.
+
+    Permits are disabled unless `is_opened` is set and they are still valid.
+    """
     found = {
         identifier: value
         for party in parties

@@ -1,8 +1,9 @@
-"""Legal mandates: a court's or authority's order that opens records whatever the patient says.
+"""Legal mandates: a court's or authority's order that grants access regardless of the patient's consent.
 
-One institution with the role *authority* issues, another institution countersigns, and the patient is told. A mandate
-names one reader, purposes, compartments or all, and a period; whoever issued it withdraws it. It is worth as much as
-its issuer: one that is suspended, or an authority no more, orders nothing, and could not withdraw what it once ordered.
+An institution with the *authority* role issues a mandate, another institution countersigns it, and the patient is
+notified. A mandate names one reader, purposes, compartments (or all) and a period. Only its issuer can withdraw it.
+It has no effect while the issuer is suspended or no longer an authority, because the issuer could not withdraw it
+then.
 """
 
 from __future__ import annotations
@@ -46,8 +47,11 @@ MandateCompartments = Annotated[list[codec.Bytes16], msgspec.Meta(min_length=1, 
 
 
 class IssueMandate(codec.Wire, frozen=True):
-    """`mandate.issue`: by an institution with the role `authority`. `reader` is a practitioner, or an institution with
-    those it employs. `countersignature` is that of another institution, and not the reader's."""
+    """`mandate.issue`: an institution with the role `authority` issues a mandate.
+
+    `reader` is a practitioner, or an institution including its staff. `countersignature` must come from another
+    institution that is not the reader's.
+    """
 
     mandate: fields.Id
     patient: fields.Patient
@@ -60,13 +64,13 @@ class IssueMandate(codec.Wire, frozen=True):
 
 
 class WithdrawMandate(codec.Wire, frozen=True):
-    """`mandate.withdraw`: by its issuer."""
+    """`mandate.withdraw`: the issuer withdraws a mandate."""
 
     mandate: fields.Id
 
 
 class Mandate(codec.Wire, frozen=True):
-    """A mandate in state, for ever. `withdrawn_ms` is None while it was not withdrawn."""
+    """The permanent state entry of a legal mandate. `withdrawn_ms` is None unless it was withdrawn."""
 
     patient: fields.Patient
     reader: fields.Who
@@ -81,7 +85,7 @@ class Mandate(codec.Wire, frozen=True):
 
 
 class Mandated(codec.Wire, frozen=True):
-    """Ids of the mandates about one patient and one reader that may still stand."""
+    """The ids of the possibly active mandates for one patient and one reader."""
 
     mandates: Annotated[list[codec.Bytes16], msgspec.Meta(max_length=MANDATES_PER_PAIR_MAX), fields.LIST]
 
@@ -100,7 +104,7 @@ WITHDRAWN: Final = EventKind("mandate.withdrawn", WithdrawMandate)
 
 
 def mandates_between(state: StateReader, patient: bytes, reader: bytes) -> list[tuple[bytes, Mandate]]:
-    """The mandates about a patient and a reader that may still stand, with their ids, oldest first."""
+    """Return the possibly active mandates for a patient and a reader with their ids, oldest first."""
     mandated = MANDATED.get(state, patient, reader)
     if mandated is None:
         return []
@@ -109,7 +113,7 @@ def mandates_between(state: StateReader, patient: bytes, reader: bytes) -> list[
 
 
 def is_accredited(state: StateReader, mandate: Mandate) -> bool:
-    """Whether the mandate's issuer stands, and is an authority still."""
+    """Return whether the mandate's issuer is active and still has the authority role."""
     issuer = identity.IDENTITIES.get(state, mandate.issuer)
     return (
         issuer is not None

@@ -1,13 +1,11 @@
-"""Readings of an institution's own records: commitments to the log in which it wrote each of them down.
+"""Reads of an institution's own records: on-chain commitments that make its local access log tamper-evident.
 
-An institution opens what it recorded with a key of its own, and asks nobody. So that a curious colleague leaves a
-proof, its node writes a line before it uses that key: who read, for what purpose, which records, signed by the reader.
-Here stands what makes the log unchangeable afterwards: for each *batch* of lines how many there are, the Merkle root
-over their hashes (RFC 6962), and the hash of the last, to which the next batch is chained.
+An institution decrypts its own records with its own key, without a ledger decision. To make snooping provable, its
+node first logs the reader, purpose and records, signed by the reader. For each *batch* of entries, this contract
+stores the count, the Merkle root of their hashes (RFC 6962) and the last hash, to which the next batch is chained.
 
-A line has 32 random bytes, so nobody can test a guess against any of this: that an institution works is all that shows.
-The lines themselves are shown to the patient whom they are about, with a proof that leads to the root
-(`client.operations.charts.own_records`).
+Each entry has a 32-byte salt, so the commitments reveal only the volume of activity. Patients get the entries about
+them with Merkle proofs (`client.operations.charts.own_records`).
 """
 
 from __future__ import annotations
@@ -32,18 +30,21 @@ from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import StateReader
 
 FIRST: Final = bytes(32)
-"""What the first line of a log is chained to."""
+"""The `previous` hash of a log's first entry."""
 LINES_PER_BATCH_MAX: Final = 4_096
 NUMBER_BYTES: Final = 8
 
 Count = Annotated[int, msgspec.Meta(ge=1, le=LINES_PER_BATCH_MAX)]
-_ROOT: Final = fields.Why("a Merkle root over salted hashes: each line can be proved, and none be guessed")
-_LINES: Final = fields.Why("how many readings there were: a missing one must be seen")
+_ROOT: Final = fields.Why("a Merkle root over salted hashes, so each entry can be proved but not guessed")
+_LINES: Final = fields.Why("the number of reads, so that a missing one is detectable")
 
 
 class CommitReadings(codec.Wire, frozen=True):
-    """`readings.commit`: by an institution, about the lines of its log that follow those committed before. `previous`
-    is the hash of the last of these (zeros where there is none), `last` that of the last new one."""
+    """`readings.commit`: an institution commits to the next entries of its local access log.
+
+    `previous` is the hash of the last entry already committed (zeros at first), and `last` is the hash of the last
+    new one.
+    """
 
     previous: Annotated[codec.Bytes32, fields.CHAINED]
     last: Annotated[codec.Bytes32, fields.CHAINED]
@@ -52,7 +53,7 @@ class CommitReadings(codec.Wire, frozen=True):
 
 
 class ReadingsCommitted(codec.Wire, frozen=True):
-    """The data of `readings.committed`. `batch` counts from 1, and so does `first`, the place of the first line."""
+    """The data of `readings.committed`. `batch` and `first`, the number of its first entry, both count from 1."""
 
     batch: Annotated[codec.Uint, fields.SEQUENCE]
     first: Annotated[codec.Uint, fields.SEQUENCE]
@@ -60,7 +61,7 @@ class ReadingsCommitted(codec.Wire, frozen=True):
 
 
 class ReadingLog(codec.Wire, frozen=True):
-    """How far an institution's log is committed: batches, lines, the last line's hash."""
+    """The committed extent of an institution's local access log: batch count, entry count and last hash."""
 
     batches: Annotated[codec.Uint, fields.SEQUENCE]
     lines: Annotated[codec.Uint, _LINES]
@@ -68,7 +69,7 @@ class ReadingLog(codec.Wire, frozen=True):
 
 
 class ReadingBatch(codec.Wire, frozen=True):
-    """One commitment, for ever."""
+    """The permanent commitment to one batch of local access log entries."""
 
     first: Annotated[codec.Uint, fields.SEQUENCE]
     count: Annotated[codec.Uint, _LINES]
@@ -84,12 +85,12 @@ NOTHING_COMMITTED: Final = ReadingLog(0, 0, FIRST)
 
 
 def log_of(state: StateReader, institution: bytes) -> ReadingLog:
-    """How far an institution's log is committed."""
+    """Return the committed extent of an institution's local access log."""
     return LOGS.get(state, institution) or NOTHING_COMMITTED
 
 
 def batch_bytes(number: int) -> bytes:
-    """A batch's number as a part of its key."""
+    """Encode a batch number as part of a state key."""
     return number.to_bytes(NUMBER_BYTES, "big")
 
 
@@ -99,7 +100,10 @@ def _commit(body: CommitReadings, context: OperationContext) -> ReadingsCommitte
         raise Refused("identity.not_an_institution", sender.hex())
     known = log_of(state, sender)
     if body.previous != known.last:
-        raise Refused("readings.out_of_order", f"{known.lines} lines are committed")
+        raise Refused(
+            "readings.out_of_order",
+            f"the batch does not follow the {known.lines} log entries already committed",
+        )
     told = ReadingsCommitted(known.batches + 1, known.lines + 1, body.count)
     made = ReadingBatch(told.first, body.count, body.root, context.time_ms)
     BATCHES.put(state, made, sender, batch_bytes(told.batch))

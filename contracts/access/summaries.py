@@ -1,20 +1,20 @@
-"""Emergency summaries: what an institution may open when no quorum answers, and how its log reaches the chain after.
+"""Emergency summaries: data that an institution may decrypt without a quorum, with a log that is reported afterwards.
 
-The one exception to *decision first*, and so an option of the network (`emergency_summaries`) that each patient may
-refuse. The patient, or who speaks for the patient, seals a summary to an institution's *emergency key*: a point whose
-secret is shared among practitioners, so that two of them open together and none alone. The chain has the summary's
-anchor, as of a record.
+This is the only access that needs no prior ledger decision, so the network must enable it (`emergency_summaries`)
+and each patient may opt out. The patient or a representative encrypts a summary to an institution's *emergency
+key*, whose secret is shared so that two practitioners are needed to decrypt. The chain holds the summary's anchor,
+as for a record.
 
-An opening with the quorum cut off is written to the institution's log first: an entry signed by both persons, chained
-to the entry before it, signed by the institution. When blocks come again the entries are reported in their order. The
-contract never refuses an entry for what was done wrong in it, for then it would stay hidden. It says that the entry is
-not *sound* (two different holders signed, each with the key that their licence is bound to), and then names nobody but
-the institution, for whom else the entry names did not sign it.
+Offline access is first written to the institution's log, as a hash-chained entry signed by both practitioners and
+the institution. The entries are reported in order once blocks resume. The contract never rejects an entry for
+misconduct, because that would hide it. An entry is *sound* if two different holders signed it with the keys bound
+to their licences. An unsound entry is attributed only to the institution, because the people it names may not have
+signed.
 
-Each opening becomes an emergency that is over, under the first 16 bytes of the entry's hash. It is owed a review by
-another institution, and is a line of the patient's accounting.
+Each access becomes a finished emergency whose id is the first 16 bytes of the entry's hash. It needs a review by
+another institution and appears in the patient's accounting.
 
-docs/adr/0031-summaries-are-opened-without-a-quorum.md has what is not prevented.
+docs/adr/0031-summaries-are-opened-without-a-quorum.md describes what this does not prevent.
 """
 
 from __future__ import annotations
@@ -58,9 +58,9 @@ from consilium.ledger.state import StateReader
 OPENING_VERSION: Final = 1
 HOLDERS_MAX: Final = 16
 PERSONS_MIN: Final = 2
-"""Nobody opens a summary alone."""
+"""The minimum number of practitioners needed to open a summary."""
 FIRST: Final = bytes(32)
-"""What the first entry of a log is chained to."""
+"""The `previous` hash of a log's first entry."""
 
 _REQUEST: Final = Tag("consilium/summary-request/1")
 _ENTRY: Final = Tag("consilium/summary-opening/1")
@@ -73,9 +73,11 @@ Holders = Annotated[list[codec.Bytes16], msgspec.Meta(min_length=PERSONS_MIN, ma
 
 
 class SetSummaryKey(codec.Wire, frozen=True):
-    """`summary.set_key`: by an institution. `commitments` are Feldman's, as many as it takes persons, PERSONS_MIN at
-    least; `holders` are practitioners whom it employs, in the order of their shares' indexes. New summaries are sealed
-    to this key; what was sealed to an earlier one is opened with that."""
+    """`summary.set_key`: an institution registers its emergency key.
+
+    `commitments` are Feldman commitments, one per person needed and at least PERSONS_MIN. `holders` are its
+    practitioners in share index order. New summaries use this key, and existing ones stay with their earlier key.
+    """
 
     key: fields.Id
     commitments: Annotated[Points, fields.SHARING]
@@ -83,8 +85,10 @@ class SetSummaryKey(codec.Wire, frozen=True):
 
 
 class PlaceSummary(codec.Wire, frozen=True):
-    """`summary.place`: by the patient, a guardian or the manager. `anchor` and `envelope` are as a record's. It
-    replaces the patient's earlier summary at that institution."""
+    """`summary.place`: the patient, a guardian or the managing organisation anchors an emergency summary.
+
+    `anchor` and `envelope` are as for a record. It replaces the patient's earlier summary at that institution.
+    """
 
     summary: fields.Id
     patient: fields.Patient
@@ -94,17 +98,18 @@ class PlaceSummary(codec.Wire, frozen=True):
 
 
 class WithdrawSummary(codec.Wire, frozen=True):
-    """`summary.withdraw`: by who may place one, or by the institution."""
+    """`summary.withdraw`: the institution, or any identity that may place the summary, withdraws it."""
 
     patient: fields.Patient
     institution: fields.Who
 
 
 class SummaryOpening(codec.Wire, frozen=True):
-    """An entry of an institution's log. `height` is the newest block that its node knew, `opened_ms` its clock.
+    """An entry of an institution's log of offline emergency access. `height` is the node's newest block and
+    `opened_ms` its clock.
 
-    `previous` is the hash of the entry before (`FIRST` for the first), `sequence` counts from 1. Both persons sign
-    `request_digest`, each with the key that the named licence is bound to.
+    `previous` is the preceding entry's hash (`FIRST` for the first), and `sequence` counts from 1. Both
+    practitioners sign `request_digest` with the keys bound to their licences.
     """
 
     version: Annotated[codec.Uint, fields.VERSION]
@@ -117,7 +122,7 @@ class SummaryOpening(codec.Wire, frozen=True):
     reason: Annotated[emergency.Reason, fields.REASON]
     opened_ms: Annotated[codec.Uint, fields.OPENED]
     height: Annotated[
-        codec.Uint, fields.Why("the newest block that its node knew: how long it was cut off can be seen")
+        codec.Uint, fields.Why("the newest block that the node knew, which shows how long it was partitioned")
     ]
     opener: fields.Who
     opener_credential: fields.Id
@@ -130,22 +135,24 @@ class SummaryOpening(codec.Wire, frozen=True):
 
     @property
     def hash(self) -> Digest:
-        """What the next entry is chained to, and what the institution signs (32 bytes)."""
+        """The entry's hash, which the institution signs and the next entry links to."""
         return _ENTRY.digest(codec.encode(self))
 
     @property
     def glass(self) -> bytes:
-        """The id of the emergency that it becomes on the chain (16 bytes)."""
+        """The 16-byte id of the emergency that this entry becomes on the chain."""
         return self.hash[:ID_BYTES]
 
 
 class ReportOpening(codec.Wire, frozen=True):
-    """`summary.report`: by the institution, or by one of the two persons, who have a copy. `signature` is over the
-    entry's hash, by the institution's `institution_key`. `returned_ms` is when it saw the quorum again, by its own
-    word; the heights of the chain show when blocks came. A report is late if it comes more than the network's
-    `summary_report_ms` after that."""
+    """`summary.report`: the institution or one of the two practitioners reports offline access.
 
-    entry: Annotated[SummaryOpening, fields.Why("the entry itself, as it was written when it was opened")]
+    `signature` is by `institution_key` over the entry's hash. `returned_ms` is when the institution says the quorum
+    returned, which can be compared with block times. A report is late if it arrives more than the network's
+    `summary_report_ms` after that.
+    """
+
+    entry: Annotated[SummaryOpening, fields.Why("the log entry as it was written at the time of access")]
     institution_key: fields.SigningKey
     signature: Annotated[codec.Bytes64, fields.SIGNED_BY_ALL]
     returned_ms: Annotated[codec.Uint, fields.OPENED]
@@ -165,7 +172,7 @@ class SummaryPlaced(codec.Wire, frozen=True):
 
 
 class SummaryOpened(codec.Wire, frozen=True):
-    """The data of `summary.opened`: what the patient is told. `glass` is the emergency that is reviewed."""
+    """The data of `summary.opened`, which notifies the patient. `glass` is the emergency to review."""
 
     glass: fields.Id
     sequence: Annotated[codec.Uint, fields.SEQUENCE]
@@ -181,7 +188,7 @@ class SummaryOpened(codec.Wire, frozen=True):
 
 
 class SummaryKey(codec.Wire, frozen=True):
-    """An institution's emergency key, for ever: what was sealed to it is opened with it."""
+    """An institution's emergency key. It stays in state permanently, because existing summaries need it."""
 
     institution: fields.Who
     commitments: Annotated[Points, fields.SHARING]
@@ -190,13 +197,13 @@ class SummaryKey(codec.Wire, frozen=True):
 
 
 class CurrentKey(codec.Wire, frozen=True):
-    """The emergency key that new summaries are sealed to."""
+    """The emergency key to which new summaries are encrypted."""
 
     key: fields.Id
 
 
 class Summary(codec.Wire, frozen=True):
-    """A patient's summary at one institution. `author` sealed it."""
+    """A patient's emergency summary at one institution, encrypted by `author`."""
 
     summary: fields.Id
     key: fields.Id
@@ -207,7 +214,7 @@ class Summary(codec.Wire, frozen=True):
 
 
 class Openings(codec.Wire, frozen=True):
-    """How far an institution's log was reported: how many entries, the last one's hash, how many came late."""
+    """The reported extent of an institution's offline access log: entry count, last hash and number of late reports."""
 
     count: Annotated[codec.Uint, fields.SEQUENCE]
     last: Annotated[codec.Bytes32, fields.CHAINED]
@@ -227,7 +234,7 @@ OPENED: Final = EventKind("summary.opened", SummaryOpened)
 NOTHING_REPORTED: Final = Openings(0, FIRST, 0)
 
 
-# --- questions others ask -------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def request_digest(
@@ -240,17 +247,17 @@ def request_digest(
     second: bytes,
     opened_ms: int,
 ) -> Digest:
-    """What both persons sign (32 bytes)."""
+    """Return the digest that both practitioners sign to open an emergency summary."""
     return _REQUEST.digest(codec.encode((chain_id, institution, summary, reason, opener, second, opened_ms)))
 
 
 def openings_of(state: StateReader, institution: bytes) -> Openings:
-    """How far an institution's log was reported."""
+    """Return how much of an institution's offline access log has been reported."""
     return OPENINGS.get(state, institution) or NOTHING_REPORTED
 
 
 def refusal_to_open(state: StateReader, patient: bytes) -> str | None:
-    """None where a patient's summaries may be opened in an emergency, else the code that says why not."""
+    """Return None if a patient's emergency summaries may be opened, otherwise the error code."""
     if not settings.current(state).emergency_summaries:
         return "summary.switched_off"
     chosen = preferences.preferences_of(state, patient)
@@ -260,9 +267,10 @@ def refusal_to_open(state: StateReader, patient: bytes) -> str | None:
 
 
 def is_sound(state: StateReader, entry: SummaryOpening, chain_id: bytes) -> bool:
-    """Whether two different holders of the emergency key signed it, each with the key that a licence is bound to.
+    """Return whether two different holders of the emergency key signed the entry with keys bound to their licences.
 
-    Licence and key may have ended since. A session key is none of these: the employer opens them for all of its staff.
+    The licences and keys may have expired since. Session keys never count, because an employer can create them for
+    all its staff.
     """
     key = SUMMARY_KEYS.get(state, entry.key)
     if key is None or key.institution != entry.institution or entry.opener == entry.second:
@@ -302,9 +310,12 @@ def _set_key(body: SetSummaryKey, context: OperationContext) -> None:
     if SUMMARY_KEYS.get(state, body.key) is not None:
         raise Refused("summary.id_taken", body.key.hex())
     if len(body.commitments) > len(body.holders) or len({*body.holders}) != len(body.holders):
-        raise Refused("summary.bad_key", f"{len(body.commitments)} of {len(body.holders)} persons")
+        raise Refused(
+            "summary.bad_key",
+            f"invalid key for a threshold of {len(body.commitments)} of {len(body.holders)} holders",
+        )
     if not all(is_group_point(point) for point in body.commitments):
-        raise Refused("summary.bad_key", "a commitment is no point of the group")
+        raise Refused("summary.bad_key", "a commitment is not a valid group point")
     for holder in body.holders:
         known = identity.require(state, holder)
         if known.kind != identity.PRACTITIONER or known.sponsor != context.sender:
@@ -356,7 +367,7 @@ def _report(body: ReportOpening, context: OperationContext) -> None:
     known = identity.KEYS.get(state, body.institution_key)
     own = known is not None and known.identity == entry.institution and entry.version == OPENING_VERSION
     if not own or not verify(body.institution_key, entry.hash, body.signature):
-        raise Refused("summary.bad_entry", "the institution did not sign it")
+        raise Refused("summary.bad_entry", "the institution did not sign the log entry")
     reported = openings_of(state, entry.institution)
     if entry.sequence != reported.count + 1 or entry.previous != reported.last:
         raise Refused("summary.out_of_order", f"the next entry is number {reported.count + 1}")
@@ -377,7 +388,7 @@ def _report(body: ReportOpening, context: OperationContext) -> None:
         credential=entry.opener_credential,
         second=second if sound else None,
         declared_ms=entry.opened_ms,
-        # It is over: on the chain it opens nothing.
+        # The emergency has already ended, so it grants no access on the chain.
         not_after=entry.opened_ms,
         review_due_ms=due_ms,
         reviewer=None,

@@ -1,9 +1,9 @@
-"""Treatment relationships: that an institution treats a patient now. The network's policy stands on them.
+"""Treatment relationships: attestations that an institution is treating a patient, on which the default access policy
+relies.
 
-The institution attests, somebody outside it witnesses (unless the network does without), and the relationship ends
-with the encounter, or by itself after at most thirty days. The patient ends it too. While it stands, the policy opens
-the general class to the institution, or to the practitioners that it names, for the purposes that the network
-settled.
+The institution attests, with an outside witness unless the network waives it. The relationship ends with the
+encounter, when the patient ends it, or automatically after at most thirty days. While it is active, the policy lets
+the institution or the named practitioners read the general category for the network's configured purposes.
 """
 
 from __future__ import annotations
@@ -45,9 +45,12 @@ Practitioners = Annotated[list[codec.Bytes16], msgspec.Meta(min_length=1, max_le
 
 
 class AttestTreatment(codec.Wire, frozen=True):
-    """`treatment.attest`: by the institution. `practitioners` are of its staff, or None for all of it; `not_after` is
-    at most RELATIONSHIP_MS_MAX ahead. `witness` signs this body without it: the patient, or somebody who works for
-    another institution. It is needed unless the network does without."""
+    """`treatment.attest`: an institution attests that it treats a patient.
+
+    `practitioners` are members of its staff, or None for all. `not_after` is at most RELATIONSHIP_MS_MAX ahead.
+    `witness` is a co-signature over the rest of the body by the patient or another institution's employee, required
+    unless the network waives it.
+    """
 
     relationship: fields.Id
     patient: fields.Patient
@@ -57,13 +60,13 @@ class AttestTreatment(codec.Wire, frozen=True):
 
 
 class EndTreatment(codec.Wire, frozen=True):
-    """`treatment.end`: by the institution when the encounter ends, or by the patient."""
+    """`treatment.end`: the institution or the patient ends a treatment relationship."""
 
     relationship: fields.Id
 
 
 class Relationship(codec.Wire, frozen=True):
-    """A relationship in state. `ended_ms` is None while nobody ended it."""
+    """A treatment relationship in state. `ended_ms` is None unless a party ended it."""
 
     patient: fields.Patient
     institution: fields.Who
@@ -75,7 +78,7 @@ class Relationship(codec.Wire, frozen=True):
 
 
 class Current(codec.Wire, frozen=True):
-    """Ids of the relationships of one patient and institution that may still stand."""
+    """The ids of the possibly active treatment relationships between one patient and one institution."""
 
     relationships: Annotated[
         list[codec.Bytes16], msgspec.Meta(max_length=RELATIONSHIPS_PER_PAIR_MAX), fields.LIST
@@ -98,7 +101,7 @@ ENDED: Final = EventKind("treatment.ended", TreatmentChanged)
 def relationships_between(
     state: StateReader, patient: bytes, institution: bytes
 ) -> list[tuple[bytes, Relationship]]:
-    """The relationships of a patient and an institution that may still stand, with their ids, oldest first."""
+    """Return the possibly active relationships between a patient and an institution with their ids, oldest first."""
     current = TREATING.get(state, patient, institution)
     if current is None:
         return []
@@ -115,7 +118,10 @@ def _attest(body: AttestTreatment, context: OperationContext) -> None:
     if RELATIONSHIPS.get(state, body.relationship) is not None:
         raise Refused("treatment.id_taken", body.relationship.hex())
     if not context.time_ms < body.not_after <= context.time_ms + RELATIONSHIP_MS_MAX:
-        raise Refused("treatment.bad_period", f"at most {RELATIONSHIP_MS_MAX} ms from now")
+        raise Refused(
+            "treatment.bad_period",
+            f"a treatment relationship must end in the future, at most {RELATIONSHIP_MS_MAX} ms from now",
+        )
     for practitioner in body.practitioners or []:
         if institution_of(state, practitioner) != institution or practitioner == institution:
             raise Refused("treatment.not_employed", practitioner.hex())
@@ -150,7 +156,7 @@ def _require_witness(body: AttestTreatment, context: OperationContext) -> None:
         return
     bare = msgspec.structs.replace(body, witness=None)
     require_attested(body.witness, "treatment.attest", bare, context)
-    # Another patient is nobody's witness: an institution makes as many as it likes, and holds their keys.
+    # Another patient cannot witness, because an institution can create any number of patients and hold their keys.
     works_for = institution_of(context.state, body.witness.identity)
     if body.witness.identity != body.patient and works_for in (None, context.sender):
         raise Refused("attestation.not_independent", body.witness.identity.hex())

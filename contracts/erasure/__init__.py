@@ -1,1 +1,1 @@
-"""What is forgotten, what a law keeps, and who must attest to it. Pure."""
+"""The contracts for erasure, legal holds and attestations of destruction."""

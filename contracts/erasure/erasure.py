@@ -1,18 +1,18 @@
-"""Erasure: what was asked to be forgotten, what a law makes somebody keep, and who attested to have destroyed it.
+"""Erasure: requests to erase data, what legal holds retain, and who has attested its destruction.
 
-The verdict on a request is `carried-out`: nothing of it is opened from this block on; `partly`, with the holds that
-keep the rest in `kept`; `refused`, if holds keep all of it; or `pending`, if an author ordered it: the patient is told,
-and may contest it for CONTEST_MS. What was kept may be asked for again when its holds have ended.
+A request's outcome is `carried-out` (nothing is released from this block on), `partly` (the holds in `kept` retain
+the rest), `refused` (holds retain everything), or `pending` (an author requested it, and the notified patient may
+contest it for CONTEST_MS). Retained data can be requested again after its holds end.
 
-Of records, each that a hold covers is kept. Of a compartment or patient, the authors who hold are *spared*: what they
-authored stays, though of a whole patient it is opened to nobody; an authority's hold refuses all. A record of several
-classes goes with any of them. Nothing more is sealed to an erased epoch, so recording again takes the next one; of an
-erased patient nothing is recorded any more. At most EPOCHS_PER_ERASURE_MAX epochs go at once: a compartment of more is
-erased in steps, each through a later epoch.
+When records are erased individually, each one that a hold covers is retained. When a compartment or patient is
+erased, authors with a hold are *spared*: their records remain, although an erased patient's records cannot be read.
+An authority's hold blocks the whole erasure. A record with several categories is erased with any of them. An erased
+epoch accepts no new records, so writing needs a new epoch, and an erased patient accepts none at all. One erasure
+covers at most EPOCHS_PER_ERASURE_MAX epochs; a longer compartment is erased in steps.
 
-Carrying out blanks the records' commitments in state, leaves tombstones, and names the *holders*: the institutions that
-may have copies or shares. Each attests, under its own key, that it has destroyed them; the erasure is complete when all
-have, and until then names who has not.
+Execution blanks the records' commitments in state, writes tombstones, and lists the *holders*: the institutions
+that may have copies or key shares. Each attests destruction with its own key. The erasure is complete when all have
+attested, and until then it shows which have not.
 """
 
 from __future__ import annotations
@@ -75,36 +75,36 @@ from consilium.ledger.state import Overlay, StateReader
 from consilium.ledger.weight import Weight
 
 EPOCHS_PER_ERASURE_MAX: Final = 512
-"""So many epochs are looked at for holders; a patient with more erases them in steps, each through a later epoch."""
+"""The maximum number of epochs that one erasure scans for holders. More must be erased in steps."""
 EPOCHS_PER_TRANSACTION_MAX: Final = 4_096
-"""And so many by all erasures of one transaction: what they cost every node has an end."""
+"""The maximum number of epochs that all erasures in one transaction scan, which bounds every node's work."""
 CONTEST_MS: Final = 30 * DAY_MS
-"""So long a patient may contest an erasure that an institution ordered."""
+"""How long a patient may contest an erasure that an institution requested."""
 PENDING: Final = "pending"
 
 
-# --- questions others ask -------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def holders_of(state: StateReader, record: records.Record) -> list[bytes]:
-    """Who keeps a record's envelope: its author, and the custodians of its epoch."""
+    """Return the institutions that store a record's envelope: its author and its epoch's custodians."""
     epoch = records.EPOCHS.get(state, record.compartment, records.epoch_bytes(record.epoch))
     return [record.author, *(epoch.custodians if epoch is not None else [])]
 
 
 def holders_in(state: StateReader, compartment: bytes, epoch: int) -> list[bytes]:
-    """Who keeps envelopes of records in an epoch of a compartment, or shares of its key."""
+    """Return the institutions that store envelopes or key shares of a compartment's epoch."""
     number = records.epoch_bytes(epoch)
     known = records.EPOCHS.get(state, compartment, number)
     keepers = KEEPERS.get(state, compartment, number)
     return [*(known.custodians if known is not None else []), *(keepers.institutions if keepers else [])]
 
 
-# --- asking ---------------------------------------------------------------------------------------------------------
+# --- requesting -------------------------------------------------------------------------------------------------------
 
 
 def request(body: RequestErasure, context: OperationContext) -> ErasureVerdict:
-    """`erasure.request`, as version 1 of the shared rules does it."""
+    """Execute `erasure.request` as in protocol version 1."""
     state = context.state
     if ERASURES.get(state, body.erasure) is not None:
         raise Refused("erasure.id_taken", body.erasure.hex())
@@ -140,12 +140,14 @@ def _other(sender: bytes, patient: bytes) -> list[bytes]:
 
 
 def _require_scope(body: RequestErasure, state: StateReader) -> None:
-    """What is named is the patient's, and not erased yet. What was spared may be asked for again."""
+    """Check that the target belongs to the patient and is not yet erased. Spared data may be requested again."""
     if tombstones.nobody_spared(ERASED_PATIENTS.get(state, body.patient)):
         raise Refused("erasure.erased", body.patient.hex())
     if body.records is not None:
         if body.compartment is not None or body.epoch is not None:
-            raise Refused("erasure.bad_scope", "records, or a compartment, or the whole patient")
+            raise Refused(
+                "erasure.bad_scope", "an erasure must name either records, a compartment or the whole patient"
+            )
         if len({*body.records}) != len(body.records):
             raise Refused("erasure.bad_scope", "a record is named twice")
         for identifier in body.records:
@@ -156,11 +158,11 @@ def _require_scope(body: RequestErasure, state: StateReader) -> None:
                 raise Refused("erasure.erased", identifier.hex())
         return
     if (body.compartment is None) != (body.epoch is None):
-        raise Refused("erasure.bad_scope", "a compartment is erased through an epoch")
+        raise Refused("erasure.bad_scope", "a compartment and its last epoch to erase must be given together")
     if body.compartment is not None and body.epoch is not None:
         compartment = _require_compartment(body.compartment, body.patient, state)
         if body.epoch > compartment.epoch:
-            raise Refused("erasure.bad_scope", f"the compartment is in its epoch {compartment.epoch}")
+            raise Refused("erasure.bad_scope", f"the compartment's current epoch is {compartment.epoch}")
         if tombstones.shares_erased(state, body.patient, body.compartment, body.epoch):
             raise Refused("erasure.erased", body.compartment.hex())
 
@@ -173,7 +175,10 @@ def _require_compartment(compartment: bytes, patient: bytes, state: StateReader)
 
 
 def _require_may_order(body: RequestErasure, context: OperationContext) -> bool:
-    """Whether it can be contested first: what its author orders, and not the patient. Raises `erasure.not_yours`."""
+    """Authorise the sender, and return whether the erasure is contestable (requested by an author).
+
+    Raises `erasure.not_yours`.
+    """
     state, sender = context.state, context.sender
     capacity = representation.speaks_as(context, body.patient)
     if capacity == representation.PATIENT:
@@ -210,21 +215,21 @@ def _pending(erasure: bytes, state: StateReader) -> Erasure:
 
 
 def carry_out(body: CarryOutErasure, context: OperationContext) -> ErasureVerdict:
-    """`erasure.carry_out`, as version 1 of the shared rules does it."""
+    """Execute `erasure.carry_out` as in protocol version 1."""
     asked = _pending(body.erasure, context.state)
     if asked.requested_by != context.sender:
         raise Refused("erasure.not_yours", body.erasure.hex())
     if context.time_ms < asked.due_ms:
-        raise Refused("erasure.contestable", f"until {asked.due_ms} ms")
+        raise Refused("erasure.contestable", f"the patient can contest it until {asked.due_ms} ms")
     done = _apply(asked, body.erasure, context)
     return ErasureVerdict(body.erasure, done.outcome, done.due_ms, done.kept, done.holders)
 
 
-# --- carrying out ---------------------------------------------------------------------------------------------------
+# --- execution --------------------------------------------------------------------------------------------------------
 
 
 def _apply(asked: Erasure, identifier: bytes, context: OperationContext) -> Erasure:
-    """Leave tombstones on all that no hold keeps, and name the holders of it."""
+    """Write tombstones for everything that no hold retains, and list its holders."""
     if asked.records is not None:
         done = _erase_records(asked, identifier, context)
     else:
@@ -244,7 +249,7 @@ def _erase_records(asked: Erasure, identifier: bytes, context: OperationContext)
     for one in asked.records or []:
         known = records.RECORDS.get(state, one)
         if known is None or records.is_erased(state, known):
-            continue  # erased by another order while this one could be contested
+            continue  # erased by another request during the contest period
         keeping = [(hold, value) for hold, value in standing if covers(value, known)]
         if keeping:
             hold, value = keeping[0]
@@ -260,7 +265,7 @@ def _erase_records(asked: Erasure, identifier: bytes, context: OperationContext)
 
 
 def _erase_places(asked: Erasure, identifier: bytes, context: OperationContext) -> Erasure:
-    """A compartment through an epoch, or all of the patient's compartments. Authors with a hold are spared."""
+    """Erase a compartment up to an epoch, or all of a patient's compartments, sparing authors with a hold."""
     state = context.state
     standing = [
         (one, hold)
@@ -299,8 +304,7 @@ def _erase_places(asked: Erasure, identifier: bytes, context: OperationContext) 
 
 
 def _places(asked: Erasure, state: StateReader) -> list[tuple[bytes, int, int]]:
-    """The compartments that are meant, each with the first and last epoch that are and were not erased for everybody:
-    who has many epochs erases them in steps."""
+    """Return each affected compartment with the first and last epoch that earlier erasures have not fully covered."""
     if asked.compartment is not None and asked.epoch is not None:
         ends = [(asked.compartment, asked.epoch)]
     else:
@@ -317,11 +321,11 @@ def _places(asked: Erasure, state: StateReader) -> list[tuple[bytes, int, int]]:
 
 
 def _leave(slot: Slot[Tombstones], stone: Tombstone, place: bytes, state: Overlay) -> None:
-    """Add a tombstone, in place of those that it says everything of."""
+    """Add a tombstone, replacing those that it subsumes."""
     earlier = slot.get(state, place)
     left = [one for one in (earlier.stones if earlier is not None else []) if not _within(one, stone)]
     if len(left) >= TOMBSTONES_MAX:
-        raise Refused("erasure.too_many", f"{len(left)} tombstones differ")
+        raise Refused("erasure.too_many", f"{len(left)} distinct tombstones already exist")
     slot.put(state, Tombstones([*left, stone]), place)
 
 
@@ -338,7 +342,9 @@ def _done(
     context: OperationContext,
 ) -> Erasure:
     if len(holders) > HOLDERS_MAX:
-        raise Refused("erasure.too_many_holders", f"{len(holders)}; the limit is {HOLDERS_MAX}")
+        raise Refused(
+            "erasure.too_many_holders", f"the erasure has {len(holders)} holders; the limit is {HOLDERS_MAX}"
+        )
     if told is None and kept:
         return msgspec.structs.replace(asked, outcome="refused", kept=kept)
     if told is not None:

@@ -1,7 +1,7 @@
-"""What erasure is about, in types: what is asked, what came of it, who attested, and what nodes are told to destroy.
+"""The wire types of erasure: requests, outcomes, attestations and the events that tell nodes what to destroy.
 
-The rules are in erasure.py. Apart from it, because nodes and clients read these entries and make these bodies without
-ever deciding anything.
+The logic is in erasure.py. The types are separate because nodes and clients use them without executing the
+contract.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ HOLDERS_MAX: Final = 256
 ErasureBasis = Literal[
     "consent-withdrawn", "erasure-ordered", "no-longer-needed", "objected", "recorded-in-error", "unlawful"
 ]
-"""GDPR Art. 17(1) (a) to (e), and an entry that is simply wrong (Art. 16)."""
+"""The grounds for erasure: GDPR Art. 17(1) (a) to (e), and an incorrect entry (Art. 16)."""
 Outcome = Literal["carried-out", "contested", "partly", "pending", "refused"]
 
 RecordIds = Annotated[list[codec.Bytes16], msgspec.Meta(min_length=1, max_length=RECORDS_PER_ERASURE_MAX)]
@@ -40,8 +40,9 @@ Institutions = Annotated[list[codec.Bytes16], msgspec.Meta(max_length=HOLDERS_MA
 
 
 class RequestErasure(codec.Wire, frozen=True):
-    """`erasure.request`: by the patient; by a guardian, of what is general; by an author, of records that it authored.
-    Up to RECORDS_PER_ERASURE_MAX `records`, or a `compartment` through an `epoch`, or, with neither, the whole patient.
+    """`erasure.request`: requests erasure of up to RECORDS_PER_ERASURE_MAX `records`, of a `compartment` up to an
+    `epoch`, or, with neither, of the whole patient. The patient may erase anything, a guardian general data, and an
+    author its own records.
     """
 
     erasure: fields.Id
@@ -53,26 +54,34 @@ class RequestErasure(codec.Wire, frozen=True):
 
 
 class ContestErasure(codec.Wire, frozen=True):
-    """`erasure.contest`: by the patient or a guardian, an erasure that is pending. Nothing is erased."""
+    """`erasure.contest`: the patient or a guardian contests a pending erasure, so that nothing is erased."""
 
     erasure: fields.Id
 
 
 class CarryOutErasure(codec.Wire, frozen=True):
-    """`erasure.carry_out`: by whoever ordered it, when the time to contest it is over. Holds are asked anew."""
+    """`erasure.carry_out`: the requester executes a pending erasure after the contest period.
+
+    Holds are checked again.
+    """
 
     erasure: fields.Id
 
 
 class AttestErasure(codec.Wire, frozen=True):
-    """`erasure.attest`: by a holder, once it has destroyed every copy and share that it had. Nodes say it by
-    themselves."""
+    """`erasure.attest`: a holder attests that it has destroyed all its copies and key shares.
+
+    Nodes send this automatically.
+    """
 
     erasure: fields.Id
 
 
 class KeptBack(codec.Wire, frozen=True):
-    """What is not erased, and why: a hold, with its holder, basis and end. `record` is None for all that it covers."""
+    """Data that a legal hold retained, with the hold's holder, basis and end.
+
+    `record` is None for everything it covers.
+    """
 
     record: Annotated[codec.Bytes16 | None, fields.NAMED]
     hold: fields.Id
@@ -85,7 +94,7 @@ Kept = Annotated[list[KeptBack], msgspec.Meta(max_length=HOLDS_PER_PATIENT_MAX)]
 
 
 class ErasureVerdict(codec.Wire, frozen=True):
-    """The result of `erasure.request` and `erasure.carry_out`. `due_ms`: until when a pending one may be contested."""
+    """The result of `erasure.request` and `erasure.carry_out`. A pending erasure can be contested until `due_ms`."""
 
     erasure: fields.Id
     outcome: Annotated[Outcome, fields.OUTCOME]
@@ -95,7 +104,10 @@ class ErasureVerdict(codec.Wire, frozen=True):
 
 
 class Erased(codec.Wire, frozen=True):
-    """The data of `erasure.carried_out`: what nodes destroy. `envelopes` are those of `records`, in their order."""
+    """The data of `erasure.carried_out`, which tells nodes what to destroy.
+
+    `envelopes` correspond to `records`, in order.
+    """
 
     erasure: fields.Id
     patient: fields.Patient
@@ -108,7 +120,10 @@ class Erased(codec.Wire, frozen=True):
 
 
 class Attested(codec.Wire, frozen=True):
-    """The result of `erasure.attest`, and the data of `erasure.attested`. `missing` holders have not attested yet."""
+    """The result of `erasure.attest` and the data of `erasure.attested`.
+
+    `missing` counts holders that have not attested.
+    """
 
     erasure: fields.Id
     holder: fields.Who
@@ -117,7 +132,7 @@ class Attested(codec.Wire, frozen=True):
 
 
 class ErasureAsked(codec.Wire, frozen=True):
-    """The data of `erasure.requested`: what came of it at first."""
+    """The data of `erasure.requested`: the request's initial outcome."""
 
     erasure: fields.Id
     outcome: Annotated[Outcome, fields.OUTCOME]
@@ -128,7 +143,7 @@ class ErasureAsked(codec.Wire, frozen=True):
 
 
 class Erasure(codec.Wire, frozen=True):
-    """An erasure in state, for ever. `records` are those that it named, erased or kept back."""
+    """The permanent state entry of an erasure. `records` are those requested, whether erased or retained."""
 
     patient: fields.Patient
     requested_by: fields.Who
@@ -151,7 +166,7 @@ class Erasure(codec.Wire, frozen=True):
 
     @property
     def complete(self) -> bool:
-        """Whether everybody who had something has attested to have destroyed it."""
+        """Whether the erasure was executed and every holder has attested destruction."""
         return self.carried_out_ms is not None and not self.missing
 
 

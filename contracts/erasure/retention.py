@@ -1,8 +1,8 @@
-"""Retention holds: who must keep records, on which basis and until when, whatever a patient asks to be forgotten.
+"""Retention holds: legal holds that prevent the erasure of records for a stated basis and period.
 
-An author holds what it authored of a patient's, in one compartment or in all; an institution with the role `authority`
-holds everything, whoever authored it, for as long as it is an authority. The bases are those of GDPR Art. 17(3). A hold
-opens nothing and ends by itself; the patient is told of it. Erasure asks for the holds that stand.
+An author can hold its own records of a patient, in one compartment or all. An institution with the role `authority`
+can hold all authors' records while it has that role. The bases are those of GDPR Art. 17(3). A hold grants no
+access and expires automatically, and the patient is notified of it. Erasure checks the active holds.
 """
 
 from __future__ import annotations
@@ -36,14 +36,15 @@ HOLDS_PER_HOLDER_MAX: Final = 4
 HOLD_MS_MAX: Final = 30 * 366 * DAY_MS
 
 HoldBasis = Literal["archiving", "court-order", "legal-claims", "legal-obligation", "public-health"]
-"""GDPR Art. 17(3) (b) to (e)."""
+"""The grounds for a legal hold: GDPR Art. 17(3) (b) to (e)."""
 HoldIds = Annotated[list[codec.Bytes16], msgspec.Meta(max_length=HOLDS_PER_PATIENT_MAX)]
 
 
 class PlaceHold(codec.Wire, frozen=True):
-    """`retention.hold`: by an institution with the role `author`, on its own records of the patient, in one
-    `compartment` or in all of them; or, with `everything`, by one with the role `authority`, on everybody's.
-    `not_after` is at most 30 years ahead."""
+    """`retention.hold`: an institution with the role `author` holds its own records of a patient, in one `compartment`
+    or all. With `everything`, an institution with the role `authority` holds all authors' records. `not_after` is at
+    most 30 years ahead.
+    """
 
     hold: fields.Id
     patient: fields.Patient
@@ -54,13 +55,13 @@ class PlaceHold(codec.Wire, frozen=True):
 
 
 class LiftHold(codec.Wire, frozen=True):
-    """`retention.lift`: by its holder."""
+    """`retention.lift`: the holder lifts its legal hold."""
 
     hold: fields.Id
 
 
 class Hold(codec.Wire, frozen=True):
-    """A hold in state, for ever. `lifted_ms` is None while its holder has not lifted it."""
+    """The permanent state entry of a legal hold. `lifted_ms` is None unless the holder lifted it."""
 
     patient: fields.Patient
     holder: fields.Who
@@ -73,7 +74,7 @@ class Hold(codec.Wire, frozen=True):
 
 
 class HoldsOf(codec.Wire, frozen=True):
-    """Ids of the holds on a patient's records that may still stand, oldest first."""
+    """The ids of the possibly active holds on a patient's records, oldest first."""
 
     holds: Annotated[HoldIds, fields.ID]
 
@@ -85,10 +86,10 @@ LIFTED: Final = EventKind("retention.lifted", LiftHold)
 
 
 def holds_on(state: StateReader, patient: bytes, time_ms: int) -> list[tuple[bytes, Hold]]:
-    """The holds on a patient's records that stand at that block time, with their ids, oldest first.
+    """Return the holds on a patient's records that are active at `time_ms`, with their ids, oldest first.
 
-    A hold on what others authored is worth nothing once its holder is an authority no more; a suspension alone does not
-    end it, for what is erased does not come back.
+    A hold on others' records ends if its holder loses the authority role. Suspension alone does not end it, because
+    erasure is irreversible.
     """
     listed = HOLDS_OF.get(state, patient)
     found = [(one, HOLDS.get(state, one)) for one in (listed.holds if listed is not None else [])]
@@ -108,7 +109,7 @@ def _is_authority(state: StateReader, holder: bytes) -> bool:
 
 
 def covers(hold: Hold, record: records.Record) -> bool:
-    """Whether a hold that stands covers a record of its patient."""
+    """Return whether an active hold covers one of its patient's records."""
     return (hold.everything or hold.holder == record.author) and (
         hold.compartment is None or hold.compartment in (record.compartment, *record.also)
     )
@@ -129,7 +130,10 @@ def _hold(body: PlaceHold, context: OperationContext) -> None:
     standing = holds_on(state, body.patient, context.time_ms)
     own = [one for one, hold in standing if hold.holder == holder]
     if len(standing) >= HOLDS_PER_PATIENT_MAX or len(own) >= HOLDS_PER_HOLDER_MAX:
-        raise Refused("retention.too_many_holds", f"{len(standing)} stand, {len(own)} of them the sender's")
+        raise Refused(
+            "retention.too_many_holds",
+            f"the patient has {len(standing)} active holds, of which the sender placed {len(own)}",
+        )
     placed = Hold(
         patient=body.patient,
         holder=holder,

@@ -1,1 +1,2 @@
-"""What every contract is made of: operations and state, classes, purposes, conditions, the network's settings. Pure."""
+"""The contract framework: operations, state slots, sensitivity categories, purposes, conditions and network
+settings."""

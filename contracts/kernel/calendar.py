@@ -1,7 +1,7 @@
-"""Days of the calendar from block time, and the network's quarter days. Block time is UTC.
+"""Convert block time (UTC) to calendar dates, and recognise quarter days.
 
-A lease that ends on a patient's eighteenth birthday would tell the birthday. Leases end on quarter days, the same for
-everybody: midnight that begins 1 January, April, July and October.
+An appointment that ended on a patient's eighteenth birthday would reveal the birth date. Appointments therefore end
+on quarter days: midnight at the start of 1 January, April, July or October.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ class Day(NamedTuple):
 
 
 def day_of(time_ms: int) -> Day:
-    """The date of a block time. Counted in years that begin in March, so that the leap day is the last of its year."""
+    """Return the UTC date of a block time. The calculation starts years in March, so that the leap day comes last."""
     days = time_ms // DAY_MS
     era, of_era = divmod(days + 719_468, 146_097)
     year_of_era = (of_era - of_era // 1_460 + of_era // 36_524 - of_era // 146_096) // 365
@@ -33,6 +33,6 @@ def day_of(time_ms: int) -> Day:
 
 
 def is_quarter_day(time_ms: int) -> bool:
-    """Whether the instant is the midnight that begins a quarter day."""
+    """Return whether a time is exactly midnight UTC at the start of a quarter."""
     date = day_of(time_ms)
     return time_ms % DAY_MS == 0 and date.day == 1 and date.month in QUARTER_MONTHS

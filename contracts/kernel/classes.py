@@ -1,14 +1,13 @@
-"""The network's sensitivity classes: every patient has one compartment of each, from the first day.
+"""The network's sensitivity categories (classes). Every patient has one compartment for each from enrolment.
 
-The chain does not say which compartment is of which class. It knows the general one, because rules differ there (one
-custodian may do, managers and policy reach it), and it has a commitment for each: whoever was given the patient's
-class map (`client.wallet.classes`) checks it against the commitments. So the chain shows that a patient has sensitive
-records at most, never of what kind.
+The chain identifies only the general compartment, because different rules apply to it: one custodian suffices, and
+managing organisations and the default policy can reach it. For the others it holds commitments, which a holder of
+the class map (`client.wallet.classes`) can verify. The chain therefore shows at most that a patient has sensitive
+records, never of what kind.
 
-The classes follow what law singles out: psychotherapy notes (45 CFR 164.508), substance use disorder records
-(42 CFR Part 2), and the sensitivities that states protect beside these (HIV, reproductive health, genetics, domestic
-and sexual violence, what an adolescent tells in confidence). The last class is for what is confidential without being
-of a kind, and for free text that nobody could classify.
+The categories follow the law: psychotherapy notes (45 CFR 164.508), substance use disorder records (42 CFR Part 2),
+and those that states protect (HIV, reproductive health, genetics, domestic and sexual violence, adolescents'
+confidential care). The last category is for other confidential data and for free text that could not be classified.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ NAMES: Final[dict[int, str]] = {
     ADOLESCENT: "adolescent-confidential",
     RESTRICTED: "restricted",
 }
-"""Each class with the name by which tables and people call it."""
+"""The display name of each sensitivity category."""
 CLASSES: Final = tuple(NAMES)
 SENSITIVE: Final = CLASSES[1:]
 

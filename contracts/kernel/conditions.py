@@ -1,11 +1,11 @@
-"""Conditions of a consent that the chain must not show: what kind of record, whose, from when, with which labels.
+"""Record-level consent conditions that must stay off the chain: resource type, author, period and labels.
 
-They are *obligations*. The consent on the chain says that a provision has one, and has the digest of a sealed document
-with all of them; custodians can open it. The contract decides as far as it can know; each custodian decides the rest,
-record by record, on the header that the author signed, with the same code.
+These are also called *obligations*. The on-chain consent only flags that a provision has a condition, and holds the
+digest of a document encrypted to the custodians. The contract decides what it can, and each custodian evaluates the
+rest per record against the author's signed header, with the same code.
 
-A header may leave something open: it has no period, or more references than fit. Then a condition is neither met nor
-not met: a denial counts as meant, a permit does not.
+If a header has no period or its references were truncated, a condition may be undetermined. A denial then applies
+and a permit does not.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ Time = Annotated[int, msgspec.Meta(ge=TIME_MS_MIN, le=TIME_MS_MAX)]
 
 
 class Truth(IntEnum):
-    """Whether something holds, as far as is known."""
+    """A three-valued truth value: no, maybe or yes."""
 
     NO = 0
     MAYBE = 1
@@ -47,11 +47,11 @@ class Truth(IntEnum):
 
 
 class Condition(codec.Wire, frozen=True):
-    """What one provision demands of a record; None demands nothing, and all that is demanded must hold.
+    """The criteria that one provision requires of a record. All must hold, and None means no restriction.
 
-    `instances`, `authors` and `related` are tags of references, as headers have them: the record is one of them, was
-    made by one, is one or refers to one. `institutions` are ids of the institutions that authored. The period is
-    half-open. Levels are places in `CONFIDENTIALITY`.
+    The hashed references in `instances` match the record itself, those in `authors` its author, and those in
+    `related` the record or anything it refers to. `institutions` are authoring institutions' ids. The period is
+    half-open. Levels are indexes into `CONFIDENTIALITY`.
     """
 
     provision: Annotated[int, msgspec.Meta(ge=0, lt=PROVISIONS_MAX)]
@@ -68,7 +68,7 @@ class Condition(codec.Wire, frozen=True):
 
 
 class Conditions(codec.Wire, frozen=True):
-    """The document that a consent's obligations digest stands for. `consent` binds it to one consent."""
+    """The conditions document whose digest is in a consent's `obligations`. `consent` binds it to that consent."""
 
     version: codec.Uint
     chain_id: codec.Bytes32
@@ -76,7 +76,7 @@ class Conditions(codec.Wire, frozen=True):
     conditions: Annotated[list[Condition], msgspec.Meta(min_length=1, max_length=PROVISIONS_MAX)]
 
     def of(self, provision: int) -> Condition | None:
-        """The condition of a provision, by its place in the consent."""
+        """Return the condition for the provision at this index, or None."""
         for condition in self.conditions:
             if condition.provision == provision:
                 return condition
@@ -85,7 +85,7 @@ class Conditions(codec.Wire, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class RecordFacts:
-    """What a custodian knows of one record: who authored it, and what the author's header says."""
+    """The attributes of a record that a custodian tests: its authoring institution and its header fields."""
 
     institution: bytes
     resource_type: str
@@ -99,7 +99,7 @@ class RecordFacts:
 
 
 def meets(condition: Condition, facts: RecordFacts) -> Truth:
-    """Whether a record meets a condition."""
+    """Return whether a record meets a condition, or MAYBE if its header cannot tell."""
     parts = [
         _listed(condition.resource_types, [facts.resource_type], False),
         _listed(condition.instances, facts.instances, False),
@@ -132,7 +132,9 @@ def _level(condition: Condition, facts: RecordFacts) -> Truth:
 
 
 def _period(condition: Condition, facts: RecordFacts) -> Truth:
-    """Inside is a yes, outside a no; a record that is partly inside, or has no date, is neither."""
+    """Return YES if the record's period is inside the condition's, NO if outside, and MAYBE if it overlaps or is
+    unknown.
+    """
     start, end = condition.period_start_ms, condition.period_end_ms
     if start is None and end is None:
         return Truth.YES

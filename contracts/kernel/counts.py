@@ -1,8 +1,8 @@
-"""How many persons a published count speaks of at least: fewer could be guessed by who knows one of them."""
+"""The minimum cell size for published counts, because smaller counts could re-identify individuals."""
 
 from __future__ import annotations
 
 from typing import Final
 
 SMALLEST: Final = 11
-"""The smallest count that is published, but for none: what the United States' CMS asks for."""
+"""The smallest non-zero count that may be published, following the US CMS cell suppression policy."""

@@ -1,11 +1,10 @@
-"""Expiring lists: ids of what still stands, each until its own end, so that nobody has to search.
+"""Expiring lists: bounded indexes of ids in state, each entry with its own expiry time.
 
-"The slips that this pharmacy holds", "the places booked on this day": one short list under one key. A list is bounded,
-because whoever reads it pays for all of it; what is over leaves by itself when the list is written next, and is not
-shown before. So a full list is never full of what is over, and refuses with the application's own code:
+They let contracts find, for example, a pharmacy's slips or a day's bookings under one key without searching. A list
+is bounded because each reader pays for all of it. Expired entries are hidden immediately and removed at the next
+write, so they never fill a list. A full list raises the application's own error:
 
     HELD: Final = ExpiringList("prescription", "held", (ID_BYTES,), HELD_MAX, TOO_MANY)
-
     HELD.add(context, slip, fill_until_ms, pharmacy)
 """
 
@@ -23,26 +22,29 @@ from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import StateReader
 
 ENTRIES_MAX: Final = 256
-"""The longest list that any application can ask for."""
+"""The largest capacity that an application can declare for a list."""
 LIST_BYTES_MAX: Final = 8 * 1024
 
 
 class Expiring(codec.Wire, frozen=True):
-    """An id, and when it is over (block time, exclusive)."""
+    """An id with its exclusive expiry in block time."""
 
     id: fields.Id
     not_after: fields.Instant
 
 
 class ExpiringIds(codec.Wire, frozen=True):
-    """What is kept: oldest first, with what is over since it was written."""
+    """The stored form of an expiring list, oldest first, including entries that expired since the last write."""
 
     entries: Annotated[list[Expiring], msgspec.Meta(max_length=ENTRIES_MAX), fields.LIST]
 
 
 @dataclass(frozen=True, slots=True)
 class ExpiringList:
-    """The lists of one kind that an application keeps, one for each key of `parts`; `slot` goes into its `CONTRACT`."""
+    """An application's family of expiring lists, one per key of `parts`.
+
+    Add `slot` to the application's `CONTRACT`.
+    """
 
     application: str
     what: str
@@ -58,23 +60,23 @@ class ExpiringList:
         object.__setattr__(self, "slot", slot)
 
     def current(self, state: StateReader, time_ms: int, *key: bytes) -> list[bytes]:
-        """The ids that stand at that block time, oldest first."""
+        """Return the unexpired ids at `time_ms`, oldest first."""
         return [one.id for one in self.standing(state, time_ms, *key)]
 
     def standing(self, state: StateReader, time_ms: int, *key: bytes) -> list[Expiring]:
-        """The same, each with its end."""
+        """Return the unexpired entries at `time_ms` with their expiry times, oldest first."""
         known = self.slot.get(state, *key)
         return [one for one in known.entries if time_ms < one.not_after] if known is not None else []
 
     def add(self, context: OperationContext, identifier: bytes, not_after: int, *key: bytes) -> None:
-        """Put an id at the end, or give one that is there another end. Raises `refusal` where the list is full."""
+        """Append an id, replacing any existing entry for it. Raises `refusal` if the list is full."""
         others = self._others(context, identifier, key)
         if len(others) >= self.count_max:
             raise self.refusal(f"the limit is {self.count_max}")
         self._write(context, [*others, Expiring(identifier, not_after)], key)
 
     def remove(self, context: OperationContext, identifier: bytes, *key: bytes) -> None:
-        """Take an id out before its end; one that is not there changes nothing."""
+        """Remove an id before it expires. An absent id is ignored."""
         self._write(context, self._others(context, identifier, key), key)
 
     def _others(self, context: OperationContext, identifier: bytes, key: tuple[bytes, ...]) -> list[Expiring]:

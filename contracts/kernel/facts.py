@@ -1,27 +1,23 @@
-"""Facts: what one application saw and another relies on, once, without either knowing the other.
+"""Facts: single-use attestations that one application creates and another consumes, without depending on each other.
 
-A visit was kept, a prescription was filled, a series of readings is complete. The application that saw it makes the
-fact, and the one that pays for it uses the fact up. What they share is the name of its kind, which begins with the
-application that makes it:
+Examples are an attended visit, a dispensed prescription or a completed series of measurements. The application that
+observed it creates the fact, and the one that pays for it consumes it. They share only the kind's name, which
+starts with the creating application:
 
     VISIT_KEPT: Final = FactKind("visit.kept")                in both contracts
+    VISIT_KEPT.make(context, visit, not_after, MADE_ALREADY)  in the creator
+    VISIT_KEPT.use_up(context, provider, visit, NOT_KEPT)     in the consumer
 
-    VISIT_KEPT.make(context, visit, not_after, MADE_ALREADY)  in the one
-    VISIT_KEPT.use_up(context, provider, visit, NOT_KEPT)     in the other
+A fact concerns one subject (a random id, never a person) and is valid until it expires. It is keyed by its maker,
+normally the transaction's sender, so it cannot be pre-empted, and the consumer names the maker it expects. A
+maker's word alone proves nothing to a payer, so the creating application has both parties sign. If rules alone
+determine the fact, it is made in the name of the object that holds them, such as a programme.
 
-A fact is about one subject (the visit, the filling: a random id, never a person) and holds until its end. It is its
-maker's, the sender of the transaction that made it: so nobody takes another's place, and who uses one up says whose it
-must be. What a maker can say alone proves nothing to who pays: the application that makes a fact has both sides sign.
+A contract that lets the sender choose the fact must accept only the sender's own, or one made for the sender
+(`meant_for`). Otherwise any identity could consume another's facts.
 
-Where an application decides by rules alone, no matter who hands in what, the fact is made in the name of the thing that
-has the rules, such as a programme.
-
-A contract that is told which fact to use up takes the sender's own, or one that was made for the sender (`meant_for`):
-otherwise anybody could use up anybody's.
-
-Facts are entries of state like all others. The second use in a transaction finds none, and a transaction that is
-refused has used up nothing. One stands at most for each kind, maker and subject; when it is over it serves nobody, and
-makes way for the next.
+Facts are ordinary state entries: a second use in the same transaction fails, and a rejected transaction consumes
+nothing. At most one exists per kind, maker and subject, and an expired one can be replaced.
 """
 
 from __future__ import annotations
@@ -43,13 +39,14 @@ _MEANT_FOR: Final = Tag("consilium/fact-meant-for/1")
 
 
 class Fact(codec.Wire, frozen=True):
-    """That it is so. Kind, maker and subject are the key."""
+    """The state entry of a single-use attestation. Its kind, maker and subject form the key."""
 
     not_after: fields.Instant
 
 
 def meant_for(who: bytes, subject: bytes) -> bytes:
-    """What a fact is about (16 bytes) that one institution makes for another: nobody else's claim rests on it."""
+    """Return a 16-byte fact subject that is bound to the recipient `who`, so that no other party can consume the
+    fact."""
     return bytes(_MEANT_FOR.digest(who, subject)[:ID_BYTES])
 
 
@@ -58,7 +55,7 @@ FACTS: Final = Slot(keys.FACT, (KIND_BYTES, ID_BYTES, ID_BYTES), Fact, 16)
 
 @dataclass(frozen=True, slots=True)
 class FactKind:
-    """What is so: `name` is the application that sees to it, a dot, and a word."""
+    """A kind of single-use attestation. `name` is the creating application's name, a dot and a word."""
 
     name: str
     code: bytes = field(init=False, repr=False)
@@ -67,7 +64,7 @@ class FactKind:
         object.__setattr__(self, "code", _KIND.digest(self.name.encode())[:KIND_BYTES])
 
     def stands(self, state: StateReader, time_ms: int, maker: bytes, subject: bytes) -> bool:
-        """Whether the fact was made, and is neither over at that block time nor used up."""
+        """Return whether the fact exists and is neither expired at `time_ms` nor consumed."""
         known = FACTS.get(state, self.code, maker, subject)
         return known is not None and time_ms < known.not_after
 
@@ -80,15 +77,14 @@ class FactKind:
         *,
         maker: bytes | None = None,
     ) -> None:
-        """Say that it is so, as the sender, or in the name of a thing. Raises `refusal` where that fact stands
-        already."""
+        """Create a fact as the sender, or in the name of `maker`. Raises `refusal` if a valid one already exists."""
         who = context.sender if maker is None else maker
         if self.stands(context.state, context.time_ms, who, subject):
             raise refusal(subject.hex())
         FACTS.put(context.state, Fact(not_after), self.code, who, subject)
 
     def use_up(self, context: OperationContext, maker: bytes, subject: bytes, refusal: Refusal) -> None:
-        """Rely on it: nobody else can. Raises `refusal` where it does not stand."""
+        """Consume a fact, so that it cannot be used again. Raises `refusal` if it is missing or expired."""
         if not self.stands(context.state, context.time_ms, maker, subject):
             raise refusal(subject.hex())
         context.state.delete(FACTS.key(self.code, maker, subject))

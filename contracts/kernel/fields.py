@@ -1,8 +1,8 @@
-"""The types of what reaches the chain, each with the reason why it must be there: no name, no medicine, no free text.
+"""Annotated field types that justify each value on the chain, which must hold no names, clinical data or free text.
 
-What reaches the chain is the body of an operation, its result, what it leaves in state, and the data of its events.
-The type of each of their fields carries a reason: what it reveals, and why nothing less will do. A field without one
-fails a test; `docs/reference/contracts.md` has the table, written by `scripts/docs`.
+Operation bodies, results, state entries and event data all reach the chain. Each of their fields carries a reason
+that says what it reveals and why it is needed. A field without one fails a test. `scripts/docs` writes the table to
+`docs/reference/contracts.md`.
 """
 
 from __future__ import annotations
@@ -14,98 +14,99 @@ from consilium.ledger import codec
 
 
 class Why(str):
-    """Why a field stands on the chain, for `Annotated`."""
+    """An `Annotated` marker that explains why a field must be on the chain."""
 
     __slots__ = ()
 
 
-ALLOW: Final = Why("the verdict itself: nodes and custodians act on it")
-ALSO: Final = Why("random ids of compartments: a record of several classes takes a permit for each")
+ALLOW: Final = Why("the verdict, which nodes and custodians enforce")
+ALSO: Final = Why("random compartment ids; a record with several categories needs a permit for each")
 ANCHOR: Final = Why("a tagged hash over ciphertext and its context, never over plaintext")
 APPLICATION: Final = Why(
-    "through which program: the patient may ask, and applications act under their own ids"
+    "the application used, which the patient may want to know; applications have their own ids"
 )
-AUTOMATED: Final = Why("whether a machine asked by itself: the patient may ask")
-BALLOT: Final = Why("institutions decide in the open, and answer for it")
-BASIS: Final = Why("one word of a short list: a refusal must say its reason, an allow or an order its ground")
-BUNDLE: Final = Why("a bundle is visible whole or not at all; how many records it has shows in any case")
-CHAINED: Final = Why("a tagged hash: a missing entry must be seen")
-CLASS: Final = Why("a blinded hash: only the patient's class map opens it")
-CLOSED: Final = Why("one word of a short list: rules follow from it")
-COUNT: Final = Why("a count that makes a signature serve once, or that rules are held against")
-CREDENTIAL: Final = Why("the id of an auditor's credential: random, and checked by every node")
-CUSTODIAN: Final = Why("which institution answers for the release")
-CUSTODIANS: Final = Why("who must obey decisions about the compartment, and can be asked to")
-DOCUMENT: Final = Why("a tagged hash over a document that is public: by it everybody finds and checks it")
-ENCRYPTION: Final = Why("others seal to it; random-looking")
-ENVELOPE: Final = Why("a tagged hash of encrypted bytes: under it vaults keep and find them")
-EPHEMERAL: Final = Why("made for one request: what is released is sealed to it alone")
-EPOCH: Final = Why("which key a record is sealed to: an ended one is refused")
-ERASED_ENVELOPE: Final = Why(
-    "tagged hashes of encrypted bytes that are gone: vaults refuse them for ever by these names"
-)
+AUTOMATED: Final = Why("whether the request was automated, which the patient may want to know")
+BALLOT: Final = Why("institutions vote openly and are accountable for their votes")
+BASIS: Final = Why("a code from a short list, because every denial, allow or order must state its basis")
+BUNDLE: Final = Why("a bundle is visible completely or not at all; its record count is observable anyway")
+CHAINED: Final = Why("a tagged hash that makes a missing entry detectable")
+CLASS: Final = Why("a blinded hash that only the patient's class map opens")
+CLOSED: Final = Why("a code from a short list that determines which rules apply")
+COUNT: Final = Why("a counter that prevents signature replay or enforces a limit")
+CREDENTIAL: Final = Why("the random id of an auditor's credential, which every node checks")
+CUSTODIAN: Final = Why("the institution that is accountable for the release")
+CUSTODIANS: Final = Why("the institutions that enforce decisions about the compartment and serve its readers")
+DOCUMENT: Final = Why("a tagged hash of a public document, used to find and verify it")
+ENCRYPTION: Final = Why("a random-looking public key to which others encrypt")
+ENVELOPE: Final = Why("a tagged hash of ciphertext, under which vaults store it")
+EPHEMERAL: Final = Why("a one-time key to which the release for this request is encrypted")
+EPOCH: Final = Why("the key to which a record is encrypted; an ended epoch is rejected")
+ERASED_ENVELOPE: Final = Why("tagged hashes of erased ciphertext, which vaults reject permanently")
 FAULT: Final = Why(
-    "two contradicting signatures prove a validator's fault to anybody; they say nothing of patients"
+    "two conflicting signatures that prove a validator's fault and reveal nothing about patients"
 )
 FLAG: Final = Why("a patient's choice that every node must honour")
 GENERAL: Final = Why(
-    "whether it is the general class, where other rules hold; of the sensitive ones none shows which it is"
+    "whether this is the general category, which has different rules; sensitive categories stay "
+    "indistinguishable"
 )
-GROWTH: Final = Why("how much state somebody added of late: every node refuses what is too much alike")
-HEIGHT: Final = Why("a place in the chain")
-HOLDERS: Final = Why("who must destroy, and attest it: whoever relies on it must be able to see who has not")
-ID: Final = Why("a random id: says nothing, and is needed to name the thing again")
-JUDGED: Final = Why("what every node found: abuse must be visible")
-KEPT: Final = Why("what a law keeps: the patient has a right to know by whom, why, until when")
-KIND: Final = Why("institution, patient, practitioner or application: rights follow from it")
-LAST_EPOCH: Final = Why("how far it reaches: records of later epochs stay")
-LETTER: Final = Why("a tagged hash of a sealed text: nodes keep the text for whom the thing names")
-LINE: Final = Why("a place in the patient's accounting: a missing line must be seen")
-LIST: Final = Why("ids in the order of time: a decision must not search")
-NAMED: Final = Why("random ids: what is decided or erased, and nothing else")
-OPENED: Final = Why("an opening without its time could not be reviewed")
-OPENERS: Final = Why("who opens together: the log is held against them")
-OUTCOME: Final = Why("one word of a short list: what came of it")
-PARTS: Final = Why("has parts, each with a reason of its own")
-PATIENT: Final = Why("a pseudonym: whose right it is, without saying who")
-PERIOD: Final = Why("a period begins and ends by block time, on every node alike")
-PROOF: Final = Why("shows that the key's holder wants it to speak here")
+GROWTH: Final = Why("recent state growth, so that all nodes enforce quotas identically")
+HEIGHT: Final = Why("a block height")
+HOLDERS: Final = Why("who must destroy data and attest it, so that missing attestations are visible")
+ID: Final = Why("a random id that reveals nothing and is needed to refer to the object")
+JUDGED: Final = Why("a finding of every node, so that abuse is visible")
+KEPT: Final = Why("what a legal hold retains; the patient has a right to know by whom, why and until when")
+KIND: Final = Why("institution, patient, practitioner or application, which determines permissions")
+LAST_EPOCH: Final = Why("the last epoch affected; records of later epochs remain")
+LETTER: Final = Why(
+    "a tagged hash of encrypted private data, which nodes store for the readers that the object names"
+)
+LINE: Final = Why("a position in the patient's accounting, so that a missing entry is detectable")
+LIST: Final = Why("ids in chronological order, so that decisions need no search")
+NAMED: Final = Why("random ids that identify exactly what is decided or erased")
+OPENED: Final = Why("the time of access, which the review needs")
+OPENERS: Final = Why("the holders of the emergency key, against whom the log is checked")
+OUTCOME: Final = Why("the outcome, as a code from a short list")
+PARTS: Final = Why("a structure whose fields each have their own reason")
+PATIENT: Final = Why("a pseudonym that identifies the data subject without revealing who they are")
+PERIOD: Final = Why("a period bound in block time, which is the same on every node")
+PROOF: Final = Why("proves that the key's holder agrees to this use of the key")
 PROXY: Final = Why(
-    "who may speak for a pseudonym: every node must check it; staff, institutions, or another pseudonym"
+    "who may act for a pseudonym (staff, an institution or another pseudonym), which every node must check"
 )
-PUBLISHED: Final = Why("an institution publishes it on purpose, for everybody; it never speaks of a patient")
+PUBLISHED: Final = Why("published deliberately by an institution for everyone; never about a patient")
 PURPOSE: Final = Why(
-    "a code of HL7's PurposeOfUse: consent is given for purposes, and a log without them proves nothing"
+    "an HL7 PurposeOfUse code; consents are purpose-specific, and the access log must show the purpose"
 )
-QUARTER_DAY: Final = Why("a quarter day, the same for everybody: no birth date shows")
-READER: Final = Why("who is answerable for the reading; institutions and staff act under their own ids")
-REASON: Final = Why("one of three words that name no illness: the review needs it")
-RECORD_COUNT: Final = Why("how many records: the ids stand in the decision only")
-RELEASED: Final = Why("when it was released: an accounting without the time is none")
-REQUEST: Final = Why("which decision was obeyed: public already")
-REVIEW: Final = Why("what the review said: abuse must be visible")
-ROLES: Final = Why("what an institution may do: anybody must be able to check it")
-RULE: Final = Why("what the network decided for itself: anybody must be able to check it")
-RUNS: Final = Why("which institution answers for the validator, and votes with its weight")
+QUARTER_DAY: Final = Why("a quarter day that is the same for everyone, so that no birth date is revealed")
+READER: Final = Why("who is accountable for the access; institutions and staff act under their own ids")
+REASON: Final = Why("one of three codes that name no illness, needed for the review")
+RECORD_COUNT: Final = Why("the number of records; the ids are only in the decision")
+RELEASED: Final = Why("the time of release, which an accounting of disclosures requires")
+REQUEST: Final = Why("the decision under which data was released, which is already public")
+REVIEW: Final = Why("the review's outcome, so that abuse is visible")
+ROLES: Final = Why("an institution's permissions, which must be publicly verifiable")
+RULE: Final = Why("a network setting, which must be publicly verifiable")
+RUNS: Final = Why("the institution that is accountable for the validator and votes with its weight")
 SCOPE: Final = Why(
-    "random ids of the patient's compartments: how far it reaches, without saying of what class they are"
+    "random ids of the patient's compartments, which give the scope without revealing categories"
 )
-SEALED: Final = Why("a tagged hash of sealed conditions: custodians find them by it, nobody else reads them")
-SECOND: Final = Why("a second signature: nobody does alone what takes two")
-SEQUENCE: Final = Why("its place in the log: a missing entry must be seen")
-SHARING: Final = Why("public points: shares and partials are checked against them")
-SIGNED_BY_ALL: Final = Why("both persons and the institution answer for the opening")
-SIGNING: Final = Why("verifies signatures; random-looking, belongs to one identity")
-SPONSOR: Final = Why("who vouches for the identity, and may suspend it")
-STATUS: Final = Why("a suspended identity must be refused by every node")
-TEAM: Final = Why("a random id: what a team is for is known off the chain")
-TIME: Final = Why("block time, or a time that follows from it: in the header already")
+SEALED: Final = Why("a tagged hash of encrypted conditions, which only custodians can read")
+SECOND: Final = Why("a co-signature for operations that need two parties")
+SEQUENCE: Final = Why("a position in the log, so that a missing entry is detectable")
+SHARING: Final = Why("public points against which key shares and partial decryptions are verified")
+SIGNED_BY_ALL: Final = Why("both practitioners and the institution are accountable for the access")
+SIGNING: Final = Why("a random-looking key that verifies one identity's signatures")
+SPONSOR: Final = Why("the institution that vouches for the identity and may suspend it")
+STATUS: Final = Why("every node must reject a suspended identity")
+TEAM: Final = Why("a random id; the team's purpose is known only off the chain")
+TIME: Final = Why("block time or a time derived from it, which is already in the header")
 VALIDATOR: Final = Why(
-    "the node key of a validator: headers name the set by its hash, and everybody must know who is in it"
+    "a validator's node key; headers commit to the validator set, so its members must be public"
 )
-VERSION: Final = Why("it is read for as long as the chain is")
-WHO: Final = Why("who is answerable: institutions and staff act under their own ids")
-WRITTEN: Final = Why("one word of a short list: readers must see what was written without a reason")
+VERSION: Final = Why("a format version, because the entry must stay readable for the life of the chain")
+WHO: Final = Why("who is accountable; institutions and staff act under their own ids")
+WRITTEN: Final = Why("a code from a short list, so that readers can see what was written without a basis")
 
 Id = Annotated[codec.Bytes16, ID]
 Patient = Annotated[codec.Bytes16, PATIENT]
@@ -127,13 +128,13 @@ Team = Annotated[codec.Bytes16, TEAM]
 Runs = Annotated[codec.Bytes16, RUNS]
 
 BELOW: Final[dict[str, Why]] = {"Evidence": FAULT, "Validator": VALIDATOR}
-"""Types of the floors below, which know nothing of contracts: one reason for all their fields."""
+"""Types from lower layers, which cannot import these annotations, each with one reason for all its fields."""
 ABOVE: Final = ("consilium.applications.", "consilium.contracts.")
-"""Here others may have these names."""
+"""The module prefixes in which an unrelated type may share a name from BELOW."""
 
 
 def reasons_of(kind: type[codec.Wire]) -> dict[str, str]:
-    """Why each field of a type stands on the chain; empty where its type does not say."""
+    """Return the reason for each field of a wire type, or an empty string if a field has none."""
     if kind.__name__ in BELOW and not kind.__module__.startswith(ABOVE):
         return dict.fromkeys(kind.__struct_fields__, str(BELOW[kind.__name__]))
     hints = typing.get_type_hints(kind, include_extras=True)

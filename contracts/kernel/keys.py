@@ -1,10 +1,8 @@
-"""Every prefix of a state key, with its sentence: two contracts can never write under one key.
+"""The registry of state key prefixes, which ensures that two contracts never write under the same key.
 
-A key is a prefix of one byte and parts of fixed width, so no key is the beginning of another of its family. The types
-of the values stand where the slots are declared, in the contract that owns them.
-
-Applications choose no prefix: theirs follows from their name and what is kept, so that two people who write two of them
-at the same time never take the same.
+A key is a one-byte prefix followed by fixed-width parts, so no key is a prefix of another in its family. Each value
+type is declared with its slot, in the contract that owns it. An application's prefix is derived from its name and
+the slot's name, so independently written applications cannot collide.
 """
 
 from __future__ import annotations
@@ -14,102 +12,94 @@ from typing import Final
 from consilium.ledger.crypto import Tag
 
 BUNDLE: Final = b"b"  # author:16 bundle:16 -> records.Bundle, how much of a bundle is anchored
-COMPARTMENT: Final = b"c"  # compartment:16 -> records.Compartment, whose it is and its current epoch
-DECISION: Final = b"d"  # transaction:32 operation:u16be -> access.Decision, what was decided on a request
+COMPARTMENT: Final = b"c"  # compartment:16 -> records.Compartment, its patient and current epoch
+DECISION: Final = b"d"  # transaction:32 operation:u16be -> access.Decision, an access decision
 EPOCH: Final = b"e"  # compartment:16 epoch:u16be -> records.Epoch, public key and custodians of one epoch
-CONSENT: Final = b"g"  # consent:16 -> consent.Consent, for ever: what was granted, and when it was revoked
-IDENTITY: Final = b"i"  # identity:16 -> identity.Identity, who it is, its keys, whether it is active
-KEY: Final = b"k"  # key:32 -> identity.KeyEntry, whose signing key it is or was
+CONSENT: Final = b"g"  # consent:16 -> consent.Consent, a grant and its revocation (permanent)
+IDENTITY: Final = b"i"  # identity:16 -> identity.Identity, its kind, keys and status
+KEY: Final = b"k"  # key:32 -> identity.KeyEntry, a signing key's current or former owner
 PATIENT: Final = b"p"  # patient:16 -> records.PatientCompartments, the ids of a patient's compartments
-GRANTS: Final = b"q"  # patient:16 grantee:16 -> consent.Grants, ids of the consents that may still matter
+GRANTS: Final = b"q"  # patient:16 grantee:16 -> consent.Grants, ids of live consents
 CANDIDATES: Final = b"n"  # -> ballot.Candidates, keys that may join the validators once they are ready
 FAULTS: Final = b"w"  # validator:32 -> ballot.Faults, how many faults of a key are proved
-OPEN_PROPOSALS: Final = b"m"  # institution:16 -> ballot.OpenProposals, its proposals that may still be open
-PROPOSAL: Final = b"o"  # proposal:16 -> ballot.Proposal, a change, who approved it, what came of it
+OPEN_PROPOSALS: Final = b"m"  # institution:16 -> ballot.OpenProposals, its possibly open proposals
+PROPOSAL: Final = b"o"  # proposal:16 -> ballot.Proposal, a change with its votes and outcome
 PROVED_FAULT: Final = b"f"  # validator:32 height:u64be kind:u8 -> ballot.ProvedFault, evidence
-RETIRED: Final = b"x"  # validator:32 -> ballot.Retired, since when a key votes no more
-REPLACED: Final = b">"  # validator:32 -> ballot.Replaced, which key it has by now
-LAST_REPLACEMENT: Final = b"~"  # (nothing) -> replacement.LastReplacement, when a key was replaced last
-RETURN: Final = b"y"  # validator:32 -> ballot.LastReturn, where it said last that it lost its memory
+RETIRED: Final = b"x"  # validator:32 -> ballot.Retired, the height at which a key stopped voting
+REPLACED: Final = b">"  # validator:32 -> ballot.Replaced, the validator's current key
+LAST_REPLACEMENT: Final = b"~"  # (nothing) -> replacement.LastReplacement, the last key replacement
+RETURN: Final = b"y"  # validator:32 -> ballot.LastReturn, its last report of a lost vote log
 VALIDATORS: Final = (
     b"v"  # -> ballot.DecidedSet, the newest decided validator set, once it differs from genesis
 )
-RECORD: Final = b"r"  # record:16 -> records.Record, the commitment to one sealed record
-ACCOUNT: Final = b"A"  # patient:16 -> representation.Account, who may speak for a patient beside the patient
-GLASSES_OF: Final = b"B"  # patient:16 clinician:16 -> emergency.Opened, ids of emergencies that may still run
-CREDENTIAL: Final = (
-    b"C"  # credential:16 -> credentials.Credential, for ever: what an issuer said, and took back
-)
-GLASS_TIMES: Final = b"E"  # clinician:16 -> emergency.Recent, when emergencies were declared lately
-GLASS: Final = b"G"  # glass:16 -> emergency.Glass, for ever: who broke it, why, and what the review said
-TREATING: Final = (
-    b"H"  # patient:16 institution:16 -> treatment.Current, ids of relationships that may still stand
-)
+RECORD: Final = b"r"  # record:16 -> records.Record, the commitment to one encrypted record
+ACCOUNT: Final = b"A"  # patient:16 -> representation.Account, a patient's representatives
+GLASSES_OF: Final = b"B"  # patient:16 clinician:16 -> emergency.Opened, possibly active emergencies
+CREDENTIAL: Final = b"C"  # credential:16 -> credentials.Credential, its issue and revocation (permanent)
+GLASS_TIMES: Final = b"E"  # clinician:16 -> emergency.Recent, times of recent emergencies
+GLASS: Final = b"G"  # glass:16 -> emergency.Glass, an emergency and its review (permanent)
+TREATING: Final = b"H"  # patient:16 institution:16 -> treatment.Current, possibly active relationships
 INVITATION: Final = b"I"  # team:16 practitioner:16 -> teams.Invitation, who may join
-SESSIONS: Final = b"K"  # practitioner:16 -> sessions.Sessions, session keys that may still speak
-MANDATE: Final = b"L"  # mandate:16 -> mandates.Mandate, for ever: a legal order
-MEMBERSHIPS: Final = b"M"  # practitioner:16 -> teams.Memberships, the teams of somebody
-MANDATED: Final = b"N"  # patient:16 reader:16 -> mandates.Mandated, ids of mandates that may still stand
-REVIEWS: Final = b"O"  # institution:16 -> emergency.Reviews, what its clinicians' emergencies owe
-OWING: Final = b"Q"  # -> emergency.Owing, the institutions that owe a review
+SESSIONS: Final = b"K"  # practitioner:16 -> sessions.Sessions, possibly valid session keys
+MANDATE: Final = b"L"  # mandate:16 -> mandates.Mandate, a legal order (permanent)
+MEMBERSHIPS: Final = b"M"  # practitioner:16 -> teams.Memberships, a practitioner's teams
+MANDATED: Final = b"N"  # patient:16 reader:16 -> mandates.Mandated, possibly active mandates
+REVIEWS: Final = b"O"  # institution:16 -> emergency.Reviews, its emergencies awaiting review
+OWING: Final = b"Q"  # -> emergency.Owing, the institutions with outstanding reviews
 SUMMARY_KEY: Final = b"J"  # key:16 -> summaries.SummaryKey, an institution's two-person emergency key
-SUMMARY_KEY_OF: Final = b"U"  # institution:16 -> summaries.CurrentKey, which of them is in use
-SUMMARY: Final = b"W"  # patient:16 institution:16 -> summaries.Summary, a sealed emergency summary
-OPENINGS: Final = b"X"  # institution:16 -> summaries.Openings, how far its log of openings has been reported
-ERASURE: Final = (
-    b"D"  # erasure:16 -> erasure.Erasure, for ever: what was asked, what came of it, who attested
-)
-HOLD: Final = b"F"  # hold:16 -> retention.Hold, for ever: who must keep what, why, until when
-HOLDS_OF: Final = b"h"  # patient:16 -> retention.HoldsOf, ids of holds that may still stand
-KEEPERS: Final = (
-    b"j"  # compartment:16 (or patient:16) epoch:u16be -> keepers.Keepers, who keeps envelopes there
-)
+SUMMARY_KEY_OF: Final = b"U"  # institution:16 -> summaries.CurrentKey, its current emergency key
+SUMMARY: Final = b"W"  # patient:16 institution:16 -> summaries.Summary, an emergency summary's anchor
+OPENINGS: Final = b"X"  # institution:16 -> summaries.Openings, reported offline accesses
+ERASURE: Final = b"D"  # erasure:16 -> erasure.Erasure, request, outcome and attestations (permanent)
+HOLD: Final = b"F"  # hold:16 -> retention.Hold, a legal hold (permanent)
+HOLDS_OF: Final = b"h"  # patient:16 -> retention.HoldsOf, ids of possibly active holds
+KEEPERS: Final = b"j"  # compartment:16 (or patient:16) epoch:u16be -> keepers.Keepers, replica holders
 ERASED_COMPARTMENT: Final = b"Y"  # compartment:16 -> tombstones.Tombstones
 ERASED_PATIENT: Final = b"Z"  # patient:16 -> tombstones.Tombstones
 QUOTAS: Final = b"t"  # -> quotas.Quotas, how much state a member, and a patient, may add
-ADDED: Final = b"0"  # identity:16 -> quotas.Added, how much state an institution or patient added of late
-OWN_KEY: Final = b"s"  # compartment:16 -> rekeying.OwnKey, that the patient made its key
-PREFERENCES: Final = b"P"  # patient:16 -> preferences.Preferences, what a patient decided once for everybody
-RELATIONSHIP: Final = b"R"  # relationship:16 -> treatment.Relationship, for ever: who treated whom, and when
+ADDED: Final = b"0"  # identity:16 -> quotas.Added, recent state growth of an institution or patient
+OWN_KEY: Final = b"s"  # compartment:16 -> rekeying.OwnKey, marks a key that the patient generated
+PREFERENCES: Final = b"P"  # patient:16 -> preferences.Preferences, network-wide preferences
+RELATIONSHIP: Final = b"R"  # relationship:16 -> treatment.Relationship, who treated whom (permanent)
 TEAM: Final = b"T"  # team:16 -> teams.Team, who formed it
-ACCOUNTING: Final = b"a"  # patient:16 -> accounting.AccountingHead, how many lines, and what commits to them
+ACCOUNTING: Final = b"a"  # patient:16 -> accounting.AccountingHead, entry count and chain head
 CONSULTATION: Final = (
     b"u"  # transaction:32 operation:u16be -> disclosures.Consultation, who may see an accounting
 )
 RELEASE: Final = b"l"  # transaction:32 operation:u16be verdict:u16be custodian:16 -> disclosures.ReleaseEntry
-SETTINGS: Final = b"S"  # (nothing) -> settings.Settings, what the network decided for itself
+SETTINGS: Final = b"S"  # (nothing) -> settings.Settings, the network's settings
 
-APPLICATION: Final = b"@"  # application and what is kept, hashed:8 parts -> a value of an application
-FACT: Final = b"2"  # kind, hashed:8 maker:16 subject:16 -> facts.Fact, what an application may use up once
-CARRIED: Final = b"3"  # act, hashed:16 -> carried.UsedAct, that an act was handed in which serves once
-READING_LOG: Final = b"="  # institution:16 -> readings.ReadingLog, how far its log of readings is committed
+APPLICATION: Final = b"@"  # application and slot name, hashed:8 parts -> an application's value
+FACT: Final = b"2"  # kind, hashed:8 maker:16 subject:16 -> facts.Fact, a single-use attestation
+CARRIED: Final = b"3"  # operation, hashed:16 -> carried.UsedAct, a used single-use relayed operation
+READING_LOG: Final = b"="  # institution:16 -> readings.ReadingLog, committed local access log extent
 READING_BATCH: Final = (
-    b"_"  # institution:16 number:u64 -> readings.ReadingBatch, for ever: a commitment to lines of it
+    b"_"  # institution:16 number:u64 -> readings.ReadingBatch, a log commitment (permanent)
 )
-RULES: Final = b"1"  # (nothing) -> rules.Switches, which rules the network runs, and from when on
-DOCUMENT: Final = b"4"  # document:32 -> documents.Document, what an institution published, for ever
+RULES: Final = b"1"  # (nothing) -> rules.Switches, active and scheduled contract versions
+DOCUMENT: Final = b"4"  # document:32 -> documents.Document, a document's metadata (permanent)
 DOCUMENT_PIECE: Final = b"5"  # institution:16 document:32 number:u8 -> documents.Piece, some of its bytes
-SHELF: Final = b"6"  # institution:16 -> documents.Shelf, the newest of all that it published
+SHELF: Final = b"6"  # institution:16 -> documents.Shelf, its newest published versions
 PUBLISHERS: Final = b"7"  # (nothing) -> documents.Publishers, the institutions that published something
-KEPT: Final = b"*"  # document:32 -> documents.Kept, that an application relies on it, and nobody withdraws it
-WANTED: Final = b"!"  # institution:16 -> adoption.Wanted, which documents it wants the network to hold to
-ADOPTED: Final = b"$"  # (nothing) -> adoption.AllAdopted, which documents the network holds to, by name
-ORDER: Final = b"8"  # order:16 -> reasons.Order, who asked an institution to write into a chart, until when
-TIES: Final = b"9"  # patient:16 institution:16 -> reasons.Ties, what ties the two beside what stands
-WRITTEN: Final = b"+"  # author:16 bundle:16 -> writing.Written, why a bundle was recorded
-GUEST: Final = b"%"  # door:16 -> guests.Guest, with whom a patient shares by a link, until when
-DOOR: Final = b"&"  # guest:16 -> guests.Door, behind which door a guest is
-VERSION: Final = b"#"  # record:16 -> corrections.Version, which record it corrects, and which corrects it
-UNFOUNDED: Final = b"-"  # institution:16 -> writing.Unfounded, what it wrote without a reason of late
+KEPT: Final = b"*"  # document:32 -> documents.Kept, marks a document that cannot be withdrawn
+WANTED: Final = b"!"  # institution:16 -> adoption.Wanted, its votes on documents to adopt
+ADOPTED: Final = b"$"  # (nothing) -> adoption.AllAdopted, the adopted documents by name
+ORDER: Final = b"8"  # order:16 -> reasons.Order, an authorisation to write to a chart
+TIES: Final = b"9"  # patient:16 institution:16 -> reasons.Ties, further bases for writing
+WRITTEN: Final = b"+"  # author:16 bundle:16 -> writing.Written, a bundle's basis for writing
+GUEST: Final = b"%"  # door:16 -> guests.Guest, a share link's guest and expiry
+DOOR: Final = b"&"  # guest:16 -> guests.Door, a guest's link key
+VERSION: Final = b"#"  # record:16 -> corrections.Version, a record's earlier and later versions
+UNFOUNDED: Final = b"-"  # institution:16 -> writing.Unfounded, its recent writes without a basis
 APPLICATION_PREFIX_BYTES: Final = 9
 
 _GIVEN: Final = {("recovery", "proposals"): b"V"}
-"""Prefixes that were given before they followed from names: networks hold state under them."""
+"""Prefixes assigned before they were derived from names. Existing networks hold state under them."""
 _PREFIX: Final = Tag("consilium/application-state/1")
 
 
 def prefix_of(application: str, what: str) -> bytes:
-    """Under which an application keeps something."""
+    """Return the state key prefix of an application's slot."""
     given = _GIVEN.get((application, what))
     if given is not None:
         return given

@@ -1,16 +1,16 @@
-"""Sealed letters: texts that stay off the chain, for those whom a thing in state names.
+"""Private data: encrypted off-chain documents that nodes serve to the readers that a state object names.
 
-A prescription, a visit or a claim has a text that only some may read. The client seals it, and the thing names what it
-sealed by a digest. A contract says which fields these are:
+A prescription, visit or claim has content that only some parties may read. The client encrypts it, and the state
+object holds its digest. A contract declares the relevant fields:
 
     LETTER: Final = LetterKind(SLIPS, digest="sealed", readers=("clinic", "pharmacy"), until="until_ms")
 
-and names the kind in its `Contract`. Then every node keeps such letters, gives each to the thing's readers alone, and
-drops it once the thing is gone or over, or names another. A reader is an identity, or a signing key of the thing's own:
-so a patient who is not enrolled reads with the paper's key. Nothing of this is agreed on; the ledger knows the thing.
+and lists the kind in its `Contract`. Every node then stores such data, serves it only to those readers, and deletes
+it once the object is gone, has expired or names other data. A reader is an identity or the object's own signing
+key, so a patient without an account can read with the key on the printout. None of this is part of consensus.
 
-A *guarded* reader has to know more than a key, which may come from a link that others saw: such a letter begins with a
-check, and a node gives it to them with the answer alone, of which they have a few tries.
+A *guarded* reader also needs a passcode, because its key may come from a link that others have seen. Such data
+starts with a check value, and a node allows only a few attempts.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from consilium.ledger.state import StateReader
 
 
 class Things(Protocol):
-    """A contract's slot (`operation.Slot`), as far as letters need it."""
+    """The subset of `operation.Slot` that private data and signaling channels need."""
 
     @property
     def prefix(self) -> bytes: ...
@@ -40,12 +40,12 @@ class Things(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class LetterKind:
-    """The letters that things of one slot name in the field `digest`: 32 bytes, or None while there is none.
+    """Declares the private data of one slot's state objects. Each attribute names a field of the object.
 
-    `readers` are fields with an identity, a signing key, or None for nobody; `last.pharmacy` is a field of a field.
-    `until` is one with a block time, from which on the letter is nobody's, or with None for no end. `guarded` are
-    fields as `readers`, for who needs the letter's answer too. The others still have it for `kept_ms` after the end.
-    `patient` is one with whose it is: it goes with all else when that patient is erased.
+    `digest` holds the data's digest, or None. `readers` hold an identity, a signing key or None; `last.pharmacy`
+    selects a nested field. `until` holds the expiry in block time, or None. `guarded` are readers that also need
+    the passcode. Unguarded readers keep access for `kept_ms` after expiry. `patient` holds the patient whose
+    erasure also deletes the data.
     """
 
     slot: Things
@@ -64,34 +64,37 @@ class LetterKind:
             raise ValueError(f"{self.slot.kind.__name__} has no {', '.join(missing) or 'readers'}")
 
     def key(self, place: bytes) -> bytes:
-        """The state key of the thing at a place: the parts of its key, joined. Raises ValueError for another length."""
+        """Return the state key for `place`, the object's joined key parts.
+
+        Raises ValueError if its length is wrong.
+        """
         if len(place) != sum(self.slot.parts):
-            raise ValueError(f"a place of {self.slot.kind.__name__} has {sum(self.slot.parts)} bytes")
+            raise ValueError(f"a key of {self.slot.kind.__name__} must have {sum(self.slot.parts)} bytes")
         return self.slot.prefix + place
 
     def named_by(self, thing: Any, time_ms: int) -> bytes | None:
-        """The digest that a thing names at that block time."""
+        """Return the private data digest in a state object at `time_ms`, or None if it has none or has expired."""
         until = getattr(thing, self.until) if self.until else None
         digest: bytes | None = getattr(thing, self.digest)
         return digest if until is None or time_ms < until + self.kept_ms else None
 
     def named(self, state: StateReader, place: bytes, time_ms: int) -> bytes | None:
-        """The digest that the thing at a place names at that block time."""
+        """Return the private data digest of the object at `place` at `time_ms`, or None."""
         thing = self._at(state, place)
         return None if thing is None else self.named_by(thing, time_ms)
 
     def may_read(self, state: StateReader, place: bytes, who: bytes, time_ms: int) -> bool:
-        """Whether the thing at a place names a letter, and `who` (an identity or a key) as its reader."""
+        """Return whether the object at `place` has private data and names `who` (an identity or key) as a reader."""
         return self._names(state, place, self.readers, who, time_ms)
 
     def readers_of(self, state: StateReader, place: bytes) -> tuple[bytes, ...]:
-        """The identities and keys that the thing at a place names as readers, in the order of `readers`."""
+        """Return the identities and keys that the object at `place` names as readers, in the order of `readers`."""
         thing = self._at(state, place)
         found = (None if thing is None else _field(thing, reader) for reader in self.readers)
         return tuple(one for one in found if one is not None)
 
     def may_try(self, state: StateReader, place: bytes, who: bytes, time_ms: int) -> bool:
-        """The same for who needs the letter's answer too."""
+        """Return whether the object at `place` names `who` as a guarded reader, who must also give the passcode."""
         return self._names(state, place, self.guarded, who, time_ms + self.kept_ms)
 
     def _names(
@@ -111,7 +114,7 @@ class LetterKind:
 
 
 def _field(thing: Any, path: str) -> Any:
-    """A field of a thing, or of one of its fields; None where that is None."""
+    """Return the value at a dotted field path, or None if any step is None."""
     for name in path.split("."):
         thing = None if thing is None else getattr(thing, name)
     return thing

@@ -1,11 +1,11 @@
-"""What a contract is made of: operations, the state that it keeps, the events that it tells.
+"""The building blocks of a contract: operations, state slots and events.
 
-A contract is one module that declares a `CONTRACT`. An operation is a name, a bounded body, a rank and a handler; a
-slot is a family of state entries with one key layout and one type; an event kind has the type of its data. Nothing
-else of a contract reaches the chain, so these declarations are also what the allow-list of fields is held against.
+A contract is a module that declares a `CONTRACT`. An operation has a name, a bounded body, a rank and a handler. A
+slot is a family of state entries with one key layout and one type. An event kind has a data type. Nothing else
+reaches the chain, so the allow-list of on-chain fields is checked against these declarations.
 
-A handler reads and writes one key at a time, and says no by raising `Refused`. It may trust its body's bounds and the
-sender's key (both were checked), and nothing else.
+A handler reads and writes one key at a time, and rejects an operation by raising `Refused`. It may rely only on its
+body's bounds and the sender's key, which are checked beforehand.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _W = TypeVar("_W", bound=codec.Wire)
 
 
 class Rank(IntEnum):
-    """The place of an operation in its block: what takes rights away runs before what uses them."""
+    """An operation's execution order within a block. Revocations run before operations that use permissions."""
 
     TAKES_RIGHTS = 0
     ORDINARY = 1
@@ -39,25 +39,28 @@ class Rank(IntEnum):
 
 
 class Quota(IntEnum):
-    """What an operation may do when its sender has added as much state as the network lets it (`network.quotas`)."""
+    """How an operation is treated once its sender reaches the state growth quota (`network.quotas`)."""
 
     ORDINARY = 0
-    """Refused at the quota; to a patient, at twice that."""
+    """Rejected at the quota, or at twice the quota for a patient."""
     CARE = 1
-    """Refused at twice the quota."""
+    """Rejected at twice the quota."""
     READING = 2
-    """As CARE; to a patient, refused at the quota."""
+    """Rejected at twice the quota, or at the quota for a patient."""
     NEVER_REFUSED = 3
-    """For what takes rights away, governs, or saves a life: these write little, and cannot be said again and again."""
+    """Never rejected. For revocations, governance and emergencies, which write little and cannot be repeated
+    indefinitely.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class OperationSpec:
-    """One operation. `handler(body, context)` returns a value of type `result`, or None where there is no result type.
+    """The declaration of an operation. `handler(body, context)` returns a value of type `result`, or None if there is
+    none.
 
-    `founding` operations are accepted in the genesis document, and nowhere else. `weight` bounds what it costs
-    (`kernel.weights`), beside what the handler charges. What is said `from_home` has a carried act in its body, and an
-    institution's node hands it in for whoever asks: nothing agreed follows.
+    `founding` operations are accepted only in the genesis document. `weight` bounds the cost (`kernel.weights`), in
+    addition to what the handler charges. `from_home` means that the body has a relayed signature (`act`) and that
+    nodes may relay it on request; it does not affect consensus.
     """
 
     name: str
@@ -72,23 +75,23 @@ class OperationSpec:
 
     def __post_init__(self) -> None:
         if self.from_home and "act" not in self.body.__struct_fields__:
-            raise ValueError(f"{self.name} is said from home, and its body has no `act`")
+            raise ValueError(f"{self.name} is marked `from_home`, but its body has no `act`")
 
 
 @dataclass(frozen=True, slots=True)
 class EventKind:
-    """What applications are told: the kind's name and the type of its data."""
+    """The declaration of an event: its name and the type of its data."""
 
     name: str
     data: type[codec.Wire]
 
     def emit(self, context: OperationContext, subjects: Sequence[bytes], data: codec.Wire) -> None:
-        """Tell it. Raises TypeError or ValueError where the contract passes what the kind does not allow."""
+        """Emit the event. Raises TypeError for data of the wrong type, and ValueError if a size limit is exceeded."""
         if not isinstance(data, self.data):
-            raise TypeError(f"{self.name} carries {self.data.__name__}")
+            raise TypeError(f"the data of {self.name} must be {self.data.__name__}")
         raw = codec.encode(data)
         if len(raw) > EVENT_BYTES_MAX or not 0 < len(subjects) <= EVENT_SUBJECTS_MAX:
-            raise ValueError(f"{self.name} passes the limits of an event")
+            raise ValueError(f"{self.name} exceeds the limits of an event")
         context.emit(self.name, subjects, raw)
 
 
@@ -101,15 +104,18 @@ class Slot(Generic[_W]):
     kind: type[_W]
     bytes_max: int
     memory: dict[bytes, _W] = field(default_factory=dict, init=False, repr=False, compare=False)
-    """Decoded values by their bytes, some thousand of them: what is asked for in every transaction is decoded once."""
+    """A cache of decoded values keyed by their bytes, so that frequently read entries are decoded once."""
     width: int = field(init=False, repr=False, compare=False)
-    """Of the only part, or -1 where there is not just one. A transaction asks for ten keys, mostly of one part."""
+    """The width of a single key part, or -1 otherwise.
+
+    It enables a fast path, because most of a transaction's keys have one part.
+    """
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "width", self.parts[0] if len(self.parts) == 1 else -1)
 
     def key(self, *parts: bytes) -> bytes:
-        """The state key. Raises ValueError where a part has another width."""
+        """Return the state key for these parts. Raises ValueError if a part has the wrong width."""
         if len(parts) == 2:
             first, second = parts
             if (len(first), len(second)) == self.parts:
@@ -119,11 +125,11 @@ class Slot(Generic[_W]):
         return b"".join((self.prefix, *parts))
 
     def decode(self, raw: bytes) -> _W:
-        """A value as state holds it. Raises Refused `codec.*`."""
+        """Decode a stored value. Raises Refused `codec.*`."""
         return codec.decode(raw, self.kind, self.bytes_max)
 
     def get(self, state: StateReader, *parts: bytes) -> _W | None:
-        """The value, or None. Raises InvariantBroken where state holds what `put` never wrote."""
+        """Return the stored value, or None. Raises InvariantBroken if the stored bytes do not decode."""
         if len(parts) == 1 and len(parts[0]) == self.width:
             raw = state.get(self.prefix + parts[0])
         else:
@@ -135,21 +141,23 @@ class Slot(Generic[_W]):
             try:
                 value = self.decode(raw)
             except Refused:
-                raise InvariantBroken(f"state holds no {self.kind.__name__} under {self.prefix!r}") from None
+                raise InvariantBroken(
+                    f"state holds an invalid {self.kind.__name__} under {self.prefix!r}"
+                ) from None
             if len(self.memory) >= DECODED_KEPT_MAX:
                 self.memory.clear()
             self.memory[raw] = value
         return value
 
     def put(self, state: Overlay, value: _W, *parts: bytes) -> None:
-        """Write the value. Raises ValueError where it passes its own bounds.
+        """Write a value. Raises ValueError if it exceeds its bounds.
 
-        The check is a decoding: a Struct's bounds are not looked at when it is made, and a value that passed them would
-        stop every node that reads it. Here it stops the one transaction that wrote it.
+        Constructing a Struct does not check bounds, so this decodes the value once. An invalid value would
+        otherwise halt every node that reads it; here it fails only the writing transaction.
         """
         raw = codec.encode(value)
         if len(raw) > self.bytes_max or not codec.fits(raw, self.kind):
-            raise ValueError(f"a {self.kind.__name__} passes its bounds")
+            raise ValueError(f"a {self.kind.__name__} exceeds its bounds")
         one = len(parts) == 1 and len(parts[0]) == self.width
         state.put(self.prefix + parts[0] if one else self.key(*parts), raw)
 
@@ -157,17 +165,16 @@ class Slot(Generic[_W]):
 def application_slot(
     application: str, what: str, parts: tuple[int, ...], kind: type[_W], bytes_max: int
 ) -> Slot[_W]:
-    """A slot of an application, under a prefix that follows from both names."""
+    """Create an application's slot, with a prefix derived from the application's name and `what`."""
     return Slot(keys.prefix_of(application, what), parts, kind, bytes_max)
 
 
 @dataclass(frozen=True, slots=True)
 class Contract:
-    """One subject: everything of it that reaches the chain.
+    """The declaration of a contract: all its operations, state slots and events.
 
-    `version` and `refusals` are for applications, which a network switches on by name and version, and whose texts
-    stand with them. `letters` and `rooms` say what nodes do off the chain for things of its slots: nothing agreed
-    follows.
+    Applications also declare a `version`, by which networks activate them, and their own errors in `refusals`.
+    `letters` and `rooms` declare off-chain private data and signaling channels, which do not affect consensus.
     """
 
     name: str
@@ -183,7 +190,9 @@ class Contract:
         declared(*self.refusals)
         off_the_chain = [one.slot for one in self.letters] + [one.slot for one in self.rooms]
         if any(slot not in self.slots for slot in off_the_chain):
-            raise ValueError(f"{self.name} has letters or rooms of things that are not its own")
+            raise ValueError(
+                f"{self.name} declares private data or signaling channels for slots that are not its own"
+            )
 
 
 ID_BYTES: Final = 16

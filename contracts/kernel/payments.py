@@ -1,11 +1,12 @@
-"""Payments that another application relies on: that so much money went to somebody, for the very thing that names it.
+"""Single-use attestations (facts) that prove a payment to another application.
 
-An application that wants to be paid does not know how money moves. It asks for a fact, which whoever moved the money
-made in the same transaction or before:
+An application that expects payment does not know how money moves. It consumes a fact that the payment created in
+the same or an earlier transaction:
 
     PAID.use_up(context, payer, payment(currency, provider, amount, name), NOT_PAID)
 
-`name` is drawn by whoever pays, once for each payment. A fact serves once: so nobody pays for two things with one sum.
+The payer chooses a random `name` for each payment. A fact can be used once, so one payment cannot pay for two
+things.
 """
 
 from __future__ import annotations
@@ -18,24 +19,29 @@ from consilium.ledger import codec
 from consilium.ledger.crypto import Tag
 
 PAID: Final = FactKind("accounts.paid")
-"""Made by whoever decided that the money goes; about `payment`."""
+"""The fact that a `payment` was made. Its maker is the party that authorised the transfer."""
 
 _PAYMENT: Final = Tag("consilium/payment/1")
 
 
 def payment(currency: bytes, to: bytes, amount: int, name: bytes) -> bytes:
-    """What the fact is about (16 bytes): so many minor units of a currency, to somebody, under a name of 16 bytes."""
+    """Return the 16-byte fact subject for a payment of `amount` minor units to `to`, under a 16-byte `name`."""
     return bytes(_PAYMENT.digest(codec.encode((currency, to, amount, name)))[:ID_BYTES])
 
 
 PLEDGED: Final = FactKind("accounts.pledged")
-"""About `pledge`. Made by whoever sets money aside; of a voucher's, in the receiver's name, whoever hands that in. Only
-where the receiver alone makes the fact for which it waits: it waits for nobody else's word."""
+"""The fact that money is held in escrow for a `pledge`.
+
+Its maker is the party that reserves the money or, for a voucher, the recipient. It is made only if the recipient
+alone can create the fact that releases the money.
+"""
 
 _PLEDGE: Final = Tag("consilium/pledge/1")
 
 
 def pledge(currency: bytes, to: bytes, amount: int, fact: str, subject: bytes, until_ms: int) -> bytes:
-    """What the fact is about (16 bytes): so many minor units wait for somebody until then, and go there once the
-    receiver has made a fact of this kind about this subject."""
+    """Return the 16-byte fact subject for an escrow of `amount` minor units for `to` until `until_ms`.
+
+    The money is released once the recipient creates a fact of kind `fact` about `subject`.
+    """
     return bytes(_PLEDGE.digest(codec.encode((currency, to, amount, fact, subject, until_ms)))[:ID_BYTES])

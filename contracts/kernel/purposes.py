@@ -1,7 +1,7 @@
-"""Purposes of use, and which contains which: a consent to treatment covers emergency treatment, never the reverse.
+"""The hierarchy of purposes of use. A consent to treatment covers emergency treatment, but not the reverse.
 
-The codes and their hierarchy are HL7's PurposeOfUse (the concepts below `PurposeOfUse` in the code system v3-ActReason,
-as FHIR R4 4.0.1 publishes it). A code that is not here is refused: nobody can know what it would permit.
+The codes are HL7's PurposeOfUse (the concepts below `PurposeOfUse` in v3-ActReason, as published in FHIR R4 4.0.1).
+Unknown codes are rejected, because their scope is undefined.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ CHILDREN: Final[dict[str, tuple[str, ...]]] = {
     "SYSDEV": ("HTEST",),
     "TREAT": ("CLINTRL", "COC", "ETREAT", "POPHLTH"),
 }
-"""Each purpose that contains others, or stands alone, and what it directly contains."""
+"""Maps each top-level or parent purpose to its direct children."""
 
 PARENT: Final[dict[str, str]] = {child: parent for parent in CHILDREN for child in CHILDREN[parent]}
 PURPOSES: Final[tuple[str, ...]] = tuple(sorted({*CHILDREN, *PARENT}))
@@ -42,18 +42,18 @@ _KNOWN: Final[dict[str, bool]] = dict.fromkeys(PURPOSES, True)
 
 
 def require_purpose(purpose: str) -> None:
-    """Raises Refused `consent.unknown_purpose`."""
+    """Check that a purpose code is known. Raises Refused `consent.unknown_purpose`."""
     if purpose not in _KNOWN:
         raise Refused("consent.unknown_purpose", purpose)
 
 
 def covers(granted: str, asked: str) -> bool:
-    """Whether `asked` is `granted` or lies below it."""
+    """Return whether the purpose `asked` equals `granted` or is one of its descendants."""
     return granted in upwards(asked)
 
 
 def upwards(asked: str) -> tuple[str, ...]:
-    """The purpose itself, and those that contain it: whoever was granted one of them was granted `asked`."""
+    """Return a purpose and its ancestors. A grant of any of them covers `asked`."""
     return _UPWARDS.get(asked, (asked,))
 
 
@@ -63,4 +63,4 @@ def _upwards(purpose: str) -> tuple[str, ...]:
 
 
 _UPWARDS: Final[dict[str, tuple[str, ...]]] = {purpose: _upwards(purpose) for purpose in PURPOSES}
-"""By each purpose: one request may ask thousands of times."""
+"""The precomputed ancestors of each purpose, because one request may look them up thousands of times."""

@@ -1,12 +1,12 @@
-"""Rooms: where the two sides of a thing in state find each other, off the chain, to talk without anybody between.
+"""Signaling channels: off-chain mailboxes through which two participants of a state object set up a peer-to-peer call.
 
-Two browsers that want to talk must first tell each other where they are. A thing such as a visit names a signing key of
-each side. A node keeps a *room* for it, into which either puts short texts for the other, signed with its key, while
-the thing is open. A contract says in which fields keys and times stand:
+Two browsers must exchange addresses before they can connect. An object such as a visit names a signing key for each
+participant. While the object is open, a node relays short signed messages between them. A contract declares the
+fields with the keys and times:
 
     ROOM: Final = RoomKind(VISITS, sides=("key", "desk"), opens="opens_ms", until="until_ms", keeper="clinic")
 
-and names the kind in its `Contract`. Nothing of this is agreed on, and nothing is kept.
+and lists the kind in its `Contract`. Channels are not part of consensus, and messages are not persisted.
 """
 
 from __future__ import annotations
@@ -19,7 +19,8 @@ from consilium.ledger.state import StateReader
 
 
 class Room(NamedTuple):
-    """The room of one thing: who its sides are, when it is open (ms), and whose node has it, if that matters."""
+    """One object's signaling channel: its participants' keys, its opening period and the hosting institution, if
+    any."""
 
     sides: tuple[bytes | None, bytes | None]
     opens_ms: int
@@ -27,19 +28,21 @@ class Room(NamedTuple):
     keeper: bytes | None
 
     def is_open(self, time_ms: int) -> bool:
-        """Whether it is at that time."""
+        """Return whether the channel is open at `time_ms`."""
         return self.opens_ms <= time_ms < self.until_ms
 
     def side(self, key: bytes) -> int | None:
-        """Which side, 0 or 1, a signing key is; None where it is neither."""
+        """Return a signing key's participant index, 0 or 1, or None if it is not a participant."""
         return next((at for at, side in enumerate(self.sides) if side == key), None)
 
 
 @dataclass(frozen=True, slots=True)
 class RoomKind:
-    """The rooms of the things of one slot. `sides` are two fields with a signing key, or None while nobody is there;
-    `opens` and `until` are fields with a block time, between which the room is open. `keeper` is a field with the
-    institution whose node has the room, so that both sides meet there; without it any node has one."""
+    """Declares the signaling channels of one slot's state objects. Each attribute names a field of the object.
+
+    `sides` hold the two signing keys, or None. `opens` and `until` hold the opening period in block time. `keeper`
+    holds the institution whose node hosts the channel; without it, any node can.
+    """
 
     slot: Things
     sides: tuple[str, str]
@@ -54,11 +57,11 @@ class RoomKind:
             raise ValueError(f"{self.slot.kind.__name__} has no {', '.join(missing) or 'key of one part'}")
 
     def key(self, place: bytes) -> bytes:
-        """The state key of the thing at a place: by this a room is known to nodes."""
+        """Return the state key of the object at `place`, which also identifies its channel to nodes."""
         return self.slot.prefix + place
 
     def find(self, state: StateReader, place: bytes) -> Room | None:
-        """The room of the thing at a place, open or not; None where there is no such thing."""
+        """Return the channel of the object at `place`, whether open or not, or None if the object does not exist."""
         thing = self.slot.get(state, place) if len(place) == self.slot.parts[0] else None
         if thing is None:
             return None
@@ -67,7 +70,8 @@ class RoomKind:
         return Room((one, other), getattr(thing, self.opens), getattr(thing, self.until), keeper)
 
     def side_of(self, state: StateReader, place: bytes, key: bytes, time_ms: int) -> int | None:
-        """Which of the sides, 0 or 1, a signing key is in the room at a place; None where there is no such room now, or
-        the key is neither."""
+        """Return a key's participant index in the channel at `place`, or None if it is not open or the key is not a
+        participant.
+        """
         room = self.find(state, place)
         return None if room is None or not room.is_open(time_ms) else room.side(key)

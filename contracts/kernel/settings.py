@@ -1,7 +1,7 @@
-"""Settings: what a network decided for itself, the numbers and switches that the contracts ask for.
+"""Settings: the network-wide parameters that the contracts read.
 
-The genesis document may state them; if it does not, the defaults hold. They are one entry of state, read by whoever
-needs one of them, so that a later vote changes them for all contracts at once.
+The genesis document may set them; otherwise the defaults apply. They form one state entry, so a later vote changes
+them for all contracts together.
 """
 
 from __future__ import annotations
@@ -35,13 +35,13 @@ PERIOD_MS_MAX: Final = 3_660 * DAY_MS
 ALARM_COUNT_MAX: Final = 64
 
 ALWAYS_CONSENT: Final = ("HMARKT", "HRESCH")
-"""Purposes that no policy opens: marketing and research always need consent."""
+"""The purposes that always need consent and that no default policy may allow: marketing and research."""
 
 Period = Annotated[int, msgspec.Meta(ge=1, le=PERIOD_MS_MAX)]
 
 
 class Settings(codec.Wire, frozen=True):
-    """`settings.found`: in the genesis document, at most once: all of them."""
+    """`settings.found`: sets all network settings, at most once and only in the genesis document."""
 
     sensitive_threshold_min: Annotated[int, msgspec.Meta(ge=1, le=THRESHOLD_MAX), fields.RULE]
     policy_purposes: Annotated[list[Purpose], msgspec.Meta(max_length=POLICY_PURPOSES_MAX), fields.RULE]
@@ -58,20 +58,20 @@ class Settings(codec.Wire, frozen=True):
 
 
 MEANINGS: Final[dict[str, str]] = {
-    "sensitive_threshold_min": "how many custodians it takes at least to open a record of a sensitive class; with 1, "
-    "one custodian reads alone",
-    "policy_purposes": "for what an attested treatment relationship opens the general class without consent; never for "
-    "marketing or research, and none switches the policy off",
-    "witness_required": "whether somebody outside the institution must sign an attestation of treatment",
-    "second_person": "whether it takes a second person to break the glass",
-    "glass_ms_max": "how long an emergency opens at most",
-    "review_ms": "how soon another institution must review an emergency",
-    "glass_alarm_count": "more emergencies of one clinician raise an alarm, if they fall into `glass_alarm_ms`",
-    "glass_alarm_ms": "the time in which a clinician's emergencies are counted",
-    "managed_consent_ms_max": "how far ahead a manager or delegate consents alone",
-    "recovery_wait_ms": "how long guardians wait for a veto before a new key speaks",
-    "emergency_summaries": "whether sealed summaries may be opened with the quorum cut off",
-    "summary_report_ms": "how soon after the quorum's return an opening must be on the chain",
+    "sensitive_threshold_min": "the minimum number of custodians needed to decrypt a sensitive record; with 1, a single custodian "
+    "can read it",
+    "policy_purposes": "the purposes for which a treatment relationship allows reading the general category without "
+    "consent; never marketing or research, and an empty list disables the policy",
+    "witness_required": "whether a treatment attestation needs a witness from outside the institution",
+    "second_person": "whether break-glass access needs a second clinician",
+    "glass_ms_max": "the maximum duration of break-glass access",
+    "review_ms": "the deadline for another institution to review an emergency",
+    "glass_alarm_count": "an alarm is raised if one clinician declares more emergencies than this within `glass_alarm_ms`",
+    "glass_alarm_ms": "the window in which a clinician's emergencies are counted",
+    "managed_consent_ms_max": "the maximum duration of a consent that a managing organisation or delegate grants alone",
+    "recovery_wait_ms": "the veto period of an account recovery, before the new key becomes valid",
+    "emergency_summaries": "whether emergency summaries may be opened without a quorum",
+    "summary_report_ms": "the deadline for reporting offline emergency access after the quorum returns",
 }
 
 DEFAULTS: Final = Settings(
@@ -94,22 +94,22 @@ CHANGED: Final = EventKind("settings.changed", Settings)
 
 
 def current(state: StateReader) -> Settings:
-    """The network's settings."""
+    """Return the network's current settings."""
     return SETTINGS.get(state) or DEFAULTS
 
 
 def with_veto_period(period_ms: int) -> Settings:
-    """The default settings, but for how long guardians wait for a veto."""
+    """Return the default settings with a different veto period for account recovery."""
     return msgspec.structs.replace(DEFAULTS, recovery_wait_ms=period_ms)
 
 
 def veto_period_ms(state: StateReader) -> int:
-    """How long guardians wait for a veto before a new key speaks."""
+    """Return the veto period of an account recovery, after which the new key becomes valid."""
     return current(state).recovery_wait_ms
 
 
 def require_sound(settings: Settings) -> None:
-    """Raises Refused `settings.bad_policy`, `consent.unknown_purpose`."""
+    """Validate the settings' policy purposes. Raises Refused `settings.bad_policy` or `consent.unknown_purpose`."""
     for purpose in settings.policy_purposes:
         require_purpose(purpose)
         for kept in ALWAYS_CONSENT:
@@ -125,7 +125,7 @@ def _found(body: Settings, context: OperationContext) -> None:
 
 
 def change(settled: Settings, context: OperationContext) -> None:
-    """Put new settings in place of all: who may do so is for the caller to ask. Raises Refused as `require_sound`."""
+    """Replace all settings. The caller must authorise the change. Raises Refused as `require_sound`."""
     require_sound(settled)
     SETTINGS.put(context.state, settled)
     CHANGED.emit(context, [context.sender], settled)

@@ -1,10 +1,10 @@
-"""What operations cost, in the unit of `ledger.weight`: the ordinary weight, and what handlers charge beside it.
+"""The execution cost of operations in units of `ledger.weight`: the default weight and the handlers' extra charges.
 
-Measured with everything that a node does for an operation: reading, deciding, writing (some 15 for an entry, state tree
-and store included), checking signatures (45 each) and points of the group (32), adding two points (80) and multiplying
-one (110). `fixed` and `each` (16 bytes of the body) bound what follows from the body; what state decides is charged by
-the handler, one unit of what it is about to do at a time. Changing a number changes what a block may hold: it is part
-of the protocol.
+The figures were measured over all of a node's work: reading, deciding, writing (about 15 per entry, including state
+tree and store), verifying a signature (45), validating a point (32), adding points (80) and multiplying one (110).
+`fixed` and `each` (per 16 bytes of body) bound the cost that depends on the body. Handlers charge for
+state-dependent work before each unit of it. These numbers determine what fits in a block, so they are part of the
+protocol.
 """
 
 from __future__ import annotations
@@ -14,21 +14,21 @@ from typing import Final
 from consilium.ledger.weight import Weight
 
 ORDINARY: Final = Weight(fixed=200, each=10)
-"""Enough for two signatures to check, and a dozen entries read and written, long ones among them."""
+"""The default weight, which covers two signature checks and a dozen entries read and written, some of them large."""
 UNKNOWN: Final = Weight(fixed=10, each=0)
-"""Of an operation that no contract knows: it is refused by its name."""
+"""The weight of an unknown operation, which is rejected by name."""
 
 CONSENT: Final = 12
-"""Weighing one consent for one compartment."""
+"""The cost of evaluating one consent for one compartment."""
 FACT: Final = 10
-"""Gathering one fact about a reader and a patient."""
+"""The cost of gathering one fact about a reader and a patient."""
 FURTHER_CLASS: Final = 100
-"""Noting who keeps a record in one of its further compartments."""
+"""The cost of recording a record's replica holders in one additional compartment."""
 ERASED_EPOCH: Final = 40
-"""Looking at who keeps something of an epoch, which may be as many as KEEPERS_MAX."""
+"""The cost of listing an epoch's replica holders, of which there may be KEEPERS_MAX."""
 DOCUMENT_PIECE: Final = 50
-"""Reading and hashing one piece of a published document, or dropping it."""
+"""The cost of reading and hashing, or deleting, one piece of a published document."""
 REASON: Final = 150
-"""Finding out why a bundle was recorded, and keeping it."""
+"""The cost of determining and storing a bundle's basis for writing."""
 ERASED_RECORD: Final = 60
-"""Erasing one record, which any hold may keep."""
+"""The cost of erasing one record, including the check against every hold."""

@@ -1,7 +1,7 @@
-"""Workflows: a table that says who may take a thing from which state to which, from when on and until when.
+"""Workflows: declarative state machines that say who may move an object between states, and when.
 
-A prescription is issued, claimed and filled; a visit is booked and kept. What is allowed there is a table, and a
-contract declares it as one:
+A prescription is issued, claimed and dispensed; a visit is booked and attended. A contract declares the
+transitions:
 
     FLOW: Final = Workflow(
         Slip,
@@ -13,12 +13,12 @@ contract declares it as one:
         ),
     )
 
-The third column, `since` and `until` name fields of the thing: whose id the sender must have, and block times. So the
-handler that fills asks with one line, and writes what it gets:
+The third argument names the object's field that must equal the sender, and `since` and `until` name fields with
+block times. A handler applies a transition in one line and stores the result:
 
     slip = FLOW.move(slip, "filled", context)
 
-Contracts have no timers. What happens once a time is over is a move that somebody may make `since` then.
+Contracts have no timers. A timeout is modelled as a transition that becomes available `since` that time.
 """
 
 from __future__ import annotations
@@ -35,14 +35,16 @@ from consilium.ledger.execution import OperationContext
 STATE: Final = "state"
 """The field that a workflow reads and changes."""
 ANYBODY: Final = None
-"""The table lets everybody; the handler asks for something else, such as a signature with the thing's own key."""
+"""Allows any sender. The handler must then check something else, such as a signature by the object's own key."""
 
 _T = TypeVar("_T", bound=codec.Wire)
 
 
 class Move(NamedTuple):
-    """From one state to another, while since <= block time < until. A time that a thing does not have (None) bounds
-    nothing; a party that it does not have is nobody."""
+    """A state transition, allowed while since <= block time < until.
+
+    A time field that is None sets no bound. If the party's field is None, no sender qualifies.
+    """
 
     before: str
     after: str
@@ -53,7 +55,7 @@ class Move(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Workflow(Generic[_T]):
-    """The moves of things of type `kind`, which have their state in the field `state`; whatever else is refused."""
+    """The allowed state transitions of objects of type `kind`, whose state is in the field `state`."""
 
     kind: type[_T]
     refusal: Refusal
@@ -66,7 +68,10 @@ class Workflow(Generic[_T]):
             raise ValueError(f"{self.kind.__name__} has no {', '.join(missing)}")
 
     def move(self, thing: _T, after: str, context: OperationContext) -> _T:
-        """The thing in its new state. Raises `refusal`, which says what is possible instead, and for whom."""
+        """Return a copy of the object in state `after`.
+
+        Raises `refusal`, listing the transitions that are possible instead.
+        """
         state: str = getattr(thing, STATE)
         from_here = [one for one in self.moves if one.before == state]
         in_time = [one for one in from_here if _is_in_time(one, thing, context.time_ms)]

@@ -1,1 +1,1 @@
-"""Who validates, and the numbers that a network chooses. Pure."""
+"""The contracts that govern the network: validators, membership, upgrades, quotas and published documents."""

@@ -1,7 +1,7 @@
-"""Letting an institution in by one vote: it becomes a member, and its node a candidate, in the same block.
+"""Admission: one vote makes an institution a member and its node a validator candidate in the same block.
 
-By `governance.propose` it takes two votes, one after the other, since only who is a member runs a validator. From
-version 4 of the shared rules on.
+With `governance.propose` this takes two consecutive votes, because only a member can run a validator. Available
+from protocol version 4.
 """
 
 from __future__ import annotations
@@ -19,8 +19,10 @@ from consilium.ledger.weight import Weight
 
 
 class Admit(codec.Wire, frozen=True):
-    """`governance.admit`: by an institution that runs a validator, which approves by proposing. The others vote as on
-    every proposal."""
+    """`governance.admit`: an institution that runs a validator proposes, and thereby approves, a new member.
+
+    The others vote as on any proposal.
+    """
 
     proposal: fields.Id
     member: Annotated[AdmitMember, fields.BALLOT]
@@ -45,4 +47,4 @@ CONTRACT: Final[Contract] = replace(
         ),
     ),
 )
-"""Governance as of version 4."""
+"""The governance contract as of protocol version 4."""

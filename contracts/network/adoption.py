@@ -1,11 +1,11 @@
-"""Adopted documents: which published document a network's institutions hold to, under a name.
+"""Adopted documents: the published documents that the network has agreed to use, by name.
 
-Publishing binds nobody. Each institution that runs a validator says which document it wants under a name, such as
-`prescription.de`, or that it wants none. Once a quorum of the validators' institutions says the same, that is in force,
-until a quorum says something else. Whoever needs it, such as a clinic's program, asks any node and checks the digest.
+Publishing a document binds no one. Each institution that runs a validator votes for a document, or for none, under
+a name such as `prescription.de`. A document is in force once a quorum votes for it, until a quorum votes otherwise.
+Clients fetch it from any node and verify its digest.
 
-Nobody fills a list for others: each institution's wishes stand by themselves, and only a quorum adds to what is in
-force.
+Each institution's votes are stored separately, and only a quorum adds an adopted name, so no institution can fill a
+shared list.
 """
 
 from __future__ import annotations
@@ -28,22 +28,23 @@ from consilium.ledger.validators import ValidatorSet
 from consilium.ledger.weight import Weight
 
 WANTED_MAX: Final = 64
-"""Names under which one institution wants something."""
+"""The maximum number of names on which one institution has votes."""
 ADOPTED_MAX: Final = 256
 
 Wish = Annotated[codec.Bytes32, fields.DOCUMENT]
 
 
 class Adopt(codec.Wire, frozen=True):
-    """`documents.adopt`: by an institution that runs a validator, which document it wants under a name; None: none."""
+    """`documents.adopt`: an institution that runs a validator votes for a document under a name, or for none with
+    None.
+    """
 
     name: Name
     document: Wish | None
 
 
 class Counted(codec.Wire, frozen=True):
-    """What `documents.adopt` returns, and the data of its events: how many validators' institutions want the same, and
-    how many it takes."""
+    """The result and event data of `documents.adopt`: the number of matching validator votes and the number needed."""
 
     name: Name
     document: Wish | None
@@ -52,7 +53,7 @@ class Counted(codec.Wire, frozen=True):
 
 
 class Wanted(codec.Wire, frozen=True):
-    """Everything that one institution wants, in the order of names."""
+    """One institution's document adoption votes, sorted by name."""
 
     wishes: Annotated[list[Adopt], msgspec.Meta(max_length=WANTED_MAX), fields.BALLOT]
 
@@ -66,7 +67,7 @@ class Adopted(codec.Wire, frozen=True):
 
 
 class AllAdopted(codec.Wire, frozen=True):
-    """All that are in force, in the order of names."""
+    """All documents in force, sorted by name."""
 
     adopted: Annotated[list[Adopted], msgspec.Meta(max_length=ADOPTED_MAX), fields.PUBLISHED]
 
@@ -77,17 +78,17 @@ WISHED: Final = EventKind("documents.wanted", Counted)
 CHANGED: Final = EventKind("documents.adopted", Counted)
 
 
-# --- questions others ask -------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def in_force(state: StateReader) -> list[Adopted]:
-    """What the network has adopted, in the order of names. A document of these may have been withdrawn since."""
+    """Return the adopted documents, sorted by name. Their publishers may have withdrawn some since."""
     known = ADOPTED.get(state)
     return [] if known is None else known.adopted
 
 
 def wanted_by(state: StateReader, institution: bytes) -> list[Adopt]:
-    """What an institution wants, whether others do or not."""
+    """Return an institution's document adoption votes, whether or not they reached a quorum."""
     known = WANTED.get(state, institution)
     return [] if known is None else known.wishes
 
@@ -104,7 +105,11 @@ def _adopt(body: Adopt, context: OperationContext) -> Counted:
         documents.served(state, body.document)
     others = [one for one in wanted_by(state, context.sender) if one.name != body.name]
     if len(others) >= WANTED_MAX:
-        raise Refused("documents.too_many", f"{WANTED_MAX} names: want none under one of them")
+        raise Refused(
+            "documents.too_many",
+            f"the institution already votes on {WANTED_MAX} names; vote for no document under one of them "
+            "first",
+        )
     _want([*others, body], context)
     wanting = sum(1 for one in validators.validators if body in wanted_by(state, one.institution))
     counted = Counted(body.name, body.document, wanting, validators.quorum)
@@ -116,7 +121,7 @@ def _adopt(body: Adopt, context: OperationContext) -> Counted:
         _put_in_force(body, before, context)
         CHANGED.emit(context, [context.sender], counted)
     if body.document is None and (is_agreed or current is None):
-        _want(others, context)  # there is nothing left to be against
+        _want(others, context)  # no adopted document remains to vote against
     return counted
 
 
@@ -128,14 +133,14 @@ def _put_in_force(body: Adopt, before: dict[str, Adopted], context: OperationCon
     kept = [one for name, one in before.items() if name != body.name]
     if body.document is not None:
         if len(kept) >= ADOPTED_MAX:
-            raise Refused("documents.too_many", f"{ADOPTED_MAX} are adopted")
+            raise Refused("documents.too_many", f"the network has already adopted {ADOPTED_MAX} documents")
         kept.append(Adopted(body.name, body.document, context.time_ms))
     ADOPTED.put(context.state, AllAdopted(sorted(kept, key=lambda one: one.name)))
 
 
 def _validators(context: OperationContext) -> ValidatorSet:
     if context.validators is None:
-        raise ValueError("the context knows no validators")
+        raise ValueError("the operation context has no validator set")
     identity.require(context.state, context.sender)
     decided = ballot.VALIDATORS.get(context.state)
     return context.validators if decided is None else ValidatorSet(decided.validators)
@@ -157,4 +162,4 @@ CONTRACT: Final[Contract] = replace(
     slots=(*documents.CONTRACT.slots, WANTED, ADOPTED),
     events=(*documents.CONTRACT.events, WISHED, CHANGED),
 )
-"""The published documents of version 3, which can be adopted."""
+"""The documents contract as of protocol version 3, which adds adoption."""

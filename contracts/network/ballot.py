@@ -1,7 +1,7 @@
-"""What governance is about, in types: changes that institutions vote on, what state keeps and tells of them.
+"""The wire types of governance: the changes that institutions vote on, and their state entries and events.
 
-The rules are in governance.py. Apart from it, because nodes and clients read these entries and make these bodies
-without ever deciding anything.
+The logic is in governance.py. The types are separate because nodes and clients use them without executing the
+contract.
 """
 
 from __future__ import annotations
@@ -28,16 +28,16 @@ from consilium.ledger.state import StateReader
 from consilium.ledger.validators import VALIDATORS_MAX, Validator
 
 PROPOSALS_OPEN_MAX: Final = 2
-"""So many of an institution's proposals are open at a time: with VALIDATORS_MAX, a bound on all."""
+"""The maximum number of open proposals per institution. With VALIDATORS_MAX, this bounds the total."""
 PROPOSAL_LIFETIME_MS: Final = 14 * 24 * 60 * 60 * 1000
 CANDIDATES_MAX: Final = 8
 CANDIDATE_LIFETIME_MS: Final = 30 * 24 * 60 * 60 * 1000
 READY_HEIGHTS: Final = ANCESTORS_MAX
-"""The block that a *ready* signs is at most so many heights old."""
+"""The maximum age, in blocks, of the block that a candidate signs in `governance.ready`."""
 EVIDENCE_HEIGHTS_MAX: Final = 1_000_000
-"""Evidence of a fault longer ago is not taken any more, and does not ease a removal any more."""
+"""Evidence older than this many blocks is rejected and no longer lowers the threshold for removal."""
 FAULTS_MAX: Final = 16
-"""So many faults of a validator are kept: more would say nothing new."""
+"""The maximum number of faults stored per validator. More would add no information."""
 MEMBER_NAME_CHARS_MAX: Final = 64
 RETURN_HEIGHTS: Final = 2
 TAKES_EFFECT_HEIGHTS: Final = 2
@@ -50,33 +50,39 @@ _ADMISSION_TAG: Final = Tag("consilium/admission/1")
 
 
 class AddValidator(codec.Wire, frozen=True, tag=1):
-    """A new validator, run by an institution that the ledger knows. It is a candidate for CANDIDATE_LIFETIME_MS, and a
-    validator two heights after its `governance.ready`."""
+    """A change that adds a validator for a known institution.
+
+    The key is a candidate for CANDIDATE_LIFETIME_MS, and becomes a validator two heights after its
+    `governance.ready`.
+    """
 
     key: fields.ValidatorKey
     institution: fields.Runs
 
 
 class RemoveValidator(codec.Wire, frozen=True, tag=2):
-    """A validator goes two heights after the last approval, the current primary like any other; a candidate at once."""
+    """A change that removes a validator, even the current primary, two heights after the last approval.
+
+    A candidate is removed immediately.
+    """
 
     key: fields.ValidatorKey
 
 
 class SuspendInstitution(codec.Wire, frozen=True, tag=3):
-    """An institution, and the staff it enrolled, may not act. Its validators vote on until they are removed."""
+    """A change that suspends an institution and its staff. Its validators keep voting until they are removed."""
 
     institution: fields.Who
 
 
 class ReinstateInstitution(codec.Wire, frozen=True, tag=4):
-    """A suspended institution may act again."""
+    """A change that reinstates a suspended institution."""
 
     institution: fields.Who
 
 
 class AdmitInstitution(codec.Wire, frozen=True, tag=5):
-    """A new institution. `proof` is its key's signature over `admission_digest`."""
+    """A change that admits a new institution. `proof` is its key's signature over `admission_digest`."""
 
     key: fields.SigningKey
     encryption_key: fields.EncryptionKey
@@ -86,32 +92,37 @@ class AdmitInstitution(codec.Wire, frozen=True, tag=5):
 
 
 class ChangeRoles(codec.Wire, frozen=True, tag=6):
-    """What an institution may do from now on. What it accredited or ordered stands or falls with the role."""
+    """A change that sets an institution's roles.
+
+    Its credentials and mandates are valid only while it has the matching role.
+    """
 
     institution: fields.Who
     roles: Annotated[identity.Roles, fields.ROLES]
 
 
 class ChangeSettings(codec.Wire, frozen=True, tag=7):
-    """The network's settings, all of them, from now on."""
+    """A change that replaces all network settings."""
 
     settings: Annotated[Settings, fields.RULE]
 
 
 class ChangeQuotas(codec.Wire, frozen=True, tag=8):
-    """How much state members and patients may add, from the next block on."""
+    """A change that sets the state growth quotas of members and patients, from the next block on."""
 
     quotas: Annotated[Quotas, fields.RULE]
 
 
 class AdmitMember(codec.Wire, frozen=True, tag=9):
-    """A new institution, and, where `validator` names its node, a candidate of it at once. `name` is what the proposer
-    calls it: who votes wants to know whom it is about."""
+    """A change that admits an institution and, if `validator` is set, makes its node a candidate.
+
+    `name` identifies it to voters.
+    """
 
     name: Annotated[
         str,
         msgspec.Meta(min_length=1, max_length=MEMBER_NAME_CHARS_MAX),
-        fields.Why("what its proposer calls an institution: who votes must know whom it is about"),
+        fields.Why("the proposer's name for the institution, so that voters know whom they are admitting"),
     ]
     institution: Annotated[AdmitInstitution, fields.BALLOT]
     validator: fields.ValidatorKey | None
@@ -128,49 +139,58 @@ Change: TypeAlias = (
     | ChangeQuotas
 )
 Votable: TypeAlias = Change | AdmitMember
-"""What institutions vote on: `governance.propose` makes every change but the last, `governance.admit` that one."""
+"""Any change that can be voted on. `governance.admit` proposes an AdmitMember, and `governance.propose` all others."""
 
 
 class Propose(codec.Wire, frozen=True):
-    """`governance.propose`: by an institution that runs a validator, which approves by proposing."""
+    """`governance.propose`: an institution that runs a validator proposes, and thereby approves, a change."""
 
     proposal: fields.Id
     change: Annotated[Change, fields.BALLOT]
 
 
 class Vote(codec.Wire, frozen=True):
-    """`governance.vote`: by an institution that runs a validator. Its last vote counts; the same vote again has the
-    votes counted anew, for evidence may have come since. Once those who reject can no longer be outvoted, the proposal
-    is rejected."""
+    """`governance.vote`: an institution that runs a validator approves or rejects a proposal.
+
+    Its last vote counts, and repeating a vote triggers a recount, because new evidence may lower the threshold. The
+    proposal is rejected once it can no longer pass.
+    """
 
     proposal: fields.Id
     approve: Annotated[bool, fields.BALLOT]
 
 
 class Ready(codec.Wire, frozen=True):
-    """`governance.ready`: by the candidate's institution. `signature` is the candidate's, over `ready_digest` with a
-    block of this chain that is at most READY_HEIGHTS heights old: whoever signs it has caught up. A node whose key is a
-    candidate's says it by itself, if it has its institution's wallet."""
+    """`governance.ready`: a candidate's institution reports that its node has caught up.
+
+    `signature` is the candidate's, over `ready_digest` for a block at most READY_HEIGHTS heights old. A candidate
+    node sends this automatically if it has its institution's wallet.
+    """
 
     key: fields.ValidatorKey
     height: fields.Height
-    block_hash: Annotated[codec.Bytes32, fields.Why("which block the candidate has: public already")]
+    block_hash: Annotated[codec.Bytes32, fields.Why("the candidate's latest block, which is already public")]
     signature: fields.Proof
 
 
 class ReportEvidence(codec.Wire, frozen=True):
-    """`governance.report_evidence`: by anybody, two contradicting signatures of a current validator. Once for each
-    height and kind of vote, FAULTS_MAX times for each validator, and not of a height longer ago than
-    EVIDENCE_HEIGHTS_MAX. The key need not have been a validator's at that height: an honest one never signs such a
-    pair. Nothing follows by itself: institutions decide. Nodes that see a contradiction report it, if they have their
-    institution's wallet."""
+    """`governance.report_evidence`: any identity reports two conflicting signatures of a current validator.
+
+    Evidence is accepted once per height and vote kind, up to FAULTS_MAX times per validator, and if at most
+    EVIDENCE_HEIGHTS_MAX heights old. The key need not have been a validator at that height, because an honest key
+    never signs such a pair. There is no automatic penalty; institutions decide by vote. Nodes with their
+    institution's wallet report equivocation automatically.
+    """
 
     evidence: Annotated[Evidence, fields.FAULT]
 
 
 class Returned(codec.Wire, frozen=True):
-    """`governance.returned`: by the institution that runs the validator. It lost its memory, and is silent for a few
-    heights; the block that this makes, and the one that certifies it, are these heights."""
+    """`governance.returned`: an institution reports that its validator lost its vote log.
+
+    The validator abstains for a few heights, and this transaction's block and the one that certifies it advance the
+    chain by those heights.
+    """
 
     key: fields.ValidatorKey
 
@@ -179,7 +199,7 @@ Outcome = Literal["accepted", "open", "rejected", "withdrawn"]
 
 
 class VoteCounted(codec.Wire, frozen=True):
-    """Where a proposal stands after a proposal or vote: weights are validators. Result, and data of the event."""
+    """A proposal's tally, counted in validators. It is the result and event data of a proposal or vote."""
 
     proposal: fields.Id
     approving: Annotated[codec.Uint, fields.BALLOT]
@@ -188,23 +208,26 @@ class VoteCounted(codec.Wire, frozen=True):
 
 
 class ValidatorChanged(codec.Wire, frozen=True):
-    """A key votes, or votes no more, from `height` on."""
+    """Event data: a key joins or leaves the validator set from `height` on."""
 
     key: fields.ValidatorKey
     institution: fields.Runs
-    joined: Annotated[bool, fields.Why("whether it votes from then on, or no more")]
+    joined: Annotated[bool, fields.Why("whether the key joins or leaves the validator set")]
     height: fields.Height
 
 
 class CandidateAccepted(codec.Wire, frozen=True):
-    """A key may join once it says that it is ready."""
+    """Event data: a key may become a validator once it reports that it is ready."""
 
     key: fields.ValidatorKey
     expires_ms: fields.Instant
 
 
 class FaultProved(codec.Wire, frozen=True):
-    """Whose contradiction was proved, and where. `fault_kind` as `consensus.evidence.VoteKind`."""
+    """Event data: a validator's equivocation was proved at this height and view.
+
+    `fault_kind` is a `consensus.evidence.VoteKind`.
+    """
 
     key: fields.ValidatorKey
     height: fields.Height
@@ -213,7 +236,7 @@ class FaultProved(codec.Wire, frozen=True):
 
 
 class ValidatorReturned(codec.Wire, frozen=True):
-    """Which validator lost its memory."""
+    """Event data: a validator lost its vote log."""
 
     key: fields.ValidatorKey
 
@@ -222,7 +245,7 @@ class ValidatorReturned(codec.Wire, frozen=True):
 
 
 class DecidedSet(codec.Wire, frozen=True):
-    """The newest decided validator set, in the order of keys; there is no entry while it is the genesis document's."""
+    """The newest decided validator set, sorted by key. There is no entry while the genesis set applies."""
 
     validators: Annotated[
         list[Validator], msgspec.Meta(min_length=1, max_length=VALIDATORS_MAX), fields.VALIDATOR
@@ -233,7 +256,7 @@ Institutions = Annotated[list[codec.Bytes16], msgspec.Meta(max_length=VALIDATORS
 
 
 class Proposal(codec.Wire, frozen=True):
-    """`approvals` and `rejections` in the order they came. Open and past `expires_ms`, it has lapsed."""
+    """A governance proposal in state, with its votes in arrival order. An open proposal lapses at `expires_ms`."""
 
     change: Annotated[Votable, fields.BALLOT]
     proposer: Annotated[codec.Bytes16, fields.BALLOT]
@@ -244,13 +267,13 @@ class Proposal(codec.Wire, frozen=True):
 
 
 class OpenProposals(codec.Wire, frozen=True):
-    """An institution's proposals that were open when it proposed last."""
+    """An institution's proposals that were open when it last proposed."""
 
     proposals: Annotated[list[codec.Bytes16], msgspec.Meta(max_length=PROPOSALS_OPEN_MAX), fields.ID]
 
 
 class Candidate(codec.Wire, frozen=True):
-    """A key that was accepted, and has not said yet that it is ready."""
+    """A validator key that was accepted by vote and has not yet reported that it is ready."""
 
     key: fields.ValidatorKey
     institution: fields.Runs
@@ -264,7 +287,7 @@ class Candidates(codec.Wire, frozen=True):
 
 
 class ProvedFault(codec.Wire, frozen=True):
-    """Evidence, and which institution brought it at which height."""
+    """Evidence of equivocation, with the institution that reported it and the height of the report."""
 
     evidence: Annotated[Evidence, fields.FAULT]
     reporter: Annotated[codec.Bytes16, fields.BALLOT]
@@ -277,27 +300,30 @@ class Faults(codec.Wire, frozen=True):
     count: Annotated[
         int,
         msgspec.Meta(ge=1, le=FAULTS_MAX),
-        fields.Why("a removal needs fewer votes once there is one; more than a few say nothing new"),
+        fields.Why("one proved fault lowers the votes needed for removal; more than a few add nothing"),
     ]
     latest_height: fields.Height
 
 
 class Retired(codec.Wire, frozen=True):
-    """A key that was a validator's, and from which height on it is not."""
+    """A former validator key, with the height from which it no longer votes."""
 
     institution: fields.Runs
     height: fields.Height
 
 
 class Replaced(codec.Wire, frozen=True):
-    """A key of a validator that has had several: its `first`, whose entry alone says which is the `newest`."""
+    """Links a key of a validator that has had several to its `first` key.
+
+    Only the first key's entry has the current `newest`.
+    """
 
     first: fields.ValidatorKey
     newest: fields.ValidatorKey
 
 
 class LastReturn(codec.Wire, frozen=True):
-    """Where a validator said last that it lost its memory."""
+    """The height at which a validator last reported a lost vote log."""
 
     height: fields.Height
 
@@ -326,29 +352,31 @@ RETURNED: Final = EventKind("governance.returned", ValidatorReturned)
 def ready_digest(
     *, chain_id: bytes, key: bytes, institution: bytes, height: int, block_hash: bytes
 ) -> Digest:
-    """What a candidate signs (32 bytes): it has this block of this chain, and serves this institution."""
+    """Return the digest that a candidate signs to state that it has this block and serves this institution."""
     return _READY_TAG.digest(codec.encode((chain_id, key, institution, height, block_hash)))
 
 
 def admission_digest(
     *, chain_id: bytes, key: bytes, encryption_key: bytes, author_point: bytes, roles: list[identity.Role]
 ) -> Digest:
-    """What the key of a new institution signs (32 bytes)."""
+    """Return the digest that a new institution's key signs to request admission."""
     return _ADMISSION_TAG.digest(codec.encode((chain_id, key, encryption_key, author_point, roles)))
 
 
-# --- questions others ask -------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def candidates(state: StateReader) -> list[Candidate]:
-    """Who may become a validator, lapsed candidates included, oldest first."""
+    """Return the validator candidates, including lapsed ones, oldest first."""
     known = CANDIDATES.get(state)
     return [] if known is None else known.candidates
 
 
 def newest_key(state: StateReader, key: bytes) -> bytes:
-    """The key that a validator has by now which once had this one: `key` itself if it was never replaced, or was let in
-    again by vote."""
+    """Return the current key of the validator that once had `key`.
+
+    This is `key` itself if it was never replaced or was readmitted.
+    """
     if RETIRED.get(state, key) is None or any(one.key == key for one in candidates(state)):
         return key
     known = REPLACED.get(state, key)

@@ -1,15 +1,15 @@
-"""Published documents: protocols of trials, price lists, forms, recalls. Every node has them, for everybody.
+"""Published documents: public, versioned files that every node stores, such as trial protocols, price lists and
+recalls.
 
-An institution publishes under a name, version by version. The bytes are public, and stand in state: so every node has
-them, whether it executed the block or began with a snapshot, and what is published counts against the publisher's
-quota. They come in pieces, because a body is short (`documents.supply`), and are a document from the moment that all
-are there (`documents.publish`).
+An institution publishes versions under a name. The content is stored in state, so every node has it even after
+starting from a snapshot, and it counts against the publisher's quota. Operation bodies are small, so content is
+uploaded in pieces (`documents.supply`) and becomes a document once complete (`documents.publish`).
 
-A document is named by its digest, which covers publisher, name, version, type and bytes. Whoever has it from a source
-that they trust can check what any node gives them; and nobody can publish in another's place. A version is never
-changed: a newer one names the older. What was published by mistake is withdrawn: nodes stop serving it and drop its
-bytes from state, but its name and version stay taken, and nobody gets back what others have copied. One on which an
-application relies for good, such as the entry of a register, is *kept*: it is not withdrawn any more.
+A document's digest covers publisher, name, version, media type and content. A client with a trusted digest can
+verify any node's copy, and no institution can publish as another. Versions are immutable, and each references its
+predecessor. Withdrawing a document deletes its content from state, but its name and version stay reserved and
+existing copies remain. A document that an application depends on permanently, such as a registry entry, is *kept*
+and cannot be withdrawn.
 """
 
 from __future__ import annotations
@@ -35,15 +35,18 @@ from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import StateReader
 
 PIECE_BYTES: Final = 16_000
-"""Of every piece but the last: the most that fits a body."""
+"""The size of every piece except the last, which is the most that fits in an operation body."""
 PIECES_MAX: Final = 250
-"""Of a document. Publishing reads them all in one transaction."""
+"""The maximum number of pieces per document. Publishing reads them all in one transaction."""
 DOCUMENT_BYTES_MAX: Final = PIECES_MAX * PIECE_BYTES
 NAMES_MAX: Final = 256
-"""Of one institution, for ever. Versions have no limit of their own."""
+"""The lifetime limit of document names per institution. Versions have no separate limit."""
 HELD_BYTES_MAX: Final = 256 * 1024 * 1024
-"""Of one institution's pieces, published or not, at a time. What is kept counts no more: nobody could make room
-again, and a sponsor of many trials could publish no recall. How fast it grows, quotas say."""
+"""The limit on one institution's stored pieces, published or not.
+
+Kept documents do not count, because they cannot be removed, and a sponsor of many trials must still be able to
+publish a recall. Quotas limit the growth rate.
+"""
 PUBLISHERS_MAX: Final = 1_024
 NAME_CHARS_MAX: Final = 64
 NAME_PATTERN: Final = r"^[a-z0-9][a-z0-9.-]*\Z"
@@ -53,7 +56,7 @@ _DIGEST: Final = Tag("consilium/document/1")
 MediaType = Literal[
     "application/fhir+json", "application/json", "application/pdf", "text/csv", "text/markdown", "text/plain"
 ]
-"""None that a browser would run."""
+"""The allowed media types, none of which a browser would execute."""
 
 Name = Annotated[
     str,
@@ -66,7 +69,10 @@ Size = Annotated[int, msgspec.Meta(ge=1, le=DOCUMENT_BYTES_MAX), fields.PUBLISHE
 
 
 class Supply(codec.Wire, frozen=True):
-    """`documents.supply`: by an institution, a piece of what it is about to publish. Pieces are numbered from 0."""
+    """`documents.supply`: an institution uploads one piece of a document that it is about to publish.
+
+    Pieces are numbered from 0.
+    """
 
     document: Named
     number: Annotated[int, msgspec.Meta(ge=0, lt=PIECES_MAX), fields.COUNT]
@@ -74,7 +80,10 @@ class Supply(codec.Wire, frozen=True):
 
 
 class Publish(codec.Wire, frozen=True):
-    """`documents.publish`: by the institution that supplied the pieces; also the data of `documents.published`."""
+    """`documents.publish`: the institution that supplied the pieces publishes the document.
+
+    Also the data of `documents.published`.
+    """
 
     document: Named
     name: Name
@@ -84,20 +93,22 @@ class Publish(codec.Wire, frozen=True):
 
 
 class Withdraw(codec.Wire, frozen=True):
-    """`documents.withdraw`: by its publisher, of a document or of pieces that became none; also the data of
-    `documents.withdrawn`."""
+    """`documents.withdraw`: the publisher withdraws a document or unpublished pieces.
+
+    Also the data of `documents.withdrawn`.
+    """
 
     document: Named
 
 
 class Piece(codec.Wire, frozen=True):
-    """Some bytes. Publisher, document and number are the key."""
+    """One piece of a document's content, keyed by publisher, document and piece number."""
 
     content: Annotated[bytes, msgspec.Meta(max_length=PIECE_BYTES), fields.PUBLISHED]
 
 
 class Document(codec.Wire, frozen=True):
-    """What the ledger says of a document. `replaces` is the version before."""
+    """A published document's metadata. `replaces` is the previous version's digest."""
 
     publisher: fields.Who
     name: Name
@@ -110,7 +121,7 @@ class Document(codec.Wire, frozen=True):
 
 
 class Kept(codec.Wire, frozen=True):
-    """That a document is kept, since when."""
+    """Marks a document as permanent, so that it cannot be withdrawn."""
 
     since_ms: fields.Time
 
@@ -123,14 +134,16 @@ class Newest(codec.Wire, frozen=True):
 
 
 class Shelf(codec.Wire, frozen=True):
-    """What an institution has published, and how many bytes of it, and of unpublished pieces, it can still withdraw."""
+    """An institution's newest document versions, and the total bytes of content and unpublished pieces that it can
+    still withdraw.
+    """
 
     held: Annotated[codec.Uint, fields.GROWTH]
     newest: Annotated[list[Newest], msgspec.Meta(max_length=NAMES_MAX), fields.PARTS]
 
 
 class Publishers(codec.Wire, frozen=True):
-    """Who has ever published, in the order of time: nobody has to search."""
+    """The index of all institutions that have ever published a document, in chronological order."""
 
     institutions: Annotated[list[codec.Bytes16], msgspec.Meta(max_length=PUBLISHERS_MAX), fields.WHO]
 
@@ -144,33 +157,33 @@ PUBLISHED: Final = EventKind("documents.published", Publish)
 WITHDRAWN: Final = EventKind("documents.withdrawn", Withdraw)
 
 
-# --- questions others ask -------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def document_digest(publisher: bytes, name: str, version: int, media_type: str, content: bytes) -> Digest:
-    """What names a document (32 bytes): a tagged SHA-256 over what it is, and then its bytes."""
+    """Return a document's 32-byte id: a tagged SHA-256 of its metadata and content."""
     return _DIGEST.digest(codec.encode((publisher, name, version, media_type)), content)
 
 
 def cut(content: bytes) -> list[bytes]:
-    """A document's pieces, in order."""
+    """Split a document's content into pieces."""
     return [content[at : at + PIECE_BYTES] for at in range(0, len(content), PIECE_BYTES)]
 
 
 def publishers(state: StateReader) -> list[bytes]:
-    """The institutions that have published something, withdrawn or not."""
+    """Return the institutions that have ever published a document."""
     known = PUBLISHERS.get(state)
     return [] if known is None else list(known.institutions)
 
 
 def newest_of(state: StateReader, publisher: bytes) -> list[Newest]:
-    """The newest version of everything that an institution published, the latest last; withdrawn ones too."""
+    """Return the newest version of each of an institution's documents, including withdrawn ones, oldest first."""
     shelf = SHELVES.get(state, publisher)
     return [] if shelf is None else shelf.newest
 
 
 def about(state: StateReader, document: bytes) -> Document:
-    """What the ledger says of a document, withdrawn or not. Raises Refused `documents.unknown`."""
+    """Return a document's metadata, even if it was withdrawn. Raises Refused `documents.unknown`."""
     known = DOCUMENTS.get(state, document)
     if known is None:
         raise Refused("documents.unknown", document.hex())
@@ -178,7 +191,7 @@ def about(state: StateReader, document: bytes) -> Document:
 
 
 def served(state: StateReader, document: bytes) -> Document:
-    """As `about`, of a document whose bytes are there. Raises Refused `documents.withdrawn` too."""
+    """Return an available document's metadata. Raises Refused `documents.unknown` or `documents.withdrawn`."""
     known = about(state, document)
     if known.withdrawn_ms is not None:
         raise Refused("documents.withdrawn", document.hex())
@@ -186,39 +199,47 @@ def served(state: StateReader, document: bytes) -> Document:
 
 
 def places(publisher: bytes, document: bytes, size: int) -> list[bytes]:
-    """The state keys of its pieces, in order."""
+    """Return the state keys of a document's pieces, in order."""
     return [PIECES.key(publisher, document, bytes((number,))) for number in range(-(-size // PIECE_BYTES))]
 
 
 def piece(state: StateReader, place: bytes) -> bytes:
-    """The bytes under one of `places`, or none. Pieces are long, and are not kept decoded as other entries are."""
+    """Return the piece under a key from `places`, or empty bytes.
+
+    Pieces are large, so they bypass the slot's cache.
+    """
     raw = state.get(place)
     return b"" if raw is None else PIECES.decode(raw).content
 
 
 def content_of(context: OperationContext, document: bytes) -> bytes:
-    """The bytes of a document that is served, for a contract that must look at them. Raises Refused as `served`."""
+    """Return an available document's content for use in a contract, and charge for reading it.
+
+    Raises Refused as `served`.
+    """
     known = served(context.state, document)
     context.charge(weights.DOCUMENT_PIECE * -(-known.size // PIECE_BYTES))
     return b"".join(piece(context.state, one) for one in places(known.publisher, document, known.size))
 
 
 def keep(context: OperationContext, document: bytes) -> None:
-    """Let nobody withdraw a document any more, its publisher neither. Raises Refused as `served`."""
+    """Make a document permanent, so that even its publisher cannot withdraw it. Raises Refused as `served`."""
     state = context.state
     known = served(state, document)
     if KEPT.get(state, document) is None:
         KEPT.put(state, Kept(context.time_ms), document)
         shelf = SHELVES.get(state, known.publisher)
-        if shelf is not None:  # whoever published has one
+        if shelf is not None:  # every publisher has one
             SHELVES.put(state, msgspec.structs.replace(shelf, held=shelf.held - known.size), known.publisher)
 
 
 def require_next(
     state: StateReader, publisher: bytes, document: bytes, name: str, version: int
 ) -> bytes | None:
-    """The digest of the version that this one would replace, or None. Raises Refused where it cannot be published:
-    `documents.published_already`, `documents.not_newer`, `documents.too_many`."""
+    """Check that a document can be published, and return the digest of the version it replaces, or None.
+
+    Raises Refused `documents.published_already`, `documents.not_newer` or `documents.too_many`.
+    """
     _require_new(state, document)
     newest = newest_of(state, publisher)
     older = next((one.document for one in newest if one.name == name), None)
@@ -228,7 +249,7 @@ def require_next(
         return None
     latest = about(state, older).version
     if version <= latest:
-        raise Refused("documents.not_newer", f"version {latest} is {older.hex()}")
+        raise Refused("documents.not_newer", f"the newest version is {latest} ({older.hex()})")
     return older
 
 
@@ -244,7 +265,9 @@ def _supply(body: Supply, context: OperationContext) -> None:
     place = publisher, body.document, bytes((body.number,))
     held = shelf.held - len(piece(state, PIECES.key(*place))) + len(body.content)
     if held > HELD_BYTES_MAX:
-        raise Refused("documents.too_many", f"{held} bytes; the limit is {HELD_BYTES_MAX}")
+        raise Refused(
+            "documents.too_many", f"the institution would store {held} bytes; the limit is {HELD_BYTES_MAX}"
+        )
     PIECES.put(state, Piece(body.content), *place)
     SHELVES.put(state, msgspec.structs.replace(shelf, held=held), publisher)
 
@@ -257,7 +280,9 @@ def _publish(body: Publish, context: OperationContext) -> None:
     digest = document_digest(publisher, body.name, body.version, body.media_type, content)
     shelf = SHELVES.get(state, publisher)
     if shelf is None or len(content) != body.size or digest != body.document:
-        raise Refused("documents.other_bytes", f"{len(content)} of {body.size} bytes are there")
+        raise Refused(
+            "documents.other_bytes", f"{len(content)} of the document's {body.size} bytes were supplied"
+        )
     if not shelf.newest:
         _list(publisher, context)
     published = Document(
@@ -273,7 +298,7 @@ def _publish(body: Publish, context: OperationContext) -> None:
 def _withdraw(body: Withdraw, context: OperationContext) -> None:
     state, publisher = context.state, context.sender
     context.charge(weights.DOCUMENT_PIECE * PIECES_MAX)
-    # All that there may be: pieces that became no document can be more than a document has.
+    # Scan all possible pieces, because unpublished ones may exceed the document's size.
     dropped = 0
     for place in places(publisher, body.document, DOCUMENT_BYTES_MAX):
         if found := piece(state, place):
@@ -283,7 +308,7 @@ def _withdraw(body: Withdraw, context: OperationContext) -> None:
     if shelf is None or not dropped:
         raise Refused("documents.unknown", body.document.hex())
     known = DOCUMENTS.get(state, body.document)
-    # Anybody may have supplied pieces under a digest that another then published.
+    # One institution may have supplied pieces under a digest that another then published.
     if known is not None and known.publisher == publisher:
         if KEPT.get(state, body.document) is not None:
             raise Refused("documents.kept", body.document.hex())
@@ -292,18 +317,20 @@ def _withdraw(body: Withdraw, context: OperationContext) -> None:
     SHELVES.put(state, msgspec.structs.replace(shelf, held=shelf.held - dropped), publisher)
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _list(publisher: bytes, context: OperationContext) -> None:
     known = publishers(context.state)
     if len(known) >= PUBLISHERS_MAX:
-        raise Refused("documents.too_many", f"{PUBLISHERS_MAX} institutions publish")
+        raise Refused(
+            "documents.too_many", f"the limit of {PUBLISHERS_MAX} publishing institutions is reached"
+        )
     PUBLISHERS.put(context.state, Publishers([*known, publisher]))
 
 
 def _require_new(state: StateReader, document: bytes) -> None:
-    """What is published has its pieces for good."""
+    """Reject a digest that is already published, because a published document's pieces are immutable."""
     if DOCUMENTS.get(state, document) is not None:
         raise Refused("documents.published_already", document.hex())
 

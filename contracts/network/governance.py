@@ -1,23 +1,22 @@
-"""Governance: who validates and who may act, decided on the ledger by the institutions that run validators.
+"""Governance: the institutions that run validators vote on the validator set and on membership.
 
-An institution's weight is the number of current validators that it runs. A change is accepted when institutions with a
-quorum of the validators approve. To remove a validator whose contradiction is proved by evidence on the chain, a weak
-quorum is enough, for EVIDENCE_HEIGHTS_MAX heights: one honest institution is then among them, and the proof speaks for
-itself.
+An institution's weight is the number of current validators that it runs. A change is accepted when the approvals
+reach a quorum. Removing a validator with on-chain evidence of equivocation needs only a weak quorum for
+EVIDENCE_HEIGHTS_MAX heights, because that includes one honest institution and the evidence is verifiable.
 
-A change is checked when it is proposed and again when it is accepted; then the vote that would accept it is refused,
-and says why. A new key is a point of the prime-order group, so that no signature but its owner's is good for it, is
-nobody's yet, and has no proved fault. There are at most VALIDATORS_MAX validators and candidates together,
-CANDIDATES_MAX candidates, and always one validator. Institutions in good standing keep a quorum of the validators, or
-nobody could ever reinstate anybody. An institution has at most PROPOSALS_OPEN_MAX open proposals, and each lapses after
-PROPOSAL_LIFETIME_MS; who approved and who rejected stays in state.
+A change is validated when proposed and again when accepted; if it has become invalid, the deciding vote fails with
+the reason. A new key must be unused, have no proved fault, and be a point of the prime-order group, so that only
+its owner can sign for it. There are at most VALIDATORS_MAX validators and candidates in total, at most
+CANDIDATES_MAX candidates, and at least one validator. Active institutions must retain a quorum of validators, or no
+suspension could ever be lifted. An institution has at most PROPOSALS_OPEN_MAX open proposals, each of which lapses
+after PROPOSAL_LIFETIME_MS. Votes remain in state.
 
-A set that a block at height h decides votes from height h + 2 on (header h + 1 names it). A removal is decided with its
-last approval. A new validator joins only after its own signed *ready* over a recent block: one that has not synced yet
-would spend a fault of the network at once. What "current" means here is the newest decided set: changes in one block
-follow from each other.
+A validator set decided at height h votes from height h + 2 (header h + 1 names it). A removal is decided by its
+last approval. A new validator joins only after it signs a recent block (*ready*), because an unsynced validator
+would immediately use up one tolerated fault. "Current" means the newest decided set, so changes within one block
+build on each other.
 
-docs/internals/consensus.md, "Changes of the validator set", argues why this is safe.
+docs/internals/consensus.md, "Changes of the validator set", explains why this is safe.
 """
 
 from __future__ import annotations
@@ -108,11 +107,11 @@ from consilium.ledger.transaction import identity_of
 from consilium.ledger.validators import VALIDATORS_MAX, Validator, ValidatorSet
 from consilium.ledger.weight import Weight
 
-# --- questions others ask -------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def next_validators(state: StateReader, current: ValidatorSet) -> ValidatorSet:
-    """The newest decided set, which votes from the height after next: the state's, else `current`."""
+    """Return the newest decided validator set from state, or else `current`. It votes from the height after next."""
     decided = VALIDATORS.get(state)
     if decided is None or decided.validators == list(current.validators):
         return current
@@ -120,7 +119,7 @@ def next_validators(state: StateReader, current: ValidatorSet) -> ValidatorSet:
 
 
 def needed(change: Votable, validators: ValidatorSet, state: StateReader, height: int) -> int:
-    """How many validators' institutions must approve."""
+    """Return the number of validator votes needed to accept a change."""
     if isinstance(change, RemoveValidator):
         faults = FAULTS.get(state, change.key)
         if faults is not None and height <= faults.latest_height + EVIDENCE_HEIGHTS_MAX:
@@ -129,7 +128,10 @@ def needed(change: Votable, validators: ValidatorSet, state: StateReader, height
 
 
 def require_free(key: bytes, current: ValidatorSet, context: OperationContext) -> None:
-    """Whether a key can become a validator's. Raises Refused `governance.*`."""
+    """Check that a key is valid, unused and without proved faults, so that it can become a validator.
+
+    Raises Refused `governance.*`.
+    """
     if key in current or any(one.key == key for one in _open_candidates(context)):
         raise Refused("governance.already_validator", key.hex())
     if not is_group_point(key):
@@ -142,7 +144,7 @@ def require_free(key: bytes, current: ValidatorSet, context: OperationContext) -
 
 
 def propose(proposal_id: bytes, change: Votable, context: OperationContext) -> VoteCounted:
-    """Put a change to the vote, as the sender, which approves it. Raises Refused `governance.*`, `identity.*`."""
+    """Open a proposal with the sender's approval. Raises Refused `governance.*` or `identity.*`."""
     current = _current(context)
     _require_voter(current, context)
     if PROPOSALS.get(context.state, proposal_id) is not None:
@@ -166,7 +168,9 @@ def _count_open(proposal: bytes, context: OperationContext) -> None:
         if known is not None and known.outcome == "open" and context.time_ms < known.expires_ms:
             still_open.append(one)
     if len(still_open) >= PROPOSALS_OPEN_MAX:
-        raise Refused("governance.too_many_proposals", f"{len(still_open)} are open")
+        raise Refused(
+            "governance.too_many_proposals", f"the institution already has {len(still_open)} open proposals"
+        )
     OPEN_PROPOSALS.put(context.state, OpenProposals([*still_open, proposal]), context.sender)
 
 
@@ -180,7 +184,7 @@ def _vote(body: Vote, context: OperationContext) -> VoteCounted:
     approvals = [voter for voter in known.approvals if voter != context.sender]
     rejections = [voter for voter in known.rejections if voter != context.sender]
     (approvals if body.approve else rejections).append(context.sender)
-    # Who ran a validator when it voted and runs none now has no weight, and must not fill the lists.
+    # Drop voters that no longer run a validator, because they have no weight and must not fill the lists.
     current = _current(context)
     counted = msgspec.structs.replace(
         known, approvals=_voters(approvals, current), rejections=_voters(rejections, current)
@@ -211,15 +215,14 @@ def _settle(
 
 
 def _of_today(change: Votable, state: StateReader) -> Votable:
-    """The change as it is to be made by now: a removal follows a validator to its newest key, so none escapes a vote by
-    replacing it."""
+    """Retarget a removal to the validator's newest key, so that replacing the key cannot evade the vote."""
     if isinstance(change, RemoveValidator):
         return RemoveValidator(newest_key(state, change.key))
     return change
 
 
 def _check(change: Votable, current: ValidatorSet, context: OperationContext) -> None:
-    """Whether the change can be made now. Raises Refused `governance.*`, `identity.*`."""
+    """Check that a change is valid in the current state. Raises Refused `governance.*` or `identity.*`."""
     state = context.state
     match change:
         case AddValidator(key, institution):
@@ -313,7 +316,10 @@ def _ready(body: Ready, context: OperationContext) -> ValidatorChanged:
     if found is None or found.institution != context.sender:
         raise Refused("governance.not_candidate", body.key.hex())
     if not context.height - READY_HEIGHTS <= body.height < context.height:
-        raise Refused("governance.not_recent", f"height {body.height} at {context.height}")
+        raise Refused(
+            "governance.not_recent",
+            f"the signed block has height {body.height}; the current height is {context.height}",
+        )
     if context.ancestor(body.height) != body.block_hash:
         raise Refused("governance.other_block", f"height {body.height}")
     digest = ready_digest(
@@ -345,7 +351,10 @@ def _report_evidence(body: ReportEvidence, context: OperationContext) -> None:
     if accused is None:
         raise Refused("governance.not_validator", evidence.validator.hex())
     if not context.height - EVIDENCE_HEIGHTS_MAX <= evidence.height <= context.height:
-        raise Refused("governance.evidence_expired", f"height {evidence.height} at {context.height}")
+        raise Refused(
+            "governance.evidence_expired",
+            f"the evidence is from height {evidence.height}; the current height is {context.height}",
+        )
     place = (evidence.validator, evidence.height.to_bytes(8, "big"), bytes((evidence.kind,)))
     known = FAULTS.get(state, evidence.validator)
     is_full = known is not None and known.count >= FAULTS_MAX
@@ -376,12 +385,12 @@ def _returned(body: Returned, context: OperationContext) -> None:
     RETURNED.emit(context, [context.sender], ValidatorReturned(body.key))
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _current(context: OperationContext) -> ValidatorSet:
     if context.validators is None:
-        raise ValueError("the context knows no validators")
+        raise ValueError("the operation context has no validator set")
     return next_validators(context.state, context.validators)
 
 
@@ -403,14 +412,17 @@ def _without(current: ValidatorSet, key: bytes) -> ValidatorSet:
 
 
 def _require_operable(validators: ValidatorSet, state: StateReader, without: bytes | None = None) -> None:
-    """Whether institutions in good standing, `without` one, keep a quorum, so that they can decide on."""
+    """Check that the active institutions, excluding `without`, still run a quorum of validators."""
     standing = sum(
         1
         for one in validators.validators
         if one.institution != without and identity.standing(state, one.institution) is None
     )
     if standing < validators.quorum:
-        raise Refused("governance.would_lock", f"{standing} of {validators.n} would stand")
+        raise Refused(
+            "governance.would_lock",
+            f"only {standing} of {validators.n} validators would belong to active institutions",
+        )
 
 
 def _require_room(current: ValidatorSet, context: OperationContext) -> None:

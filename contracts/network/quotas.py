@@ -1,21 +1,19 @@
-"""How much a member may add to what every node keeps for ever: bytes of state, by who answers for them.
+"""Quotas: limits on how many bytes of permanent state each institution and patient may add.
 
-State has no end of its own: requests, consents and anchors stay. So each institution has a quota for a day, and with it
-whoever it enrolled but patients; a patient has one for thirty days, which the enrolment counts against the institution,
-so that nobody grows by making patients. Quotas run off evenly: what was added a day ago, or thirty, counts no more. The
-network changes them by vote (`ballot.ChangeQuotas`).
+Requests, consents and anchors stay in state permanently. Each institution has a daily quota, shared with everyone
+it enrolled except patients. A patient has a thirty-day quota, which is charged to the institution at enrolment, so
+creating patients gains nothing. Usage decays linearly over the period. The network changes quotas by vote
+(`ballot.ChangeQuotas`).
 
-What is added is counted for everything. It is refused by what it is for: an import ends at the quota, care (`CARE`) at
-twice the quota, so that a day's import stops no ward; a patient's reading (`READING`) ends at the quota, and what the
-patient decides at twice that, so that who reads often still says who else may; and what takes rights away, governs, or
-saves a life is never refused (`NEVER_REFUSED`). Those write little, and cannot be said again and again. What a guest
-adds counts for the patient who invited them, and ends at half of the patient's quota: whoever has a link leaves the
-patient room to read.
+All growth is counted, but the limit depends on the operation. Imports stop at the quota and care (`CARE`) at twice
+the quota, so that a large import cannot block a ward. A patient's reads (`READING`) stop at the quota and their
+decisions at twice the quota, so that frequent reading cannot block consent changes. Revocations, governance and
+emergencies are never rejected (`NEVER_REFUSED`); they write little and cannot be repeated indefinitely. A guest's
+growth counts against the inviting patient and stops at half that quota, which leaves the patient capacity to read.
 
-What somebody must add because another asked counts with who asked, if that is no patient (`caused`): else asking would
-use up the quota of whoever has to answer.
-
-What was added is summed up in memory and written once a block for everybody who added something.
+Growth that one party must add because of another's request is charged to the requester (`caused`), unless that is a
+patient. Otherwise requests could exhaust the responder's quota. Usage is summed in memory and written once per
+block.
 """
 
 from __future__ import annotations
@@ -54,15 +52,16 @@ Bytes = Annotated[int, msgspec.Meta(ge=QUOTA_BYTES_MIN, le=QUOTA_BYTES_MAX)]
 
 
 class Quotas(codec.Wire, frozen=True):
-    """The network's choice in state, and the data of `quotas.changed`: how many bytes of state an institution adds in a
-    day (`MEMBER_MS`), and a patient in thirty (`PATIENT_MS`)."""
+    """The network's quotas in state, and the data of `quotas.changed`: bytes per institution per day (`MEMBER_MS`),
+    and per patient per thirty days (`PATIENT_MS`).
+    """
 
     member_bytes: Annotated[Bytes, fields.RULE]
     patient_bytes: Annotated[Bytes, fields.RULE]
 
 
 class Added(codec.Wire, frozen=True):
-    """How many bytes somebody added of late, as of a block time."""
+    """An identity's recent state growth in bytes, as of a block time."""
 
     bytes: Annotated[codec.Uint, fields.GROWTH]
     at_ms: fields.Time
@@ -74,7 +73,7 @@ class _Allowance(NamedTuple):
     period_ms: int
     code: str
     strict: int
-    """Where the strictest operations are refused."""
+    """The usage at which the most restricted operations are rejected."""
 
 
 DEFAULTS: Final = Quotas(member_bytes=1024**3, patient_bytes=64 * 1024)
@@ -85,18 +84,18 @@ CHANGED: Final = EventKind("quotas.changed", Quotas)
 
 
 def current(state: StateReader) -> Quotas:
-    """The network's quotas."""
+    """Return the network's current quotas."""
     return QUOTAS.get(state) or DEFAULTS
 
 
 def change(quotas: Quotas, context: OperationContext) -> None:
-    """Put new quotas in place: who may do so is for the caller to ask."""
+    """Replace the network's quotas. The caller must authorise the change."""
     QUOTAS.put(context.state, quotas)
     CHANGED.emit(context, [context.sender], quotas)
 
 
 def added_by(state: StateReader, payer: bytes, quota: int, period_ms: int, time_ms: int) -> int:
-    """How many bytes of somebody's quota are used at that block time."""
+    """Return how many bytes of a payer's quota are in use at `time_ms`."""
     known = ADDED.get(state, payer)
     if known is None:
         return 0
@@ -104,21 +103,23 @@ def added_by(state: StateReader, payer: bytes, quota: int, period_ms: int, time_
 
 
 class Meter:
-    """Counts what the transactions of one block add. Implements `ledger.execution.Meter`."""
+    """Meters the state growth of one block's transactions. Implements `ledger.execution.Meter`."""
 
     def __init__(self, state: Overlay, time_ms: int, kinds: Mapping[str, Quota]) -> None:
-        """`kinds`: what each operation may do when the quota is used up."""
+        """Create the meter. `kinds` maps each operation name to its quota treatment."""
         self._state = state
         self._kinds = kinds
         self._time_ms = time_ms
         self._quotas = current(state)
         self._added: dict[bytes, int] = {}
         self._allowances: dict[bytes, _Allowance] = {}
-        """By sender: who answers for an identity never changes."""
+        """A cache by sender, which is safe because an identity's payer never changes."""
 
     def charge(self, operations: Sequence[Operation], context: OperationContext) -> None:
-        """Count what a transaction added since the last one was kept. Raises Refused `quota.member_full`,
-        `quota.patient_full`."""
+        """Charge the current transaction's state growth.
+
+        Raises Refused `quota.member_full` or `quota.patient_full`.
+        """
         grown = self._state.growth() - sum(context.caused.values())
         for operation in operations:
             if operation.name == ENROLMENT:
@@ -137,12 +138,12 @@ class Meter:
                 self._added[allowance.payer] = self._added_by(allowance) + size
 
     def close(self) -> None:
-        """Write what was added: the block is at its end."""
+        """Write the accumulated usage to state at the end of the block."""
         for payer, added in self._added.items():
             ADDED.put(self._state, Added(added, self._time_ms), payer)
 
     def _limit(self, operations: Sequence[Operation], allowance: _Allowance) -> int | None:
-        """What the strictest of the operations may go up to; None where none of them is ever refused."""
+        """Return the usage limit of the most restricted operation, or None if none of them is ever rejected."""
         limit: int | None = None
         for operation in operations:
             kind = self._kinds.get(operation.name, Quota.ORDINARY)

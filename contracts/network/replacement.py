@@ -1,16 +1,14 @@
-"""Replacing a validator's key: its institution does so by itself, and the validator stays who it is.
+"""Validator key replacement: an institution rotates its validator's key without a vote.
 
-The key that goes and the one that comes both sign, so whoever has only the institution's wallet, or only a copy of the
-node's key, replaces nothing. The set keeps its size and its institutions. A block that replaces a key changes nothing
-else of the set before, and no two keys are replaced within SPACING_MS, because a node that goes over to its key is
-silent for a moment.
+Both the old and the new key sign, so neither the institution's wallet nor a stolen node key is enough alone. The
+set keeps its size and institutions. A replacement must be the first change to the set in its block, and
+replacements are at least SPACING_MS apart, because a node is briefly silent while it switches keys.
 
-A new key washes nothing off. One with a proved fault is not replaced: the institutions decide about such a validator by
-vote. A fault that is proved later counts for the key that took its place too, and so does a vote to remove the
-validator.
+Replacement does not clear faults. A key with a proved fault cannot be replaced; the institutions vote on that
+validator. A fault proved later, or a vote to remove the validator, also applies to the successor key.
 
-From version 4 of the shared rules on. docs/internals/consensus.md, "A validator's key is replaced", argues why
-this is safe.
+Available from protocol version 4. docs/internals/consensus.md, "A validator's key is replaced", explains why this
+is safe.
 """
 
 from __future__ import annotations
@@ -42,13 +40,15 @@ from consilium.ledger.validators import Validator, ValidatorSet
 
 SPACING_MS: Final = 60 * 1000
 OWN_SPACING_MS: Final = 10 * SPACING_MS
-"""Between two keys of one institution, with none of another's in between: whoever replaces without end leaves room."""
+"""The minimum time between consecutive replacements by one institution, so that it cannot starve the others."""
 _TAG: Final = Tag("consilium/key-replacement/1")
 
 
 class ReplaceKey(codec.Wire, frozen=True):
-    """`governance.replace_key`: by the institution that runs the validator `old`. Both keys sign `replacement_digest`.
-    `new` votes two heights later, and was never a validator's."""
+    """`governance.replace_key`: the institution that runs the validator `old` replaces its key.
+
+    Both keys sign `replacement_digest`. `new` must never have been a validator, and votes two heights later.
+    """
 
     old: fields.ValidatorKey
     new: fields.ValidatorKey
@@ -57,7 +57,7 @@ class ReplaceKey(codec.Wire, frozen=True):
 
 
 class LastReplacement(codec.Wire, frozen=True):
-    """When a validator's key was replaced last, and which institution's."""
+    """The time and institution of the most recent validator key replacement."""
 
     time_ms: fields.Time
     by: fields.Runs
@@ -67,7 +67,7 @@ LAST_REPLACEMENT: Final = Slot(keys.LAST_REPLACEMENT, (), LastReplacement, 32)
 
 
 def replacement_digest(*, chain_id: bytes, institution: bytes, old: bytes, new: bytes) -> Digest:
-    """What both keys sign (32 bytes)."""
+    """Return the digest that the old and new validator keys both sign."""
     return _TAG.digest(codec.encode((chain_id, institution, old, new)))
 
 
@@ -104,18 +104,22 @@ def _replace(body: ReplaceKey, context: OperationContext) -> ValidatorChanged:
 
 
 def _first_key(state: StateReader, key: bytes) -> bytes:
-    """The first key of the validator that has this one. A key that was let in again by vote begins anew: another may
-    have come in its place meanwhile, and goes its own way."""
+    """Return the first key of the validator that has `key`.
+
+    A key readmitted by vote starts a new lineage, separate from its successor's.
+    """
     known = REPLACED.get(state, key)
     origin = None if known is None else REPLACED.get(state, known.first)
     return key if known is None or origin is None or origin.newest != key else known.first
 
 
 def _settled(context: OperationContext) -> ValidatorSet:
-    """The validators, where this block has not changed them yet, and no key was replaced just before. Raises Refused
-    `governance.changing`."""
+    """Return the validator set if this block has not changed it and no key was replaced recently.
+
+    Raises Refused `governance.changing`.
+    """
     if context.validators is None:
-        raise ValueError("the context knows no validators")
+        raise ValueError("the operation context has no validator set")
     current = governance.next_validators(context.state, context.validators)
     last = LAST_REPLACEMENT.get(context.state)
     spacing_ms = OWN_SPACING_MS if last is not None and last.by == context.sender else SPACING_MS
@@ -135,4 +139,4 @@ CONTRACT: Final[Contract] = replace(
     ),
     slots=(*withdrawal.CONTRACT.slots, REPLACED, LAST_REPLACEMENT),
 )
-"""Governance with proposals that can be withdrawn, and validators' keys that can be replaced."""
+"""The governance contract with proposal withdrawal and validator key replacement."""

@@ -1,10 +1,10 @@
-"""A patient's accounting of disclosures: asking for it, checking that no line is missing, and proving that offline.
+"""Request a patient's accounting of disclosures, check that it is complete, and verify it offline.
 
-Asking is a transaction, and a line of the accounting itself. The lines are a node's word until they are checked: they
-are numbered and chained, and a receipt of the chain's head proves all of them at once, those included of which only
-the digest is shown. So an exported accounting needs no node to be believed: `Accounting.to_json` is its proof.
+The request is a transaction and appears in the accounting itself. Entries from a node are untrusted until verified.
+They are numbered and hash-chained, so one receipt for the chain's head proves them all, including those shown only
+as digests. An export (`Accounting.to_json`) can therefore be verified without a node.
 
-45 CFR 164.528; Regulation (EU) 2025/327, article 9. docs/concepts/accounting.md.
+45 CFR 164.528; Regulation (EU) 2025/327, article 9. See docs/concepts/accounting.md.
 """
 
 from __future__ import annotations

@@ -1,16 +1,14 @@
-"""Acts from home: signed by somebody without an identity, and handed in by an institution's own node.
+"""Ask an institution's node to relay operations that a user without an identity has signed.
 
-Where no member's program stands beside them, people ask a node to hand in what they signed:
+This serves users who act remotely, without a member's client nearby:
 
     book = carried.sign(slip, chain_id, "visits.book", body, not_after_ms=soon, carrier=clinic)
     done = await carry(client, [book])
 
-All acts become one transaction of the institution that the acts name, or else of the one that runs the client's node.
-If the ledger would refuse them, the node says so with the ledger's code, and nothing is handed in. Whoever heard no
-answer asks again with the same acts: they count once, and the answer is the same.
-
-Only operations that are meant for it are taken (`from_home`), and not by every node: docs/reference/rpc.md,
-`acts.carry`.
+The operations become one transaction of the institution that they name, or else of the one that runs the client's
+node. If the ledger would reject them, the node returns the ledger's code and submits nothing. Repeating a request
+is idempotent and returns the same result. Only operations marked `from_home` are accepted, and not every node
+relays; see `acts.carry` in docs/reference/rpc.md.
 """
 
 from __future__ import annotations

@@ -1,13 +1,12 @@
-"""The erasure certificate: one file that proves what was ordered to be forgotten, and who attests to have destroyed it.
+"""The erasure certificate: a file that proves what was to be erased and who has attested its destruction.
 
-It is made of receipts, and so verifies with the genesis file alone: of the order (and of its carrying out, where it
-could be contested first), of each holder's attestation, and of the sharing of each compartment's key that is meant. It
-says *attested*, not *destroyed*: nobody can prove that a copy does not exist. Who has not attested is named, and so is
-how many of each key's custodians suffice that fewer are left than it takes to open (n - k + 1).
+It consists of receipts, so it can be verified with the genesis file alone. The receipts cover the request, its
+execution if there was a contest period, each holder's attestation, and the sharing of each affected compartment
+key. It proves *attestation*, because the absence of copies cannot be proved. It names the holders that have not
+attested, and how many custodians must attest to make each key unrecoverable (n - k + 1).
 
-The past recipients are the word of the node that was asked, each with the transaction that a receipt proves.
-
-The format is in docs/concepts/erasure.md.
+The list of past recipients comes from the node unverified, each with a transaction that a receipt can prove. The
+format is in docs/concepts/erasure.md.
 """
 
 from __future__ import annotations
