@@ -1,7 +1,7 @@
-"""From an operation's name to the contract that carries it out: what `ledger.execution` asks of the contracts.
+"""Dispatch operations to their contracts, implementing the interface that `ledger.execution` needs.
 
-`SHARED` are the rules that every network has. Applications are handed in from above. Which of all that a program has
-is in force in a block, a network's state says (`network.rules`).
+`SHARED` holds the contracts that every network has, and higher layers pass in the applications. A network's state
+determines which versions are in force for a block (`network.rules`).
 """
 
 from __future__ import annotations
@@ -103,7 +103,7 @@ _AMENDED: Final = {
         representation.CONTRACT,
     )
 }
-"""As before, but for one handler each."""
+"""The contracts that differ from version 2 in one handler each."""
 _THIRD: Final = (
     *(_AMENDED.get(one.name, one) for one in _SECOND),
     documents.CONTRACT,
@@ -117,12 +117,12 @@ _LATEST: Final = {
 _FOURTH: Final = (*(_LATEST.get(one.name, one) for one in _THIRD), corrections.CONTRACT, guests.CONTRACT)
 
 SHARED: Final[Mapping[int, tuple[Contract, ...]]] = {1: _FIRST, 2: _SECOND, 3: _THIRD, 4: _FOURTH}
-"""The contracts of every network, by version. An old one stays: blocks were executed by it."""
+"""The shared contracts by protocol version. Old versions must remain, so that old blocks can be replayed."""
 CONTRACTS: Final = SHARED[max(SHARED)]
 
-# A mistake in a contract must refuse the transaction that meets it, on every node alike, and not stop every node on
-# the same poisoned block for ever. These follow from the bytes and the state alone. RecursionError and MemoryError
-# do not: they depend on the machine, so they go through and stop the node that had them.
+# A bug in a contract must reject the transaction identically on every node, instead of halting all nodes on the
+# same block. These exceptions depend only on the input and state. RecursionError and MemoryError depend on the
+# machine, so they propagate and stop only the affected node.
 FAULTS: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
 
 
@@ -130,7 +130,7 @@ class Registry:
     """Implements `ledger.execution.Contracts` for the contracts that it is given."""
 
     def __init__(self, contracts: Sequence[Contract] = CONTRACTS) -> None:
-        """Raises ValueError where two contracts claim one operation, event kind or state prefix."""
+        """Index the contracts. Raises ValueError if two claim the same operation, event kind or state prefix."""
         self.contracts: tuple[Contract, ...] = tuple(contracts)
         self.operations: Mapping[str, OperationSpec] = _unique(
             (spec.name, spec) for contract in contracts for spec in contract.operations
@@ -145,31 +145,32 @@ class Registry:
         self._quotas = {name: spec.quota for name, spec in self.operations.items()}
 
     def slot_of(self, key: bytes) -> Slot[Any] | None:
-        """The slot under whose prefix a state key stands."""
+        """Return the slot that owns a state key, or None."""
         return self.slots.get(key[: APPLICATION_PREFIX_BYTES if key[:1] == APPLICATION else 1])
 
     def authorise(self, context: OperationContext) -> None:
-        """Whether the context's key may speak for its sender now. Raises Refused `identity.*`."""
+        """Check that the context's key is authorised to sign for its sender. Raises Refused `identity.*`."""
         identity.authorise(context)
 
     def rank(self, operation: Operation) -> int:
-        """The place of such operations in a block: lower runs earlier."""
+        """Return an operation's execution rank within a block. Lower ranks run first."""
         return self._ranks.get(operation.name, _ORDINARY)
 
     def weight(self, operation: Operation) -> int:
-        """What it costs at most, but for what it charges while it runs."""
+        """Return an operation's static weight, excluding what its handler charges at run time."""
         spec = self.operations.get(operation.name)
         fixed, each = weights.UNKNOWN if spec is None else spec.weight
         return fixed + each * (len(operation.body) // NAME_BYTES)
 
     def meter(self, state: Overlay, time_ms: int) -> quotas.Meter:
-        """What counts how much state a block's transactions add."""
+        """Return a meter for the state growth of one block's transactions."""
         return quotas.Meter(state, time_ms, self._quotas)
 
     def run(self, operation: Operation, context: OperationContext) -> bytes:
-        """Carry out one operation. Returns the encoded result, or nothing where the operation has none.
+        """Execute one operation and return its encoded result, which is empty if it has none.
 
-        Raises Refused: `transaction.unknown_operation`, `codec.*`, `contract.fault`, or the contract's own codes.
+        Raises:
+            Refused: `transaction.unknown_operation`, `codec.*`, `contract.fault`, or the contract's own errors.
         """
         spec = self.operations.get(operation.name)
         if spec is None:
@@ -188,17 +189,17 @@ class Registry:
         return raw
 
     def next_validators(self, state: StateReader, current: ValidatorSet) -> ValidatorSet:
-        """The validator set from the height after next: what governance decided."""
+        """Return the validator set that governance decided for the height after next."""
         return governance.next_validators(state, current)
 
 
 class Rulebook:
-    """Implements `ledger.execution.Rules`: every version of every contract that this program has."""
+    """All contract versions that this program supports. Implements `ledger.execution.Rules`."""
 
     def __init__(
         self, applications: Sequence[Contract] = (), shared: Mapping[int, Sequence[Contract]] = SHARED
     ) -> None:
-        """Raises ValueError where an application claims a name that does not begin with its own."""
+        """Index the versions. Raises ValueError if an application declares a name without its own prefix."""
         for one in applications:
             _require_own_names(one)
         self._shared = shared
@@ -206,20 +207,20 @@ class Rulebook:
         self._known: dict[tuple[rules.Rules, ...], Registry] = {}
 
     def versions(self) -> dict[str, list[int]]:
-        """All that this program can run: every version, by name."""
+        """Return the supported versions of the shared contracts and of each application, by name."""
         found = {rules.SHARED: sorted(self._shared)}
         for name, version in sorted(self._applications):
             found.setdefault(name, []).append(version)
         return found
 
     def has(self, name: str, version: int) -> bool:
-        """Whether this program can run these rules. Everybody can run none."""
+        """Return whether this program supports a contract version. Version 0 (inactive) is always supported."""
         return not version or (
             version in self._shared if name == rules.SHARED else (name, version) in self._applications
         )
 
     def at(self, state: StateReader, time_ms: int) -> Registry:
-        """See `Rules.at`."""
+        """Return the registry of the contracts in force for this state and block time."""
         wanted = rules.in_force(state, time_ms)
         known = self._known.get(wanted)
         if known is None:
@@ -242,7 +243,7 @@ class Rulebook:
 
 
 def _place(error: Exception, module: str) -> str:
-    """Where in the contract's module it happened, for the contract's author. Details are never agreed on."""
+    """Describe where in the contract's module an exception arose. Error details are not part of consensus."""
     line, frame = 0, error.__traceback__
     while frame is not None:
         if frame.tb_frame.f_globals["__name__"] == module:
@@ -252,14 +253,16 @@ def _place(error: Exception, module: str) -> str:
 
 
 def default_registry() -> Registry:
-    """The rules that every network has, without applications."""
+    """Return a registry of the newest shared contracts, without applications."""
     return Registry()
 
 
 def operation(name: str, body: codec.Wire) -> Operation:
-    """An operation ready to be signed. Raises Refused `transaction.unknown_operation`, `codec.*`, as nodes would.
+    """Validate and encode an operation for signing. Raises Refused `transaction.unknown_operation` or `codec.*`, as
+    nodes would.
 
-    That an application's body belongs to its name is for the nodes to say: they know what their network runs.
+    For an application's operation, only nodes can check that the body matches the name, because they know the
+    active version.
     """
     spec = _SHARED.operations.get(name)
     if spec is None and name.partition(".")[0] in _SHARED_GROUPS:
@@ -276,7 +279,7 @@ def _encoded(spec: OperationSpec, result: codec.Wire | None) -> bytes:
     if result is None and spec.result is None:
         return b""
     if result is None or spec.result is None or not isinstance(result, spec.result):
-        raise TypeError(f"{spec.name} declares another result")
+        raise TypeError(f"the handler of {spec.name} did not return its declared result type")
     raw = codec.encode(result)
     if len(raw) > RESULT_BYTES_MAX:
         raise ValueError(f"the result of {spec.name} has {len(raw)} bytes")

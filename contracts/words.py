@@ -1,7 +1,8 @@
-"""What contracts decided and keep, in words: for `receipt verify`, logs and people. Nothing here is agreed on.
+"""Format contract decisions, operations and state as readable text for `receipt verify` and logs. Not part of
+consensus.
 
-Ids are shown in hexadecimal, or by the name that the caller knows for them. Times are block time, in UTC. `registry`
-has the applications whose operations, results and entries are to be read too.
+Ids appear in hexadecimal unless the caller supplies a name. Times are block times in UTC. Pass a `registry` with
+applications to describe their operations, results and entries too.
 """
 
 from __future__ import annotations
@@ -41,26 +42,26 @@ BASES: Final[dict[str, str]] = {
     "legal-mandate": "on a legal mandate",
     "no-basis": "nothing permits it",
     "policy": "on the network's policy",
-    "representative": "to the patient, or to who represents the patient",
+    "representative": "to the patient or the patient's representative",
     "suspended": "the reader, its institution or the patient is suspended",
     UNKNOWN: "it does not exist, or is not visible yet",
 }
-"""Each basis of a verdict, as the end of a sentence."""
+"""The phrase that describes each verdict basis."""
 
 REASONS: Final[dict[str, str]] = {
     "birth": "its author enrolled the patient within a year",
     "emergency": "its author declared an emergency within a year",
-    "none": "not confirmed: its author had no reason to write into this chart",
-    "order": "somebody who treats the patient ordered it",
+    "none": "not confirmed: its author had no basis to write to this chart",
+    "order": "a provider who treats the patient ordered it",
     "patient": "the patient asked for it",
     "representative": "its author represents or manages the patient",
     "treatment": "its author treats the patient, or did within a year",
 }
-"""Each reason for which a record was written, as a sentence."""
+"""The phrase that describes each basis for writing a record."""
 
 
 def time_in_words(time_ms: int) -> str:
-    """Block time (milliseconds since 1970) as a date and time in UTC."""
+    """Format a block time (milliseconds since 1970) as a UTC date and time."""
     year, month, day = day_of(time_ms)
     of_day = time_ms % DAY_MS
     seconds, millis = divmod(of_day, 1_000)
@@ -71,7 +72,7 @@ def time_in_words(time_ms: int) -> str:
 
 
 def describe_decision(decision: Decision, names: Names = _NO_NAMES) -> list[str]:
-    """Who asked, when and for what; then a line for each verdict."""
+    """Describe an access decision: the requester, time and purpose, followed by one line per verdict."""
     reader = _name(decision.reader, names)
     employer = "" if decision.institution is None else f" of institution {_name(decision.institution, names)}"
     return [
@@ -82,13 +83,13 @@ def describe_decision(decision: Decision, names: Names = _NO_NAMES) -> list[str]
 
 
 def describe_verdict(verdict: Verdict, names: Names = _NO_NAMES) -> str:
-    """One verdict, in one line."""
+    """Describe one verdict in one line."""
     what = "everything" if verdict.records is None else _count(len(verdict.records), "record")
     where = "" if verdict.compartment is None else f" in compartment {_name(verdict.compartment, names)}"
     whose = "" if verdict.patient is None else f" of patient {_name(verdict.patient, names)}"
     basis = BASES.get(verdict.basis, verdict.basis)
     ground = "" if verdict.ground is None else f" ({_name(verdict.ground, names)})"
-    owed = ", as far as its conditions let" if verdict.obligations else ""
+    owed = ", subject to its conditions" if verdict.obligations else ""
     if verdict.allow:
         until = time_in_words(verdict.valid_until)
         return f"ALLOW {what}{where}{whose}: {basis}{ground}{owed}, to be fetched before {until}."
@@ -96,20 +97,20 @@ def describe_verdict(verdict: Verdict, names: Names = _NO_NAMES) -> str:
 
 
 def describe_written(written: Written | None) -> str:
-    """Why a record stands in a chart, and what was decided on it since."""
+    """Describe a record's basis for writing, and whether it was confirmed or hidden."""
     if written is None:
-        return "recorded before the network asked for reasons"
+        return "recorded before the network required a basis for writing"
     if written.is_hidden:
-        return "not confirmed, and hidden by the patient or who speaks for the patient"
+        return "not confirmed, and hidden by the patient or a representative"
     if written.reason == NONE and written.is_confirmed:
-        return "confirmed by the patient or who speaks for the patient"
+        return "confirmed by the patient or a representative"
     return REASONS[written.reason]
 
 
 def describe_operation(
     operation: Operation, names: Names = _NO_NAMES, registry: Registry = _SHARED
 ) -> list[str]:
-    """An operation's name, and a line for each field of its body. Raises Refused where no node would read it."""
+    """Describe an operation as its name and one line per body field. Raises Refused if it is unknown or malformed."""
     spec = registry.operations.get(operation.name)
     if spec is None:
         raise Refused("transaction.unknown_operation", operation.name)
@@ -120,7 +121,7 @@ def describe_operation(
 def describe_result(
     name: str, raw: bytes, names: Names = _NO_NAMES, registry: Registry = _SHARED
 ) -> list[str]:
-    """The result of the operation of this name. Raises Refused where no contract gives such a result."""
+    """Describe the encoded result of the named operation. Raises Refused if it is unknown or malformed."""
     spec = registry.operations.get(name)
     if spec is None:
         raise Refused("transaction.unknown_operation", name)
@@ -132,17 +133,20 @@ def describe_result(
 def describe_entry(
     key: bytes, value: bytes, names: Names = _NO_NAMES, registry: Registry = _SHARED
 ) -> list[str]:
-    """A state entry, as a proof of presence holds it. Raises Refused where no contract keeps such an entry."""
+    """Describe a state entry from its key and value.
+
+    Raises Refused if no contract owns the key or the value is malformed.
+    """
     slot = registry.slot_of(key)
     if slot is None or len(key) != len(slot.prefix) + sum(slot.parts):
-        raise Refused("codec.malformed", "no contract keeps an entry under this key")
+        raise Refused("codec.malformed", "no contract stores entries under this key")
     return [f"{slot.kind.__name__} {key[len(slot.prefix) :].hex()}", *_describe(slot.decode(value), names)]
 
 
 def describe_receipt(
     leaf: ReceiptLeaf, operations: list[Operation], names: Names = _NO_NAMES, registry: Registry = _SHARED
 ) -> list[str]:
-    """What became of a transaction whose operations are at hand."""
+    """Describe a transaction's outcome, given its receipt leaf and operations."""
     if leaf.code != OK:
         cause = CATALOGUE[leaf.code].cause if leaf.code in CATALOGUE else "an unknown code"
         failed = "" if leaf.failed is None else f" at operation {leaf.failed}"

@@ -1,7 +1,7 @@
-"""Changing what an institution may do: accrediting an issuer, naming an authority, taking either back.
+"""Change an institution's roles, for example to accredit an issuer or appoint an authority.
 
-Founders state the first roles in the genesis document; later ones are governance's affair, and take effect at once:
-credentials of an institution that is an issuer no more are worth nothing from that block on.
+The genesis document sets the initial roles, and governance changes them with immediate effect. If an institution
+loses the issuer role, its credentials are invalid from that block on.
 """
 
 from __future__ import annotations
@@ -29,7 +29,10 @@ ROLES_CHANGED: Final = EventKind("governance.roles_changed", RolesChanged)
 
 
 def check_roles(institution: bytes, roles: Sequence[str], context: OperationContext) -> None:
-    """Whether a standing institution may have these roles. Raises Refused `identity.*`."""
+    """Check that the target is an active institution and that the roles are sorted and unique.
+
+    Raises Refused `identity.*`.
+    """
     if identity.require(context.state, institution).kind != identity.INSTITUTION:
         raise Refused("identity.not_an_institution", institution.hex())
     if list(roles) != sorted({*roles}):
@@ -37,7 +40,7 @@ def check_roles(institution: bytes, roles: Sequence[str], context: OperationCont
 
 
 def change_roles(institution: bytes, roles: list[identity.Role], context: OperationContext) -> None:
-    """Write an institution's new roles: who may do so is for the caller to ask. Raises Refused `identity.*`."""
+    """Store an institution's new roles. The caller must authorise the change. Raises Refused `identity.*`."""
     check_roles(institution, roles, context)
     known = identity.require(context.state, institution)
     identity.IDENTITIES.put(context.state, msgspec.structs.replace(known, roles=roles), institution)

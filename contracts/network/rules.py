@@ -1,17 +1,18 @@
-"""Rules: a network runs what its state says, and never what a node finds on its own disk.
+"""Protocol upgrades: state determines which contract versions a network runs, regardless of what a node has installed.
 
-A network's rules are the shared contracts in some version, and applications, each in some version. Institutions switch
-them on, off, or to another version by vote, from a time on. In a block those are in force that the state and the block
-time of its parent say, so all nodes change over with the same block. An operation that is not in force is to every node
-what it is to a program that never heard of it: `transaction.unknown_operation`, body unread.
+A network runs one version of the shared contracts (the protocol version) and one version of each active
+application. Institutions vote to activate, deactivate or change a version from a given time. The versions in force
+for a block follow from its parent's state and block time, so all nodes switch at the same block. An operation that
+is not in force fails with `transaction.unknown_operation` without its body being read, exactly as on a node that
+lacks it.
 
-A switch takes two majorities before its time, each a quorum of the validators: of institutions that approve, and of
-nodes that have said that they have the version. Else it lapses. Switching off needs no node to have anything.
+An upgrade needs two quorums of validators before its activation time: institutions that approve it, and nodes that
+report supporting the version. Otherwise it lapses. Deactivation needs only the approvals.
 
-A network that says nothing runs what the first release ran (`RELEASED`), where there was no such vote. Its
-institutions vote on it first: a proposal that the first release can execute, since it leaves the settings as
-they are, under an id that is fixed here. Once it is accepted, shared version 2 is in force, and with it the operations
-below. Networks that are founded since begin with the newest version.
+A network whose state has no entry runs the first release's versions (`RELEASED`), which had no upgrade vote. It
+first votes on a proposal with a fixed id that leaves the settings unchanged, so that the first release can execute
+it. Once that is accepted, protocol version 2 and the operations below are in force. New networks start with the
+newest version.
 """
 
 from __future__ import annotations
@@ -34,17 +35,19 @@ from consilium.ledger.validators import VALIDATORS_MAX, ValidatorSet
 from consilium.ledger.weight import Weight
 
 SHARED: Final = "shared"
-"""The name of the rules that every network has."""
+"""The name of the shared contracts, whose version is the protocol version."""
 SWITCHES_MAX: Final = 96
 WAITING_MAX: Final = 8
-"""Switches that are neither in force nor lapsed, at a time."""
+"""The maximum number of pending upgrades."""
 ALONE_MAX: Final = 2
-"""Of these, how many one institution may have proposed that nobody else has approved: it fills the list for nobody."""
+"""The maximum number of pending upgrades that only their proposer has approved, so that one institution cannot fill
+the list.
+"""
 AHEAD_MS_MAX: Final = 365 * 24 * 60 * 60 * 1000
 NAME_CHARS_MAX: Final = 32
 VERSION_MAX: Final = 65_535
 FIRST_VOTES_MAX: Final = 64
-"""How often a network of the first release may try to agree on shared version 2."""
+"""The number of attempts that a first-release network has to vote for protocol version 2."""
 _FIRST_VOTE: Final = Tag("consilium/rules/2")
 
 _S = TypeVar("_S", "Switch", "Switched")
@@ -56,22 +59,24 @@ Version = Annotated[int, msgspec.Meta(ge=0, le=VERSION_MAX), fields.RULE]
 
 
 class Rules(codec.Wire, frozen=True):
-    """A set of rules by name, in a version; 0 is none."""
+    """A version of the shared contracts or of an application. Version 0 means inactive."""
 
     name: Name
     version: Version
 
 
 class FoundRules(codec.Wire, frozen=True):
-    """`rules.found`: in the genesis document, what runs from the beginning, in the order of names, each once."""
+    """`rules.found`: in the genesis document only, sets the initial contract versions, sorted by name and without
+    duplicates.
+    """
 
     rules: Annotated[list[Rules], msgspec.Meta(max_length=SWITCHES_MAX), fields.RULE]
 
 
 class SwitchRules(codec.Wire, frozen=True):
-    """`rules.switch`: by an institution that runs a validator, which proposes other rules from a time on, or approves
-    what others proposed, in the same words. As long as nobody else has approved it, the proposer may change the
-    time."""
+    """`rules.switch`: an institution that runs a validator proposes activating a version from a given time, or
+    approves an identical proposal. The proposer may change the time until another institution has approved.
+    """
 
     name: Name
     version: Version
@@ -79,8 +84,10 @@ class SwitchRules(codec.Wire, frozen=True):
 
 
 class Equipped(codec.Wire, frozen=True):
-    """`rules.equipped`: by the institution that runs the validator `key`, which has a version that is proposed. Nodes
-    say it by themselves."""
+    """`rules.equipped`: the institution that runs the validator `key` reports that it supports a proposed version.
+
+    Nodes send this automatically.
+    """
 
     name: Name
     version: Version
@@ -88,7 +95,10 @@ class Equipped(codec.Wire, frozen=True):
 
 
 class Switch(codec.Wire, frozen=True):
-    """`is_accepted` and `is_equipped` stay once they hold. After `from_ms` nothing of it changes any more."""
+    """A pending upgrade with its approvals and ready validators.
+
+    `is_accepted` and `is_equipped` never revert, and it is frozen at `from_ms`.
+    """
 
     name: Name
     version: Version
@@ -100,17 +110,17 @@ class Switch(codec.Wire, frozen=True):
 
     @property
     def is_due(self) -> bool:
-        """Whether it comes into force at its time."""
+        """Whether the upgrade has both quorums and will activate at its time."""
         return self.is_accepted and self.is_equipped
 
     @property
     def rules(self) -> Rules:
-        """What it switches to."""
+        """The version that this upgrade activates."""
         return Rules(self.name, self.version)
 
 
 class Switched(codec.Wire, frozen=True):
-    """A switch whose time was over when another was voted on; `is_due`: it came into force."""
+    """An upgrade whose activation time has passed. `is_due` says whether it took effect."""
 
     name: Name
     version: Version
@@ -119,14 +129,14 @@ class Switched(codec.Wire, frozen=True):
 
 
 class Switches(codec.Wire, frozen=True):
-    """All that matter, each list in the order of times."""
+    """The state entry of past and pending upgrades, each list sorted by activation time."""
 
     past: Annotated[list[Switched], msgspec.Meta(max_length=SWITCHES_MAX), fields.RULE]
     waiting: Annotated[list[Switch], msgspec.Meta(max_length=WAITING_MAX), fields.RULE]
 
 
 class SwitchChanged(codec.Wire, frozen=True):
-    """The data of the events: where a switch stands; weights are validators."""
+    """The data of upgrade events: the counts of approving, ready and required validators."""
 
     name: Name
     version: Version
@@ -137,18 +147,18 @@ class SwitchChanged(codec.Wire, frozen=True):
 
 
 RELEASED: Final = (Rules("recovery", 1), Rules(SHARED, 1))
-"""What every network runs whose state says nothing."""
+"""The versions of a network whose state has no upgrade entry."""
 SWITCHES: Final = Slot(keys.RULES, (), Switches, 48 * 1024)
 PROPOSED: Final = EventKind("rules.proposed", SwitchChanged)
 APPROVED: Final = EventKind("rules.approved", SwitchChanged)
 EQUIPPED: Final = EventKind("rules.equipped", SwitchChanged)
 
 
-# --- questions others ask -------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def in_force(state: StateReader, time_ms: int) -> tuple[Rules, ...]:
-    """The rules of the block whose parent left this state at this block time, in the order of names."""
+    """Return the contract versions, sorted by name, for the block whose parent has this state and block time."""
     if SWITCHES.get(state) is None:
         last = last_vote(state)
         if last is None or last[1].outcome != "accepted":
@@ -158,17 +168,17 @@ def in_force(state: StateReader, time_ms: int) -> tuple[Rules, ...]:
 
 
 def shared_version(state: StateReader, time_ms: int) -> int:
-    """The version of the shared rules among those `in_force`: what a network does not know yet, nobody submits."""
+    """Return the protocol version in force, so that clients submit only operations that the network supports."""
     return next(one.version for one in in_force(state, time_ms) if one.name == SHARED)
 
 
 def first_vote(attempt: int) -> bytes:
-    """The id of the proposal by which a network of the first release agrees on shared version 2."""
+    """Return the fixed proposal id of a first-release network's nth attempt to enable protocol version 2."""
     return _FIRST_VOTE.digest(attempt.to_bytes(2, "big"))[:16]
 
 
 def last_vote(state: StateReader) -> tuple[int, ballot.Proposal] | None:
-    """The newest of these proposals: one that was rejected or has lapsed is followed by another."""
+    """Return the latest attempt to enable protocol version 2 as (attempt number, proposal), or None."""
     found = None
     for attempt in range(FIRST_VOTES_MAX):
         proposal = ballot.PROPOSALS.get(state, first_vote(attempt))
@@ -181,19 +191,19 @@ def last_vote(state: StateReader) -> tuple[int, ballot.Proposal] | None:
 
 
 def past(state: StateReader, time_ms: int) -> list[Switched]:
-    """Switches whose time has come: those in force, and those that lapsed not long ago."""
+    """Return the upgrades whose activation time has passed: those in force and those that lapsed recently."""
     known = _switches(state)
     over = known.past + [_over(one) for one in known.waiting]
     return [one for one in over if one.from_ms <= time_ms]
 
 
 def waiting(state: StateReader, time_ms: int) -> list[Switch]:
-    """Switches whose time is to come, whether they are accepted or not."""
+    """Return the upgrades whose activation time is in the future, whether accepted or not."""
     return [one for one in _switches(state).waiting if time_ms < one.from_ms]
 
 
 def founded(rules: Iterable[Rules]) -> FoundRules:
-    """The genesis operation for these."""
+    """Build the genesis operation that activates these contract versions."""
     return FoundRules(sorted(rules, key=lambda one: one.name))
 
 
@@ -203,7 +213,11 @@ def founded(rules: Iterable[Rules]) -> FoundRules:
 def _found(body: FoundRules, context: OperationContext) -> None:
     names = [one.name for one in body.rules]
     if names != sorted({*names}) or SHARED not in names or SWITCHES.get(context.state) is not None:
-        raise Refused("genesis.malformed", "its rules are not in the order of names, each once")
+        raise Refused(
+            "genesis.malformed",
+            "its contract versions must include the shared contracts, be sorted by name and have no "
+            "duplicates",
+        )
     SWITCHES.put(context.state, Switches(_at_once(body.rules), []))
 
 
@@ -245,11 +259,11 @@ def _equipped(body: Equipped, context: OperationContext) -> SwitchChanged:
     return _keep(changed, EQUIPPED, context)
 
 
-# --- inside ---------------------------------------------------------------------------------------------------------
+# --- internal ---------------------------------------------------------------------------------------------------------
 
 
 def _upgraded() -> tuple[Rules, ...]:
-    """What a network of the first release runs once it has agreed on shared version 2."""
+    """Return the versions that a first-release network runs after enabling protocol version 2."""
     return tuple(Rules(one.name, 2 if one.name == SHARED else one.version) for one in RELEASED)
 
 
@@ -278,19 +292,26 @@ def _proposed(body: SwitchRules, context: OperationContext) -> Switch:
     wanted = Rules(body.name, body.version)
     others = [one for one in waiting(context.state, context.time_ms) if one.rules != wanted]
     current = {one.name: one.version for one in in_force(context.state, context.time_ms)}
-    # What is in force may be switched to for the time after another switch: so an agreed one is taken back.
+    # The current version may be scheduled after another pending upgrade, which is how an agreed upgrade is
+    # reverted.
     is_changed_before = any(one.name == body.name and one.from_ms < body.from_ms for one in others)
     if current.get(body.name, 0) == body.version and not is_changed_before:
         raise Refused("rules.in_force_already", f"{body.name}, version {body.version}")
     if len(others) >= WAITING_MAX:
-        raise Refused("rules.too_many", f"{WAITING_MAX} are waiting")
+        raise Refused("rules.too_many", f"{WAITING_MAX} upgrades are already pending")
     if sum(one.approvals == [context.sender] for one in others) >= ALONE_MAX:
-        raise Refused("rules.too_many", f"{ALONE_MAX} of this institution's are approved by nobody else")
+        raise Refused(
+            "rules.too_many",
+            f"this institution already has {ALONE_MAX} pending upgrades that no other has approved",
+        )
     return Switch(body.name, body.version, body.from_ms, [], [], False, body.version == 0)
 
 
 def _keep(switch: Switch, kind: EventKind, context: OperationContext) -> SwitchChanged:
-    """Of the past only what is in force stays, and what lapsed last: the events tell the rest."""
+    """Store an upgrade and emit its event.
+
+    Only active and recently lapsed past upgrades are retained; events hold the rest.
+    """
     state, time_ms = context.state, context.time_ms
     over = past(state, time_ms)
     last = {one.name: one for one in over if one.is_due}
@@ -299,7 +320,7 @@ def _keep(switch: Switch, kind: EventKind, context: OperationContext) -> SwitchC
     others = [one for one in waiting(state, time_ms) if one.rules != switch.rules]
     known = Switches(_in_time(kept), _in_time([*others, switch]))
     if len(known.past) > SWITCHES_MAX:
-        raise Refused("rules.too_many", f"{len(kept)} are kept")
+        raise Refused("rules.too_many", f"{len(kept)} past upgrades are stored")
     SWITCHES.put(state, known)
     validators = _validators(context)
     approving = sum(1 for one in validators.validators if one.institution in switch.approvals)
@@ -316,7 +337,7 @@ def _in_time(switches: list[_S]) -> list[_S]:
 
 def _validators(context: OperationContext) -> ValidatorSet:
     if context.validators is None:
-        raise ValueError("the context knows no validators")
+        raise ValueError("the operation context has no validator set")
     decided = ballot.VALIDATORS.get(context.state)
     identity.require(context.state, context.sender)
     return context.validators if decided is None else ValidatorSet(decided.validators)

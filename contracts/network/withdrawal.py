@@ -1,7 +1,7 @@
-"""Taking a proposal back: who made it may end it while it is open, whoever approves it by then.
+"""Proposal withdrawal: the proposer can end an open proposal, regardless of its approvals.
 
-It stays in state as withdrawn, and leaves room for another of the institution's at once. From version 4 of the shared
-rules on; before, an institution that changed its mind waits until its proposal lapses.
+The proposal stays in state as withdrawn and immediately stops counting against the institution's limit. Available
+from protocol version 4; before that, the proposer must wait for it to lapse.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from consilium.ledger.weight import Weight
 
 
 class WithdrawProposal(codec.Wire, frozen=True):
-    """`governance.withdraw`: by the institution that proposed it, whether it runs a validator still or not."""
+    """`governance.withdraw`: the proposer withdraws an open proposal, even if it no longer runs a validator."""
 
     proposal: fields.Id
 
@@ -63,4 +63,4 @@ CONTRACT: Final[Contract] = replace(
     ),
     events=(*governance.CONTRACT.events, WITHDRAWN),
 )
-"""Governance of version 1, with proposals that can be withdrawn."""
+"""The governance contract of version 1, extended with proposal withdrawal."""

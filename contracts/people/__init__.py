@@ -1,1 +1,1 @@
-"""Who is who: identities and their keys, sessions, teams, credentials, and who speaks for a patient. Pure."""
+"""The contracts for identities, keys, sessions, teams, credentials and patients' representatives."""

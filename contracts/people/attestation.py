@@ -1,7 +1,7 @@
-"""A second signature inside an operation: a witness, a second person, an institution that countersigns.
+"""Co-signatures inside an operation, by a witness, a second clinician or a countersigning institution.
 
-Who attests signs the very body, as the sender will submit it, with the attestation itself left out. Every attested body
-carries an id or a count that is used once, so an attestation serves once.
+The co-signer signs the exact body that the sender will submit, without the co-signature field. Every co-signed body
+contains a single-use id or counter, so a co-signature cannot be replayed.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _TAG: Final = Tag("consilium/attestation/1")
 
 
 class Attestation(codec.Wire, frozen=True):
-    """Who attests, with which of its keys, and the signature over `attestation_digest`."""
+    """A co-signature: the signer's identity, its key, and the signature over `attestation_digest`."""
 
     identity: fields.Proxy
     key: fields.SigningKey
@@ -29,14 +29,17 @@ class Attestation(codec.Wire, frozen=True):
 
 
 def attestation_digest(*, chain_id: bytes, sender: bytes, operation: str, body: codec.Wire) -> Digest:
-    """What is signed (32 bytes): this operation with this body, without an attestation, by this sender."""
+    """Return the digest that a co-signer signs: the network, sender, operation and body without the co-signature."""
     return _TAG.digest(codec.encode((chain_id, sender, operation, codec.encode(body))))
 
 
 def require_attested(
     attestation: Attestation, operation: str, bare: codec.Wire, context: OperationContext
 ) -> identity.Identity:
-    """Who attests, if it stands and signed `bare`. Raises Refused `attestation.bad_signature`, `identity.*`."""
+    """Verify a co-signature over `bare` and return the active signer.
+
+    Raises Refused `attestation.bad_signature` or `identity.*`.
+    """
     problem = identity.key_standing(context.state, attestation.identity, attestation.key, context.time_ms)
     if problem is not None:
         raise Refused(problem, attestation.identity.hex())
@@ -55,11 +58,11 @@ def require_other_institution(
     involved: tuple[bytes, ...],
     context: OperationContext,
 ) -> bytes:
-    """The institution that countersigned; it is none of those involved, employs none of them, and formed no such team.
+    """Verify that an independent institution countersigned, and return its id.
 
-    An institution that speaks as its staff could else countersign itself.
-
-    Raises Refused `attestation.missing`, `attestation.not_independent`, and as `require_attested`.
+    It must not be one of `involved`, employ one of them or own one of their teams; otherwise an institution acting
+    through its staff could countersign itself. Raises Refused `attestation.missing`, `attestation.not_independent`,
+    and as `require_attested`.
     """
     if attestation is None:
         raise Refused("attestation.missing", operation)
@@ -72,13 +75,13 @@ def require_other_institution(
 
 
 def _sides(state: StateReader, who: bytes) -> tuple[bytes | None, ...]:
-    """Who somebody is, and whose: an employer, or the institution that formed a team."""
+    """Return an identity or team together with its employer or owning institution."""
     team = TEAMS.get(state, who)
     return (who, institution_of(state, who) if team is None else team.owner)
 
 
 def institution_of(state: StateReader, who: bytes) -> bytes | None:
-    """The institution that somebody is, or works for; None for a patient, a guest, or for nobody known."""
+    """Return the institution that an identity is or works for, or None for a patient, guest or unknown id."""
     known = identity.IDENTITIES.get(state, who)
     if known is None or known.kind in (identity.PATIENT, identity.GUEST):
         return None

@@ -1,16 +1,16 @@
-"""Carried acts: what somebody says who is not enrolled, handed in by a member, who pays for it.
+"""Relayed operations: meta-transactions that are signed with a one-time key and submitted, and paid for, by a member.
 
-Whoever is enrolled acts under one pseudonym, which would tie all that a person does together. So a prescription, a
-visit or a voucher gets a key of its own, which the application keeps beside it. Who has the secret (a wallet, or the
-paper that a pharmacy is shown) speaks for this one thing, and for nothing else. The act lies inside the body of an
-operation, in a field of its own, and signs the rest of that very body, which names the thing:
+An enrolled person acts under one pseudonym, which would link all their activity. A prescription, visit or voucher
+therefore gets its own key, stored with the object. The holder of the secret (a wallet, or a printout shown at a
+pharmacy) can sign for that object only. The signature is a field of the operation's body and covers the rest of the
+body, which names the object:
 
     carried.require(body.act, "prescription.claim", replace(body, act=None), slip.key, context, once=True)
 
-It has its own end, because a transaction lives ten minutes, and a pharmacy without a network hands in days later. It
-may name who hands it in, and does where that one gains by it: others see it on its way. An act that serves `once` is
-remembered by its digest, and refused whoever hands it in again; where the thing's workflow lets nothing through behind
-it, there is no need to remember it.
+It has its own expiry, because a transaction is valid for only ten minutes and an offline pharmacy may submit days
+later. It can name its relayer, and should if the relayer benefits, because others can see it in transit. With
+`once`, its digest is stored to prevent replay; that is unnecessary if the object's workflow already prevents
+repetition.
 """
 
 from __future__ import annotations
@@ -28,18 +28,23 @@ _TAG: Final = Tag("consilium/carried-act/1")
 
 
 class CarriedAct(codec.Wire, frozen=True):
-    """`carrier` is who hands it in, or None for any member; `signature` is over `act_digest`. It holds before
-    `not_after` (block time)."""
+    """The authorisation of a relayed operation, valid before `not_after` (block time).
+
+    `carrier` is the permitted relayer, or None for any member. `signature` covers `act_digest`.
+    """
 
     carrier: Annotated[
-        codec.Bytes16 | None, fields.Why("who may hand it in: on the way nobody else can take it")
+        codec.Bytes16 | None,
+        fields.Why("the permitted relayer, so that no other can intercept the operation"),
     ]
     not_after: fields.Instant
-    signature: Annotated[codec.Bytes64, fields.Why("shows that the holder of the thing's own key wants it")]
+    signature: Annotated[
+        codec.Bytes64, fields.Why("proves that the holder of the object's own key authorised the operation")
+    ]
 
 
 class UsedAct(codec.Wire, frozen=True):
-    """That an act was handed in, and until when it would have held."""
+    """Marks a single-use relayed operation as used, with its original expiry."""
 
     not_after: fields.Instant
 
@@ -50,18 +55,19 @@ USED: Final = Slot(keys.CARRIED, (ID_BYTES,), UsedAct, 16)
 def act_digest(
     *, chain_id: bytes, operation: str, key: bytes, carrier: bytes | None, not_after: int, body: codec.Wire
 ) -> Digest:
-    """What the thing's key signs (32 bytes): this operation with this body, without the act, on this network."""
+    """Return the digest that a one-time key signs: network, operation, relayer, expiry and the body without its
+    `act`."""
     return _TAG.digest(codec.encode((chain_id, operation, key, carrier, not_after, codec.encode(body))))
 
 
 def require(
     act: CarriedAct, operation: str, bare: codec.Wire, key: bytes, context: OperationContext, *, once: bool
 ) -> None:
-    """That the holder of `key` wants `bare`, here and now, by this sender. Raises Refused `carried.*`."""
+    """Verify that the holder of `key` authorised `bare` for this sender and time. Raises Refused `carried.*`."""
     if act.carrier not in (None, context.sender):
         raise Refused("carried.other_carrier", context.sender.hex())
     if context.time_ms >= act.not_after:
-        raise Refused("carried.over", f"it ended at {act.not_after} ms")
+        raise Refused("carried.over", f"the signed operation expired at {act.not_after} ms")
     digest = act_digest(
         chain_id=context.chain_id,
         operation=operation,

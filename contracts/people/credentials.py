@@ -1,13 +1,13 @@
-"""Credentials: what an accredited institution says about somebody, until when, and that it took it back.
+"""Credentials: time-limited, revocable statements that an accredited institution makes about an identity.
 
-A *licence* says that a practitioner may treat; a *part2* credential, that an institution or practitioner is a program
-under 42 CFR Part 2, so that what it writes is about substance use; an *auditor* may see whom a
-patient's records were disclosed to. Issuers are institutions with the role; nobody issues to itself or to its own
-employees, because a licence that the employer issues protects nobody.
+A *licence* says that a practitioner may treat patients. A *part2* credential says that an institution or
+practitioner is a program under 42 CFR Part 2, so its records concern substance use. An *auditor* may see a
+patient's accounting of disclosures. Issuers are institutions with that role, and cannot issue to themselves or
+their employees, because such a licence would be no safeguard.
 
-A licence may name a *holder*: a lasting key of the subject's, which the issuer saw in the subject's own hand (a card, a
-phone) and which signed for it. The employer, who opens session keys at will, never has that key: where the word of the
-person counts, and not that of the employer, this key must have signed.
+A licence may name a *holder*: a permanent key that the issuer saw in the subject's possession (a card or phone) and
+that signed for the licence. The employer can create session keys but never has this key, so operations that need
+the person's own signature require it.
 """
 
 from __future__ import annotations
@@ -42,8 +42,10 @@ _HOLDER: Final = Tag("consilium/credential-holder/1")
 
 
 class IssueCredential(codec.Wire, frozen=True):
-    """`credential.issue`: by an institution with the role `issuer`. `holder` is a lasting key of the subject, and
-    `proof` its signature over `holder_digest`; both or neither."""
+    """`credential.issue`: an institution with the role `issuer` issues a credential.
+
+    `holder` is a permanent key of the subject and `proof` its signature over `holder_digest`; give both or neither.
+    """
 
     credential: fields.Id
     subject: fields.Who
@@ -54,14 +56,16 @@ class IssueCredential(codec.Wire, frozen=True):
 
 
 class RevokeCredential(codec.Wire, frozen=True):
-    """`credential.revoke`: by its issuer."""
+    """`credential.revoke`: the issuer revokes a credential."""
 
     credential: fields.Id
 
 
 class Credential(codec.Wire, frozen=True):
-    """A credential in state, for ever. `revoked_ms` is None while it was not taken back, `holder` where no key is bound
-    to it."""
+    """The permanent state entry of a credential.
+
+    `revoked_ms` is None unless revoked, and `holder` is None if no key is bound.
+    """
 
     issuer: fields.Who
     subject: fields.Who
@@ -78,14 +82,14 @@ REVOKED: Final = EventKind("credential.revoked", RevokeCredential)
 
 
 def holder_digest(*, chain_id: bytes, issuer: bytes, credential: bytes, subject: bytes) -> Digest:
-    """What the holder's key signs (32 bytes), before its issuer's eyes: this credential, of this issuer, is mine."""
+    """Return the digest that the subject's key signs, in the issuer's presence, to bind itself to a credential."""
     return _HOLDER.digest(codec.encode((chain_id, issuer, credential, subject)))
 
 
 def problem_of(state: StateReader, credential: bytes, subject: bytes, kind: str, time_ms: int) -> str | None:
-    """None where the credential says so of the subject at that block time, else the code that says why not.
+    """Return None if the credential is valid for this subject and kind at `time_ms`, otherwise the error code.
 
-    Its issuer must stand and have the role still, and be another than whom the subject works for now.
+    The issuer must still be active and accredited, and must not be the subject's current employer.
     """
     known = CREDENTIALS.get(state, credential)
     if known is None or known.subject != subject or known.kind != kind:
@@ -109,7 +113,7 @@ def require_held(
     employers: tuple[bytes | None, ...],
     time_ms: int,
 ) -> None:
-    """A licence of the subject's, bound to the very key that signed, by an issuer that is none of the employers.
+    """Check that the subject has a valid licence bound to `key`, from an issuer not in `employers`.
 
     Raises Refused `credential.*`.
     """
@@ -149,7 +153,7 @@ def _require_holder(body: IssueCredential, subject: identity.Identity, context: 
     digest = holder_digest(
         chain_id=context.chain_id, issuer=context.sender, credential=body.credential, subject=body.subject
     )
-    # A session key is the employer's word: only a lasting one is the person's.
+    # The employer controls session keys, so only a permanent key proves the person's own consent.
     if body.holder is None or body.proof is None or body.holder not in subject.keys:
         raise Refused("credential.bad_holder", body.subject.hex())
     if not verify(body.holder, digest, body.proof):

@@ -1,12 +1,12 @@
-"""Guests: somebody with whom a patient shares by a link, and whom no member enrolled.
+"""Guests: recipients of a patient's share link, who have no account on the network.
 
-The patient invites a guest in their own transaction, and says in a consent beside it what the guest may read. From then
-on a guest is a reader as others are: each request is decided and logged, and custodians obey. But nothing comes to a
-guest by itself: no consent to everybody, no team, no treatment, no second key. The guest's key ends by itself, and the
-patient can end it before. Who stands behind it, the ledger does not know.
+The patient invites a guest and grants a consent in the same transaction. The guest then reads like any reader: each
+request is decided and logged. A guest gets no implicit access, such as consents to everyone, teams, treatment
+relationships or additional keys. The guest's key expires automatically, and the patient can revoke it earlier. The
+ledger does not know who the guest is.
 
-The link has a key of its own, the *door*. Nodes keep the guest's key for it, in a sealed letter
-(`contracts.kernel.letters`), and give that to whoever comes with the link and the right passcode.
+The link has its own key, called the *door*. Nodes store the guest's keys as encrypted private data
+(`contracts.kernel.letters`), and return it for the link key and the correct passcode.
 """
 
 from __future__ import annotations
@@ -36,18 +36,23 @@ from consilium.ledger.transaction import identity_of
 
 GUEST_MS_MAX: Final = 90 * DAY_MS
 LABELS_MS: Final = 365 * DAY_MS
-"""So long after its end nodes still tell the patient what a link was: the access log names the guest by an id."""
+"""How long after expiry nodes still serve a link's label to the patient, because the access log shows only the guest's
+id.
+"""
 
 DoorKey = Annotated[
-    codec.Bytes32, fields.Why("made for one link: nodes give the link's letter to its holder alone")
+    codec.Bytes32, fields.Why("a one-time link key; nodes serve the link's private data only to its holder")
 ]
 
 _TAG: Final = Tag("consilium/guest/1")
 
 
 class Invite(codec.Wire, frozen=True):
-    """`guest.invite`: by a patient, until `not_after`, at most GUEST_MS_MAX ahead. `proof` is the new key's signature
-    over `guest_digest`; `door` is the link's key, and `sealed` the digest of the letter that lies behind it."""
+    """`guest.invite`: a patient invites a guest until `not_after`, at most GUEST_MS_MAX ahead.
+
+    `proof` is the new key's signature over `guest_digest`. `door` is the link's key, and `sealed` is the digest of
+    the link's private data.
+    """
 
     key: fields.SigningKey
     encryption_key: fields.EncryptionKey
@@ -58,13 +63,13 @@ class Invite(codec.Wire, frozen=True):
 
 
 class Dismiss(codec.Wire, frozen=True):
-    """`guest.dismiss`: by the patient who invited."""
+    """`guest.dismiss`: the inviting patient cancels a share link."""
 
     guest: fields.Id
 
 
 class Guest(codec.Wire, frozen=True):
-    """What lies behind a door, in state: whose guest it is, who of the two may read the letter, until when."""
+    """A share link in state: the patient, the guest, the link key, the digest of its private data and its expiry."""
 
     patient: fields.Patient
     guest: fields.Id
@@ -74,13 +79,13 @@ class Guest(codec.Wire, frozen=True):
 
 
 class Door(codec.Wire, frozen=True):
-    """Behind which door a guest is."""
+    """Maps a guest to the id of its share link."""
 
     door: fields.Id
 
 
 class GuestChanged(codec.Wire, frozen=True):
-    """The data of `guest.invited` and `guest.dismissed`: until when, and where the guest's letter is."""
+    """The data of `guest.invited` and `guest.dismissed`: the guest, the share link's id and its expiry."""
 
     guest: fields.Id
     door: fields.Id
@@ -105,12 +110,12 @@ DISMISSED: Final = EventKind("guest.dismissed", GuestChanged)
 def guest_digest(
     *, chain_id: bytes, patient: bytes, key: bytes, encryption_key: bytes, not_after: int
 ) -> Digest:
-    """What a guest's key signs (32 bytes): for this patient, until then."""
+    """Return the digest that a guest's key signs to accept an invitation from a patient until `not_after`."""
     return _TAG.digest(codec.encode((chain_id, patient, key, encryption_key, not_after)))
 
 
 def door_id(door: bytes) -> bytes:
-    """Where state keeps what lies behind a door (16 bytes), from the door's key: whoever has the link finds it."""
+    """Derive a share link's 16-byte state id from its link key, so that the link's holder can look it up."""
     return identity_of(door)
 
 
@@ -147,7 +152,7 @@ def _dismiss(body: Dismiss, context: OperationContext) -> None:
     if door is None or known is None or known.patient != context.sender:
         raise Refused("guest.unknown", body.guest.hex())
     if known.not_after <= context.time_ms:
-        return  # it is over already
+        return  # already expired
     GUESTS.put(state, msgspec.structs.replace(known, not_after=context.time_ms), door.door)
     identity.end_keys(body.guest, context)
     DISMISSED.emit(context, [context.sender], GuestChanged(body.guest, door.door, context.time_ms))
@@ -163,4 +168,4 @@ CONTRACT: Final = Contract(
     events=(INVITED, DISMISSED),
     letters=(LETTER,),
 )
-"""Of shared version 4 on."""
+"""Available from protocol version 4."""

@@ -1,15 +1,15 @@
-"""Identity: institutions, patients, practitioners and applications, and the keys that speak for them.
+"""Identity: institutions, patients, practitioners and applications, and the keys authorised to sign for them.
 
-An identity's id follows from its first signing key and outlives it. Institutions are founded by the genesis document,
-or admitted by vote. They enrol everybody else, and are then the *sponsor*: a patient's manager, a practitioner's
-employer. Whoever is enrolled proves that the key is theirs, so nobody registers somebody else's. A key belongs to one
-identity for ever: a revoked key never speaks again, for anybody.
+An identity's id derives from its first signing key and survives key rotation. Institutions are created in the
+genesis document or admitted by vote. They enrol all other identities and become their *sponsor*: a patient's
+managing organisation or a practitioner's employer. Enrolment needs proof of possession of the key. A key belongs to
+one identity permanently, and a revoked key can never be used again.
 
-What an institution may do are its roles: an `author` anchors records, a `custodian` keeps envelopes and shares of
-compartment keys, a `manager` enrols patients, an `issuer` issues credentials, and an `authority` issues legal mandates
-and holds.
+Roles define an institution's permissions. An `author` anchors records, a `custodian` stores envelopes and key
+shares, a `manager` enrols patients, an `issuer` issues credentials, and an `authority` issues legal mandates and
+holds.
 
-Nothing here names a person: ids and keys are random-looking bytes, and who stands behind them is known off the chain.
+State contains no personal names. Ids and keys look random, and their owners are known only off the chain.
 """
 
 from __future__ import annotations
@@ -53,10 +53,11 @@ MANAGER: Final = "manager"
 
 EnrolledKind = Literal["application", "patient", "practitioner"]
 Kind = Literal["application", "guest", "institution", "patient", "practitioner"]
-"""A guest is whom a patient invited (`people.guests`)."""
+"""The kind of an identity. A guest is the recipient of a patient's share link (`people.guests`)."""
 Role = Literal["author", "authority", "custodian", "issuer", "manager"]
-"""What an institution may do beside asking: anchor records, issue legal mandates, keep records and compartment keys,
-issue credentials, enrol patients."""
+"""An institution's permission to anchor records, issue legal mandates, act as custodian, issue credentials or enrol
+patients.
+"""
 Roles = Annotated[list[Role], msgspec.Meta(max_length=ROLES_MAX)]
 Status = Literal["active", "suspended"]
 
@@ -68,8 +69,10 @@ _ADDITION_TAG: Final = Tag("consilium/key-addition/1")
 
 
 class FoundInstitution(codec.Wire, frozen=True):
-    """`identity.found`: in the genesis document, an institution. Parcels and releases are sealed to `encryption_key`
-    (X25519); the institution's own wrap of each record is made to `author_point`, of the prime-order group of Ed25519.
+    """`identity.found`: in the genesis document only, creates an institution.
+
+    Key shares and releases are encrypted to `encryption_key` (X25519). Each of its records' keys is also wrapped to
+    `author_point`, a point of Ed25519's prime-order group.
     """
 
     key: fields.SigningKey
@@ -79,8 +82,10 @@ class FoundInstitution(codec.Wire, frozen=True):
 
 
 class Enrol(codec.Wire, frozen=True):
-    """`identity.enrol`: by an institution; a patient, by one with the role `manager`. `proof` is the new key's
-    signature over `enrolment_digest`."""
+    """`identity.enrol`: an institution enrols an identity; enrolling a patient needs the role `manager`.
+
+    `proof` is the new key's signature over `enrolment_digest`.
+    """
 
     kind: Annotated[EnrolledKind, fields.KIND]
     key: fields.SigningKey
@@ -89,34 +94,37 @@ class Enrol(codec.Wire, frozen=True):
 
 
 class AddKey(codec.Wire, frozen=True):
-    """`identity.add_key`: by anybody, for themselves. `proof` is the new key's signature over `addition_digest`. An
-    identity has at most KEYS_PER_IDENTITY_MAX current keys."""
+    """`identity.add_key`: the sender adds a signing key to its own identity, up to KEYS_PER_IDENTITY_MAX current keys.
+    `proof` is the new key's signature over `addition_digest`.
+    """
 
     key: fields.SigningKey
     proof: fields.Proof
 
 
 class RevokeKey(codec.Wire, frozen=True):
-    """`identity.revoke_key`: by anybody, one of their own current keys, and not the last."""
+    """`identity.revoke_key`: the sender revokes one of its own current keys, except the last."""
 
     key: fields.SigningKey
 
 
 class Suspend(codec.Wire, frozen=True):
-    """`identity.suspend`: by the institution that enrolled this practitioner or application. A manager cannot suspend a
-    patient."""
+    """`identity.suspend`: an institution suspends a practitioner or application that it enrolled.
+
+    Patients cannot be suspended.
+    """
 
     identity: fields.Who
 
 
 class Reinstate(codec.Wire, frozen=True):
-    """`identity.reinstate`: by the institution that suspended this practitioner or application."""
+    """`identity.reinstate`: the institution that suspended a practitioner or application reinstates it."""
 
     identity: fields.Who
 
 
 class Enrolled(codec.Wire, frozen=True):
-    """Who is new: result of `identity.found` and `identity.enrol`, and the data of their event."""
+    """A newly created identity: the result and event data of `identity.found` and `identity.enrol`."""
 
     identity: Annotated[codec.Bytes16, fields.Why("a hash of the first key")]
     kind: Annotated[Kind, fields.KIND]
@@ -124,13 +132,13 @@ class Enrolled(codec.Wire, frozen=True):
 
 
 class KeyChanged(codec.Wire, frozen=True):
-    """Which key was added or revoked."""
+    """Event data: the signing key that was added or revoked."""
 
     key: fields.SigningKey
 
 
 class StatusChanged(codec.Wire, frozen=True):
-    """What an identity's status became."""
+    """Event data: an identity's new status."""
 
     status: Annotated[Status, fields.STATUS]
 
@@ -139,7 +147,10 @@ class StatusChanged(codec.Wire, frozen=True):
 
 
 class Identity(codec.Wire, frozen=True):
-    """`keys` are the current signing keys, oldest first; `sponsor` and `author_point` are None where there is none."""
+    """An identity in state. `keys` are its current signing keys, oldest first.
+
+    Only institutions have an `author_point` and no `sponsor`.
+    """
 
     kind: Annotated[Kind, fields.KIND]
     status: Annotated[Status, fields.STATUS]
@@ -154,13 +165,15 @@ class Identity(codec.Wire, frozen=True):
 
 
 class KeyEntry(codec.Wire, frozen=True):
-    """Whose key, and from when to when it speaks (block time, half-open); only those of sessions and guests have a
-    `not_after`."""
+    """A signing key's owner and half-open validity period in block time.
 
-    identity: Annotated[codec.Bytes16, fields.Why("whose key it is")]
+    Only session and guest keys have a `not_after`.
+    """
+
+    identity: Annotated[codec.Bytes16, fields.Why("the identity that owns the key")]
     added_ms: fields.Time
     revoked_ms: fields.Time | None
-    not_after: Annotated[codec.Uint | None, fields.Why("a session key ends by itself")] = None
+    not_after: Annotated[codec.Uint | None, fields.Why("a session key expires automatically")] = None
 
 
 IDENTITIES: Final = Slot(keys.IDENTITY, (ID_BYTES,), Identity, 2_048)
@@ -178,22 +191,23 @@ STATUS_CHANGED: Final = EventKind("identity.status_changed", StatusChanged)
 def enrolment_digest(
     *, chain_id: bytes, sponsor: bytes, kind: str, key: bytes, encryption_key: bytes
 ) -> Digest:
-    """What the key of a new identity signs (32 bytes): on this network, by this sponsor, with this encryption key."""
+    """Return the digest that a new identity's key signs to accept enrolment by a sponsor on this network."""
     return _ENROLMENT_TAG.digest(codec.encode((chain_id, sponsor, kind, key, encryption_key)))
 
 
 def addition_digest(*, chain_id: bytes, identity: bytes, key: bytes) -> Digest:
-    """What a further key of an identity signs (32 bytes)."""
+    """Return the digest that a key signs to accept being added to an identity."""
     return _ADDITION_TAG.digest(codec.encode((chain_id, identity, key)))
 
 
-# --- questions other contracts ask ----------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def standing(state: StateReader, identity: bytes) -> str | None:
-    """None where the identity stands, else the code that says why not: unknown, or it or its employer suspended.
+    """Return None if an identity is active, otherwise the error code for unknown or suspended.
 
-    A practitioner, application or guest stands only while its sponsor does; a patient does not depend on its manager.
+    A practitioner, application or guest is active only while its sponsor is. A patient does not depend on its
+    sponsor.
     """
     return _standing_of(state, IDENTITIES.get(state, identity))
 
@@ -209,13 +223,13 @@ def _standing_of(state: StateReader, known: Identity | None) -> str | None:
 
 
 def has_role(state: StateReader, identity: bytes, role: Role) -> bool:
-    """Whether the identity stands, and has the role now."""
+    """Return whether an identity is active and currently has the role."""
     known = IDENTITIES.get(state, identity)
     return known is not None and _standing_of(state, known) is None and role in known.roles
 
 
 def key_standing(state: StateReader, identity: bytes, key: bytes, time_ms: int) -> str | None:
-    """None where `key` may speak for the identity at that block time, else the code that says why not."""
+    """Return None if `key` is authorised to sign for the identity at `time_ms`, otherwise the error code."""
     problem = standing(state, identity)
     if problem is not None:
         return problem
@@ -228,7 +242,7 @@ def key_standing(state: StateReader, identity: bytes, key: bytes, time_ms: int) 
 
 
 def require(state: StateReader, identity: bytes) -> Identity:
-    """The identity, which stands. Raises Refused `identity.unknown`, `identity.suspended`."""
+    """Return an active identity. Raises Refused `identity.unknown` or `identity.suspended`."""
     known = IDENTITIES.get(state, identity)
     problem = _standing_of(state, known)
     if problem is not None or known is None:
@@ -237,15 +251,15 @@ def require(state: StateReader, identity: bytes) -> Identity:
 
 
 def require_role(state: StateReader, identity: bytes, role: str) -> Identity:
-    """The institution, which stands and has the role. Raises Refused `identity.*`."""
+    """Return an active institution that has the role. Raises Refused `identity.*`."""
     known = require(state, identity)
     if known.kind != INSTITUTION or role not in known.roles:
-        raise Refused("identity.role_missing", f"{identity.hex()} is no institution with the role {role}")
+        raise Refused("identity.role_missing", f"{identity.hex()} is not an institution with the role {role}")
     return known
 
 
 def require_institution(state: StateReader, identity: bytes, status: Status) -> Identity:
-    """The institution, whose status is to change from this one. Raises Refused `identity.*`."""
+    """Return an institution, checking that its current status is `status`. Raises Refused `identity.*`."""
     known = IDENTITIES.get(state, identity)
     if known is None:
         raise Refused("identity.unknown", identity.hex())
@@ -257,16 +271,16 @@ def require_institution(state: StateReader, identity: bytes, status: Status) -> 
 
 
 def authorise(context: OperationContext) -> None:
-    """Whether the transaction's key may speak for its sender. Raises Refused `identity.*`."""
+    """Check that the transaction's key is authorised to sign for its sender. Raises Refused `identity.*`."""
     problem = context.state.recall(key_standing, context.sender, context.key, context.time_ms)
     if problem is not None:
         raise Refused(problem, context.sender.hex())
 
 
 def require_lasting_key(context: OperationContext) -> Identity:
-    """The sender, who signed with a key of its own. Raises Refused `identity.session_key`, and as `require`.
+    """Return the sender if it signed with a permanent key. Raises Refused `identity.session_key`, and as `require`.
 
-    A session key speaks for a shift, a guest's until a day: they change nothing about who may speak, or read, later.
+    Session and guest keys are temporary, so they must not change who can sign or read later.
     """
     sender = require(context.state, context.sender)
     if context.key not in sender.keys or sender.kind == GUEST:
@@ -278,7 +292,7 @@ def require_lasting_key(context: OperationContext) -> Identity:
 
 
 def check_new_institution(body: FoundInstitution, context: OperationContext) -> None:
-    """Whether such an institution could be registered now. Raises Refused `identity.*`."""
+    """Check that a new institution's roles, point and key are valid and unused. Raises Refused `identity.*`."""
     if list(body.roles) != sorted({*body.roles}):
         raise Refused("identity.bad_roles")
     if not is_group_point(body.author_point):
@@ -287,7 +301,7 @@ def check_new_institution(body: FoundInstitution, context: OperationContext) -> 
 
 
 def register_institution(body: FoundInstitution, context: OperationContext) -> Enrolled:
-    """An institution of genesis, or one that governance admits. Raises Refused `identity.*`."""
+    """Register an institution from the genesis document or a governance vote. Raises Refused `identity.*`."""
     check_new_institution(body, context)
     institution = Identity(
         kind="institution",
@@ -322,8 +336,10 @@ def _enrol(body: Enrol, context: OperationContext) -> Enrolled:
 def register_sponsored(
     kind: Kind, key: bytes, encryption_key: bytes, context: OperationContext, not_after: int | None = None
 ) -> Enrolled:
-    """Write an identity for whom the sender answers, whose key speaks before `not_after`: who may do so is for the
-    caller to ask. Raises Refused `identity.key_taken`."""
+    """Register an identity sponsored by the sender, whose key is valid before `not_after`.
+
+    The caller must authorise this. Raises Refused `identity.key_taken`.
+    """
     enrolled = Identity(
         kind=kind,
         status="active",
@@ -355,7 +371,7 @@ def _register(new: Identity, context: OperationContext, not_after: int | None = 
 
 
 def end_keys(identity: bytes, context: OperationContext) -> None:
-    """No key speaks for an existing identity from now on: who may say so is for the caller to ask."""
+    """Revoke all of an identity's keys immediately. The caller must authorise this."""
     known = IDENTITIES.get(context.state, identity)
     for key in [] if known is None else known.keys:
         entry = KEYS.get(context.state, key)
@@ -404,7 +420,7 @@ def _change_status(identity: bytes, status: Status, context: OperationContext) -
     known = IDENTITIES.get(context.state, identity)
     if known is None:
         raise Refused("identity.unknown", identity.hex())
-    # A patient's manager must not be able to silence the patient.
+    # A managing organisation must not be able to lock a patient out.
     if known.kind not in (PRACTITIONER, APPLICATION) or known.sponsor != context.sender:
         raise Refused("identity.not_the_sponsor", identity.hex())
     if known.status == status:
@@ -415,7 +431,7 @@ def _change_status(identity: bytes, status: Status, context: OperationContext) -
 def change_status(
     identity: bytes, status: Status, subjects: Sequence[bytes], context: OperationContext
 ) -> None:
-    """Write an existing identity's new status, and tell the subjects: who may do so is for the caller to ask."""
+    """Store an identity's new status and emit an event for `subjects`. The caller must authorise this."""
     known = IDENTITIES.get(context.state, identity)
     if known is None:
         raise Refused("identity.unknown", identity.hex())

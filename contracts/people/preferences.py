@@ -1,10 +1,11 @@
-"""Preferences: what a patient decides about emergencies and the network's policy, once for everybody.
+"""Preferences: a patient's network-wide choices about emergency access and the default access policy.
 
-`emergency_deny`: nobody breaks the glass; what asks for an emergency purpose is denied, before all else. `opt_out`: the
-network's policy opens nothing of this patient's. `summary_opt_out`: no emergency summary is kept or opened.
+`emergency_deny` denies every request with an emergency purpose, including break-glass. `opt_out` disables the
+network's default policy for this patient. `summary_opt_out` prevents emergency summaries from being stored or
+opened.
 
-`preferences.set` states all three, so it takes back what another device said a moment ago. Since shared version 4,
-`preferences.change` states those that change.
+`preferences.set` writes all three, so it can overwrite a concurrent change from another device. From protocol
+version 4, `preferences.change` writes only the given ones.
 """
 
 from __future__ import annotations
@@ -32,7 +33,10 @@ from consilium.ledger.state import StateReader
 
 
 class Preferences(codec.Wire, frozen=True):
-    """`preferences.set`: by the patient alone: no manager, delegate or guardian. It states all three."""
+    """`preferences.set`: the patient sets all three preferences.
+
+    A managing organisation, delegate or guardian cannot.
+    """
 
     emergency_deny: Annotated[bool, fields.FLAG]
     opt_out: Annotated[bool, fields.FLAG]
@@ -40,7 +44,10 @@ class Preferences(codec.Wire, frozen=True):
 
 
 class ChangePreferences(codec.Wire, frozen=True):
-    """`preferences.change`: as `preferences.set`; null leaves one as it stands. The result has all three."""
+    """`preferences.change`: the patient changes preferences, and null leaves one unchanged.
+
+    The result has all three.
+    """
 
     emergency_deny: Annotated[bool | None, fields.FLAG]
     opt_out: Annotated[bool | None, fields.FLAG]
@@ -54,7 +61,7 @@ CHANGED: Final = EventKind("preferences.changed", Preferences)
 
 
 def preferences_of(state: StateReader, patient: bytes) -> Preferences:
-    """The patient's preferences; what was never said is False."""
+    """Return a patient's preferences. Any that was never set is False."""
     return PREFERENCES.get(state, patient) or DEFAULTS
 
 
@@ -82,7 +89,7 @@ RELEASED_CONTRACT: Final = Contract(
     slots=(PREFERENCES,),
     events=(CHANGED,),
 )
-"""Of shared versions 1 to 3."""
+"""The contract as of protocol versions 1 to 3."""
 
 CONTRACT: Final = replace(
     RELEASED_CONTRACT,

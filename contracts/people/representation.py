@@ -1,17 +1,17 @@
-"""Representation: who speaks for a patient, which may be a manager, delegates and guardians beside the patient.
+"""Representation: the managing organisation, delegates and guardians that may act on a patient's behalf.
 
-Everybody signs with a key of their own, never as the patient. A *manager* is the hospital that enrolled the patient; a
-*delegate* is whom the patient appointed; both consent within narrow bounds, and further only with another institution's
-countersignature. A *guardian* represents in law: guardianship is a lease that ends on a quarter day, for a birth date
-plus eighteen years would be a birth date. It is renewed by appointing again, and the exact end is enforced off the
-chain.
+Each signs with its own key, never as the patient. The *manager* is the hospital that enrolled the patient, and a
+*delegate* is appointed by the patient. Both can consent within narrow bounds, or beyond them with another
+institution's countersignature. A *guardian* is a legal representative. A guardian's term (lease) ends on a quarter
+day, because ending on the eighteenth birthday would reveal the birth date. It is renewed by reappointment, and the
+exact end is enforced off the chain.
 
-Since shared version 3 a manager consents only if the patient appointed it as a delegate, which takes the patient's key.
-So a hospital that keeps a patient's wallet may consent, and one that enrolled a patient with a wallet of their own may
-not.
+From protocol version 3, a manager can consent only if the patient's key has appointed it as a delegate. A hospital
+that holds a patient's wallet can therefore consent, but one that enrolled a patient with their own wallet cannot.
 
-A takeover by the patient ends all of it at once: `generation` counts takeovers, and what others granted in an earlier
-one is void. `changes` counts appointments and dismissals, so that a countersigned appointment serves once.
+When the patient claims the account (takeover), all representation ends. `generation` counts these claims, and
+grants by others in earlier generations are void. `changes` counts appointments and dismissals, so that a
+countersigned appointment cannot be replayed.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ MANAGER: Final = "manager"
 
 
 class Representative(codec.Wire, frozen=True):
-    """Somebody who was appointed, and until when (block time, exclusive)."""
+    """An appointed delegate or guardian, with the exclusive end of the term in block time."""
 
     identity: fields.Proxy
     capacity: Annotated[Capacity, fields.CLOSED]
@@ -61,7 +61,7 @@ class Representative(codec.Wire, frozen=True):
 
 
 class Account(codec.Wire, frozen=True):
-    """Who may speak for a patient beside the patient. `manager` is None after a take-over."""
+    """The parties that may act for a patient. `manager` is None after the patient has claimed the account."""
 
     manager: fields.Proxy | None
     representatives: Annotated[
@@ -72,9 +72,10 @@ class Account(codec.Wire, frozen=True):
 
 
 class Appoint(codec.Wire, frozen=True):
-    """`representation.appoint`: by the patient; a guardian also by the manager, with the countersignature of another
-    institution. `not_after` is at most five years ahead; a guardian's is midnight (UTC) of 1 January, April, July or
-    October. `changes` is the account's count as it is now."""
+    """`representation.appoint`: the patient appoints a delegate or guardian, or the managing organisation appoints a
+    guardian with another institution's countersignature. `not_after` is at most five years ahead, and for a guardian
+    must be midnight UTC on 1 January, April, July or October. `changes` must equal the account's current counter.
+    """
 
     patient: fields.Patient
     representative: fields.Proxy
@@ -85,7 +86,7 @@ class Appoint(codec.Wire, frozen=True):
 
 
 class Dismiss(codec.Wire, frozen=True):
-    """`representation.dismiss`: by the patient, or by the representative who gives up."""
+    """`representation.dismiss`: the patient dismisses a representative, or the representative resigns."""
 
     patient: fields.Patient
     representative: fields.Proxy
@@ -104,11 +105,11 @@ APPOINTED: Final = EventKind("representation.appointed", RepresentationChanged)
 DISMISSED: Final = EventKind("representation.dismissed", RepresentationChanged)
 
 
-# --- questions other contracts ask ----------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def account_of(state: StateReader, patient: bytes) -> Account:
-    """A patient's account. Where nobody changed it, the sponsor is the manager, and nobody is appointed."""
+    """Return a patient's account. By default, the sponsor is the manager and there are no representatives."""
     stored = ACCOUNTS.get(state, patient)
     if stored is not None:
         return stored
@@ -118,16 +119,18 @@ def account_of(state: StateReader, patient: bytes) -> Account:
 
 
 def current(account: Account, capacity: str, time_ms: int) -> list[Representative]:
-    """The representatives of this capacity whose lease runs."""
+    """Return the account's representatives of this capacity whose term has not ended at `time_ms`."""
     return [one for one in account.representatives if one.capacity == capacity and time_ms < one.not_after]
 
 
 def capacity_of(state: StateReader, who: bytes, patient: bytes, time_ms: int) -> str | None:
-    """As what somebody may speak for the patient: `patient`, `guardian`, `manager`, `delegate`, or not at all."""
+    """Return the capacity in which `who` may act for the patient: `patient`, `guardian`, `manager`, `delegate` or
+    None.
+    """
     if who == patient:
         return PATIENT
     account = account_of(state, patient)
-    if who == account.manager:  # an appointment takes none of its own rights from it
+    if who == account.manager:  # a manager keeps its own rights if it is also appointed
         known = identity.IDENTITIES.get(state, who)
         if known is not None and identity.MANAGER in known.roles:
             return MANAGER
@@ -138,10 +141,10 @@ def capacity_of(state: StateReader, who: bytes, patient: bytes, time_ms: int) ->
 
 
 def speaks_as(context: OperationContext, patient: bytes) -> str | None:
-    """As what the sender of a transaction may act for the patient: as `capacity_of`.
+    """Return the capacity in which the transaction's sender may act for the patient, like `capacity_of`.
 
-    A practitioner is appointed in person, and an employer opens session keys for all of its staff: so a session key
-    represents nobody. Raises Refused `identity.session_key`.
+    A guardian or delegate must use a permanent key, because employers can create session keys for all their staff.
+    Raises Refused `identity.session_key`.
     """
     capacity = capacity_of(context.state, context.sender, patient, context.time_ms)
     if capacity in (GUARDIAN, DELEGATE):
@@ -150,7 +153,7 @@ def speaks_as(context: OperationContext, patient: bytes) -> str | None:
 
 
 def lease_end(state: StateReader, who: bytes, patient: bytes, time_ms: int) -> int | None:
-    """When the lease of a representative ends; None for who has none."""
+    """Return the end of a guardian's or delegate's current term, or None if `who` is neither."""
     account = account_of(state, patient)
     for capacity in (GUARDIAN, DELEGATE):
         for one in current(account, capacity, time_ms):
@@ -160,7 +163,7 @@ def lease_end(state: StateReader, who: bytes, patient: bytes, time_ms: int) -> i
 
 
 def require_patient(state: StateReader, patient: bytes) -> identity.Identity:
-    """The patient, who stands. Raises Refused `identity.*`, `records.not_a_patient`."""
+    """Return an active patient. Raises Refused `identity.*` or `records.not_a_patient`."""
     known = identity.require(state, patient)
     if known.kind != identity.PATIENT:
         raise Refused("records.not_a_patient", patient.hex())
@@ -171,7 +174,8 @@ def require_patient(state: StateReader, patient: bytes) -> identity.Identity:
 
 
 def _appoint_released(body: Appoint, context: OperationContext) -> None:
-    """In version 1 a manager consents without an appointment, and gets none."""
+    """Appoint as in protocol version 1, in which the manager consents without an appointment and cannot be
+    appointed."""
     _appoint_unless(body, context, account_of(context.state, body.patient).manager)
 
 
@@ -190,9 +194,15 @@ def _appoint_unless(body: Appoint, context: OperationContext, barred: bytes | No
     if not is_person or body.representative in (body.patient, barred):
         raise Refused("representation.bad_representative", body.representative.hex())
     if body.changes != account.changes:
-        raise Refused("representation.out_of_date", f"the account's count is {account.changes}")
+        raise Refused(
+            "representation.out_of_date",
+            f"the account has changed; its change counter is now {account.changes}",
+        )
     if not context.time_ms < body.not_after <= context.time_ms + LEASE_MS_MAX:
-        raise Refused("representation.bad_period", f"a lease runs at most {LEASE_MS_MAX} ms")
+        raise Refused(
+            "representation.bad_period",
+            f"an appointment must end in the future, at most {LEASE_MS_MAX} ms from now",
+        )
     if body.capacity == GUARDIAN and not is_quarter_day(body.not_after):
         raise Refused("representation.not_a_quarter_day", str(body.not_after))
     others = [
@@ -248,7 +258,7 @@ RELEASED_CONTRACT: Final = Contract(
     slots=(ACCOUNTS,),
     events=(APPOINTED, DISMISSED),
 )
-"""Of shared version 1."""
+"""The contract as of protocol version 1."""
 
 CONTRACT: Final = replace(
     RELEASED_CONTRACT,

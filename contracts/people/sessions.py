@@ -1,7 +1,7 @@
-"""Session keys: a practitioner's shift, signed for by the institution that logged the practitioner in.
+"""Session keys: temporary keys that an institution authorises for a practitioner at login.
 
-A clinician does not carry a wallet through the ward. At login the institution registers a fresh key for the employee;
-it speaks for at most twelve hours, changes no other key, and ends at logout, with the employment, or by itself.
+Clinicians do not carry wallets on the ward, so the employer registers a fresh key at each login. The key is valid
+for at most twelve hours and cannot change other keys. It ends at logout, with the employment, or on expiry.
 """
 
 from __future__ import annotations
@@ -33,8 +33,10 @@ _TAG: Final = Tag("consilium/session-key/1")
 
 
 class BeginSession(codec.Wire, frozen=True):
-    """`session.begin`: by the employer. `not_after` is at most SESSION_MS_MAX ahead, and `proof` the new key's
-    signature over `session_digest`."""
+    """`session.begin`: the employer registers a practitioner's session key.
+
+    `not_after` is at most SESSION_MS_MAX ahead, and `proof` is the new key's signature over `session_digest`.
+    """
 
     practitioner: fields.Who
     key: fields.SigningKey
@@ -43,7 +45,7 @@ class BeginSession(codec.Wire, frozen=True):
 
 
 class EndSession(codec.Wire, frozen=True):
-    """`session.end`: by the employer or the practitioner."""
+    """`session.end`: the employer or the practitioner revokes a session key."""
 
     practitioner: fields.Who
     key: fields.SigningKey
@@ -57,7 +59,7 @@ class SessionChanged(codec.Wire, frozen=True):
 
 
 class Sessions(codec.Wire, frozen=True):
-    """The session keys of a practitioner that may still speak, oldest first."""
+    """A practitioner's possibly valid session keys, oldest first."""
 
     keys: Annotated[
         list[codec.Bytes32], msgspec.Meta(max_length=SESSIONS_PER_PRACTITIONER_MAX), fields.SIGNING
@@ -72,7 +74,7 @@ ENDED: Final = EventKind("session.ended", SessionChanged)
 def session_digest(
     *, chain_id: bytes, institution: bytes, practitioner: bytes, key: bytes, not_after: int
 ) -> Digest:
-    """What a session key signs (32 bytes): for this practitioner, by this employer, until then."""
+    """Return the digest that a session key signs to bind itself to a practitioner, an employer and an expiry time."""
     return _TAG.digest(codec.encode((chain_id, institution, practitioner, key, not_after)))
 
 

@@ -1,8 +1,8 @@
-"""Teams: the people of one institution in a role, or those who care for a patient together, under one random id.
+"""Teams: groups of practitioners under one random id, either a role within an institution or a care team.
 
-A consent names a team as its grantee: whoever is a member when the question is asked counts. The institution that
-formed a team admits and removes. Its own staff are members at once; somebody else's employee must join, so that
-nobody is put into teams against their will. What a team is for is known off the chain.
+A consent to a team covers its members at the time of each request. The institution that created a team admits and
+removes members. Its own staff become members immediately, but another institution's employee must accept an
+invitation. A team's purpose is known only off the chain.
 """
 
 from __future__ import annotations
@@ -28,41 +28,42 @@ from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import StateReader
 
 TEAMS_PER_MEMBER_MAX: Final = 16
-"""A request looks at the consents to all of them."""
+"""The maximum number of teams per practitioner. An access request checks the consents to all of them."""
 
 TeamKind = Literal["care-team", "role"]
 
 
 class FormTeam(codec.Wire, frozen=True):
-    """`teams.form`: by an institution: a `role` for its own staff, or a `care-team`."""
+    """`teams.form`: an institution creates a team, either a `role` for its own staff or a `care-team`."""
 
     team: fields.Team
     kind: Annotated[TeamKind, fields.CLOSED]
 
 
 class AdmitMember(codec.Wire, frozen=True):
-    """`teams.admit`: by the institution that formed the team. Its own employee is a member at once; another
-    institution's is invited, to a care team only."""
+    """`teams.admit`: the team's institution adds its own employee immediately, or invites another institution's
+    employee to a care team.
+    """
 
     team: fields.Team
     member: fields.Who
 
 
 class JoinTeam(codec.Wire, frozen=True):
-    """`teams.join`: by a practitioner who is invited."""
+    """`teams.join`: a practitioner accepts an invitation to a team."""
 
     team: fields.Team
 
 
 class RemoveMember(codec.Wire, frozen=True):
-    """`teams.remove`: by the institution that formed the team, or by the member."""
+    """`teams.remove`: the team's institution removes a member, or the member leaves."""
 
     team: fields.Team
     member: fields.Who
 
 
 class Team(codec.Wire, frozen=True):
-    """Who formed it, of which kind, since when."""
+    """A team in state: its owning institution, kind and creation time."""
 
     owner: fields.Who
     kind: Annotated[TeamKind, fields.CLOSED]
@@ -70,7 +71,7 @@ class Team(codec.Wire, frozen=True):
 
 
 class Invitation(codec.Wire, frozen=True):
-    """Somebody else's employee may join since then."""
+    """A pending invitation for another institution's employee to join a team."""
 
     since_ms: fields.Time
 
@@ -82,7 +83,7 @@ class Memberships(codec.Wire, frozen=True):
 
 
 class MemberChanged(codec.Wire, frozen=True):
-    """The data of the events about members."""
+    """The data of team membership events."""
 
     team: fields.Team
     member: fields.Who
@@ -99,7 +100,7 @@ LEFT: Final = EventKind("teams.left", MemberChanged)
 
 
 def teams_of(state: StateReader, practitioner: bytes) -> list[bytes]:
-    """The teams that somebody is a member of now."""
+    """Return the ids of the teams that a practitioner currently belongs to."""
     found = MEMBERSHIPS.get(state, practitioner)
     return list(found.teams) if found is not None else []
 

@@ -1,1 +1,1 @@
-"""Compartments with their keys and keepers, the anchors of records, and how an account becomes the patient's. Pure."""
+"""The contracts for compartments, their keys and replica holders, record anchors and account claims."""

@@ -1,7 +1,7 @@
-"""Who keeps envelopes of a compartment's epoch beside its custodians, noted as records are anchored; and who keeps
-something of a patient as a whole, such as an emergency summary, noted under the patient's own id.
+"""Track replica holders (keepers): the institutions other than custodians that store a patient's encrypted data.
 
-A contract never searches: who must attest to an erasure has to be known by key.
+They are recorded per compartment epoch when records are anchored, and per patient for data such as emergency
+summaries. Contracts cannot search, so the institutions that must attest an erasure have to be retrievable by key.
 """
 
 from __future__ import annotations
@@ -28,7 +28,9 @@ KeeperIds = Annotated[list[codec.Bytes16], msgspec.Meta(max_length=KEEPERS_MAX)]
 
 
 class Keepers(codec.Wire, frozen=True):
-    """Authors, and custodians of records that are of this class further, in the order in which they came."""
+    """The authors, and the custodians of records that have this as an additional category, in order of first
+    appearance.
+    """
 
     institutions: Annotated[KeeperIds, fields.HOLDERS]
 
@@ -37,21 +39,24 @@ KEEPERS: Final = Slot(keys.KEEPERS, (ID_BYTES, EPOCH_BYTES), Keepers, 8_192)
 
 
 WHOLE: Final = bytes(EPOCH_BYTES)
-"""In place of an epoch, under a patient's id."""
+"""The epoch placeholder for entries that concern a patient as a whole."""
 
 
 def keepers_of(state: StateReader, patient: bytes) -> list[bytes]:
-    """Who keeps something of the patient as a whole."""
+    """Return the institutions that store patient-level data, such as an emergency summary."""
     known = KEEPERS.get(state, patient, WHOLE)
     return known.institutions if known is not None else []
 
 
 def note_keepers(state: Overlay, keeping: Sequence[bytes], compartment: bytes, epoch: bytes) -> None:
-    """These institutions keep an envelope there. Raises Refused `records.too_many_keepers`."""
+    """Record that these institutions store envelopes of a compartment's epoch.
+
+    Raises Refused `records.too_many_keepers`.
+    """
     known = KEEPERS.get(state, compartment, epoch)
     listed = known.institutions if known is not None else []
     if len(keeping) == 1 and keeping[0] in listed:
-        return  # as for nearly every record
+        return  # the common case
     new = [one for one in dict.fromkeys(keeping) if one not in listed]
     if len(listed) + len(new) > KEEPERS_MAX:
         raise Refused("records.too_many_keepers", f"the limit is {KEEPERS_MAX}")
@@ -60,9 +65,9 @@ def note_keepers(state: Overlay, keeping: Sequence[bytes], compartment: bytes, e
 
 
 def note_beside(state: Overlay, keeper: bytes, patient: bytes) -> None:
-    """The institution keeps something of the patient as a whole, beside records.
+    """Record that an institution stores patient-level data other than records.
 
-    Raises Refused `erasure.erased`, `records.too_many_keepers`.
+    Raises Refused `erasure.erased` or `records.too_many_keepers`.
     """
     if patient_erased(state, patient):
         raise Refused("erasure.erased", patient.hex())

@@ -1,14 +1,14 @@
-"""Compartments and records: to what a patient's records are sealed, and which records exist.
+"""Compartments and records: the keys to which a patient's records are encrypted, and the records' anchors.
 
-A compartment is a patient's records of one sensitivity class. Every class is opened at once, under random ids in the
-order of the ids, so that having a compartment says nothing. Which class it is of stands in a commitment that only the
-patient's class map opens, but for the general one, where rules differ. Its public key belongs to an epoch: records are
-sealed to the current one only. A record that is of several classes is sealed to one of their compartments and names the
-others, and to read it takes a permit for each.
+A compartment holds one patient's records of one sensitivity category; it is unrelated to a FHIR Compartment. All
+categories are created together under random ids in id order, so the existence of a compartment reveals nothing.
+Except for the general one, a compartment's category is concealed in a commitment that only the patient's class map
+opens. Its public key belongs to an epoch, and new records use only the current epoch. A record with several
+categories is encrypted to one compartment and lists the others, and reading it needs a permit for each.
 
-A record on the chain is a commitment and no more: `anchor` binds the author to header, ciphertext and key commitment,
-and `envelope` is the digest under which vaults keep the bytes. Records come in bundles, which may take several
-transactions; a record is visible when its bundle is complete, so nobody reads half a clinical act.
+On the chain, a record is only a commitment. `anchor` binds the author to the header, ciphertext and key commitment,
+and `envelope` is the digest under which vaults store it. Records come in bundles that may span several
+transactions. They become visible when the bundle is complete, so no reader sees a partial clinical entry.
 """
 
 from __future__ import annotations
@@ -63,19 +63,21 @@ EpochNumber = Annotated[int, msgspec.Meta(ge=0, le=EPOCH_MAX)]
 Position = Annotated[int, msgspec.Meta(ge=0, lt=BUNDLE_RECORDS_MAX)]
 Count = Annotated[int, msgspec.Meta(ge=1, le=BUNDLE_RECORDS_MAX)]
 Commitments = Annotated[list[codec.Bytes32], msgspec.Meta(min_length=1, max_length=CUSTODIANS_MAX)]
-"""Feldman's commitments, the compartment's public point first; as many as partials are needed to open (k)."""
+"""Feldman commitments, starting with the compartment's public point. Their count is the threshold k."""
 Custodians = Annotated[list[codec.Bytes16], msgspec.Meta(min_length=1, max_length=CUSTODIANS_MAX)]
-"""The institutions that hold shares (n): the one at place i has share index i + 1."""
+"""The n institutions that hold key shares. The one at position i has share index i + 1."""
 FurtherCompartments = Annotated[list[codec.Bytes16], msgspec.Meta(max_length=CLASSES_MAX)]
-"""The other compartments of a record of several classes, ascending."""
+"""The additional compartments of a record with several categories, in ascending order."""
 
 
 # --- bodies, results and event data ---------------------------------------------------------------------------------
 
 
 class NewCompartment(codec.Wire, frozen=True):
-    """One compartment to open. `compartment` is drawn at random by who opens it; `class_commitment` is what
-    `client.wallet.classes` makes."""
+    """One compartment to create.
+
+    Its creator chooses the random id, and `client.wallet.classes` computes `class_commitment`.
+    """
 
     compartment: fields.Id
     general: Annotated[bool, fields.GENERAL]
@@ -85,31 +87,30 @@ class NewCompartment(codec.Wire, frozen=True):
 
 
 class OpenCompartments(codec.Wire, frozen=True):
-    """`records.open_compartments`: by the patient, a guardian or the manager, once for each patient. `compartments` has
-    one of every class, in the order of their ids.
+    """`records.open_compartments`: the patient, a guardian or the managing organisation creates a patient's
+    compartments, once. `compartments` has one per sensitivity category, sorted by id.
 
-    Of each, `commitments` are Feldman's with the public point first: as many as it takes custodians to open a record.
-    `custodians` are the institutions that hold shares, CUSTODIANS_MAX at most; the one at place i has share index i +
-    1. Clients check that the commitments are points of the group before they seal anything, so a bad one makes a
-    compartment that nobody uses. For a sensitive class it takes at least as many custodians as the network's
-    `sensitive_threshold_min`.
+    Each has Feldman `commitments`, starting with the public point, whose count is the decryption threshold. For a
+    sensitive category that must be at least the network's `sensitive_threshold_min`. `custodians` are the share
+    holders, at most CUSTODIANS_MAX; the one at position i has share index i + 1. Clients validate the commitments
+    before they encrypt, so an invalid one only makes the compartment unusable.
     """
 
     patient: fields.Patient
     compartments: Annotated[
         list[NewCompartment],
         msgspec.Meta(min_length=1, max_length=CLASSES_MAX),
-        fields.Why("one of every class at once"),
+        fields.Why("one for every sensitivity category, all created together"),
     ]
 
 
 class BeginEpoch(codec.Wire, frozen=True):
-    """`records.begin_epoch`: by the patient, a guardian or the manager. Records are sealed to the new key only, from
-    this block on. Ended epochs stay in state: their custodians open the records of their time.
+    """`records.begin_epoch`: the patient, a guardian or the managing organisation rotates a compartment's key. From
+    this block on, new records use the new key. Earlier epochs stay in state, and their custodians still release their
+    records.
 
-    Whoever makes a key knows its secret. So if the patient made the compartment's key, only the patient begins an
-    epoch; otherwise those who represent the patient begin at most EPOCHS_OF_OTHERS_MAX within EPOCHS_OF_OTHERS_MS, for
-    epochs are numbered once for ever.
+    The creator of a key knows its secret, so only the patient can replace a key that the patient made. Epoch
+    numbers are finite, so representatives can start at most EPOCHS_OF_OTHERS_MAX within EPOCHS_OF_OTHERS_MS.
     """
 
     compartment: fields.Compartment
@@ -118,13 +119,13 @@ class BeginEpoch(codec.Wire, frozen=True):
 
 
 class AnchorRecord(codec.Wire, frozen=True):
-    """`records.anchor`: by an institution with the role `author`, or by its practitioners for it, once for each record.
-    The record is sealed to the current `epoch` of `compartment`; `also` are the compartments of its further classes, in
+    """`records.anchor`: an institution with the role `author`, or one of its practitioners, anchors a new record. The
+    record is encrypted to the current `epoch` of `compartment`, and `also` lists its additional compartments in
     ascending order.
 
-    It is number `position`, from 0, of the `count` records in the author's `bundle`, BUNDLE_RECORDS_MAX at most.
-    `anchor` is the commitment of `client.crypto.envelope.anchor_of`, and `envelope` the digest of `envelope_digest`
-    there.
+    It has the 0-based `position` among the `count` records of the author's `bundle`, which has at most
+    BUNDLE_RECORDS_MAX. `anchor` comes from `client.crypto.envelope.anchor_of`, and `envelope` from
+    `envelope_digest` in the same module.
     """
 
     record: fields.Id
@@ -150,7 +151,7 @@ class Anchored(codec.Wire, frozen=True):
 
 
 class Completed(codec.Wire, frozen=True):
-    """The data of `records.completed`: from here on the bundle's records are visible."""
+    """The data of `records.completed`, after which the bundle's records are visible."""
 
     bundle: fields.Id
     count: Annotated[Count, fields.BUNDLE]
@@ -167,7 +168,9 @@ class EpochBegun(codec.Wire, frozen=True):
 
 
 class Compartment(codec.Wire, frozen=True):
-    """Whose it is, whether it is the general one, its class in a commitment, and the current epoch."""
+    """A compartment in state: its patient, whether it is the general one, its category commitment and its current
+    epoch.
+    """
 
     patient: fields.Patient
     general: Annotated[bool, fields.GENERAL]
@@ -176,7 +179,10 @@ class Compartment(codec.Wire, frozen=True):
 
 
 class Epoch(codec.Wire, frozen=True):
-    """The public side of one epoch's key. An ended epoch stays: its records are opened by its custodians."""
+    """The public key material and custodians of one epoch.
+
+    Ended epochs stay in state, so that their records remain readable.
+    """
 
     commitments: Annotated[Commitments, fields.SHARING]
     custodians: Annotated[Custodians, fields.CUSTODIANS]
@@ -184,12 +190,12 @@ class Epoch(codec.Wire, frozen=True):
 
     @property
     def point(self) -> bytes:
-        """What records are sealed to (32 bytes)."""
+        """The 32-byte public key to which records are encrypted."""
         return self.commitments[0]
 
     @property
     def threshold(self) -> int:
-        """How many custodians' partials open a record."""
+        """The number of custodians needed to decrypt a record."""
         return len(self.commitments)
 
 
@@ -202,13 +208,13 @@ class PatientCompartments(codec.Wire, frozen=True):
 
 
 class Record(codec.Wire, frozen=True):
-    """The commitment to one sealed record."""
+    """The on-chain commitment to one encrypted record."""
 
     compartment: fields.Compartment
     also: Annotated[FurtherCompartments, fields.ALSO]
     epoch: Annotated[EpochNumber, fields.EPOCH]
     author: Annotated[
-        codec.Bytes16, fields.Why("which institution answers for the record, and keeps its chart")
+        codec.Bytes16, fields.Why("the institution that is accountable for the record and stores it")
     ]
     bundle: fields.Id
     position: Annotated[Position, fields.BUNDLE]
@@ -218,8 +224,10 @@ class Record(codec.Wire, frozen=True):
 
 
 class Bundle(codec.Wire, frozen=True):
-    """How much of a bundle is anchored. Bit p of `positions` (little-endian) says that position p is; it is emptied
-    when the bundle is complete."""
+    """A bundle's anchoring progress.
+
+    Bit p of `positions` (little-endian) marks position p; the bitmap is cleared on completion.
+    """
 
     patient: fields.Patient
     count: Annotated[Count, fields.BUNDLE]
@@ -227,12 +235,12 @@ class Bundle(codec.Wire, frozen=True):
     positions: Annotated[
         bytes,
         msgspec.Meta(max_length=BUNDLE_RECORDS_MAX // 8),
-        fields.Why("which places are taken, until the bundle is complete"),
+        fields.Why("the positions anchored so far, until the bundle is complete"),
     ]
 
     @property
     def complete(self) -> bool:
-        """Whether its records are visible."""
+        """Whether all the bundle's records are anchored, which makes them visible."""
         return self.anchored == self.count
 
 
@@ -248,22 +256,22 @@ ANCHORED: Final = EventKind("records.anchored", Anchored)
 COMPLETED: Final = EventKind("records.completed", Completed)
 
 
-# --- questions others ask -------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def epoch_bytes(epoch: int) -> bytes:
-    """An epoch as a part of a state key."""
+    """Encode an epoch number as part of a state key."""
     return epoch.to_bytes(EPOCH_BYTES, "big")
 
 
 def visible_record(state: StateReader, record: bytes) -> Record | None:
-    """The record, if it is anchored, its bundle is complete, and it was not erased."""
+    """Return a record if its bundle is complete and it was not erased, otherwise None."""
     known, erased = known_record(state, record)
     return None if erased else known
 
 
 def known_record(state: StateReader, record: bytes) -> tuple[Record | None, bool]:
-    """The record, if it is anchored and its bundle is complete, and whether it was erased."""
+    """Return a record (None unless it is anchored and its bundle is complete) and whether it was erased."""
     known = RECORDS.get(state, record)
     bundle = BUNDLES.get(state, known.author, known.bundle) if known is not None else None
     if known is None or bundle is None or not bundle.complete:
@@ -272,16 +280,16 @@ def known_record(state: StateReader, record: bytes) -> tuple[Record | None, bool
 
 
 def is_erased(state: StateReader, record: Record) -> bool:
-    """Whether a record was erased: by itself, or with a compartment or the patient."""
+    """Return whether a record was erased, individually or with its compartment or patient."""
     blank = record.envelope == tombstones.BLANK
     return blank or tombstones.covered(state, patient_of(state, record), record)
 
 
 def patient_of(state: StateReader, record: Record) -> bytes:
-    """Whose record it is."""
+    """Return the id of a record's patient."""
     known = COMPARTMENTS.get(state, record.compartment)
     if known is None:
-        raise InvariantBroken("a record is in a compartment that was never opened")
+        raise InvariantBroken("a record is in a compartment that was never created")
     return known.patient
 
 
@@ -310,12 +318,14 @@ def _open_compartments(body: OpenCompartments, context: OperationContext) -> Non
 
 def _require_every_class(new: list[NewCompartment]) -> None:
     if len(new) != len(CLASSES) or [one.general for one in new].count(True) != 1:
-        raise Refused("records.classes_incomplete", f"{len(CLASSES)} compartments, of which one is general")
+        raise Refused(
+            "records.classes_incomplete", f"expected {len(CLASSES)} compartments, exactly one of them general"
+        )
     if len({one.class_commitment for one in new}) != len(new):
-        raise Refused("records.classes_incomplete", "two compartments have one class commitment")
+        raise Refused("records.classes_incomplete", "two compartments have the same category commitment")
     ids = [one.compartment for one in new]
     if ids != sorted({*ids}):
-        raise Refused("records.order_says_something", "compartments stand in the order of their ids")
+        raise Refused("records.order_says_something", "the compartments must be sorted by id")
 
 
 def _begin_epoch(body: BeginEpoch, context: OperationContext) -> EpochBegun:
@@ -333,7 +343,7 @@ def _begin_epoch(body: BeginEpoch, context: OperationContext) -> EpochBegun:
 
 
 def begin_epoch(body: BeginEpoch, context: OperationContext) -> EpochBegun:
-    """Begin a compartment's next epoch: who may do so is for the caller to ask. Raises Refused `records.*`."""
+    """Start a compartment's next epoch. The caller must authorise this. Raises Refused `records.*`."""
     state = context.state
     known = COMPARTMENTS.get(state, body.compartment)
     if known is None:
@@ -355,8 +365,10 @@ def begin_epoch(body: BeginEpoch, context: OperationContext) -> EpochBegun:
 
 
 def hide_class(compartment: bytes, class_commitment: bytes, context: OperationContext) -> None:
-    """Have another commitment stand for the class of a compartment that is there: who may do so is for the caller to
-    ask. Whether it is the general one stays as it is; the rest nobody here can check, then as now."""
+    """Replace a compartment's category commitment. The caller must authorise this.
+
+    The `general` flag is unchanged. The ledger cannot verify the commitment's content.
+    """
     known = COMPARTMENTS.get(context.state, compartment)
     if known is None:
         raise Refused("records.unknown_compartment", compartment.hex())
@@ -365,7 +377,9 @@ def hide_class(compartment: bytes, class_commitment: bytes, context: OperationCo
 
 
 def _require_speaks_for(patient: bytes, context: OperationContext) -> None:
-    """The patient itself, its guardian, or the institution that manages it."""
+    """Check that the sender is the patient, a guardian or the managing organisation, and that the patient is not
+    erased.
+    """
     representation.require_patient(context.state, patient)
     if tombstones.patient_erased(context.state, patient):
         raise Refused("erasure.erased", patient.hex())
@@ -379,8 +393,11 @@ def _anchor(body: AnchorRecord, context: OperationContext) -> None:
 
 
 def anchor(body: AnchorRecord, author: bytes, context: OperationContext) -> Bundle:
-    """Anchor a record of this author: whether the sender may speak for it is for the caller to ask. Returns how far its
-    bundle is. Raises Refused `records.*`, `identity.*`, `erasure.erased`."""
+    """Anchor a record for `author` and return the bundle's progress. The caller must check that the sender may act for
+    the author.
+
+    Raises Refused `records.*`, `identity.*` or `erasure.erased`.
+    """
     state = context.state
     patient, was_erased = state.recall(_destination, author, body.compartment, body.epoch)
     if RECORDS.get(state, body.record) is not None:
@@ -413,8 +430,10 @@ def anchor(body: AnchorRecord, author: bytes, context: OperationContext) -> Bund
 
 
 def _destination(state: StateReader, author: bytes, compartment: bytes, epoch: int) -> tuple[bytes, bool]:
-    """Where an author records: whose compartment it is, and whether it was erased. Raises Refused `records.*`,
-    `identity.*`."""
+    """Validate an author's target compartment, and return its patient and whether it was erased.
+
+    Raises Refused `records.*` or `identity.*`.
+    """
     identity.require_role(state, author, identity.AUTHOR)
     known = COMPARTMENTS.get(state, compartment)
     if known is None:
@@ -428,13 +447,16 @@ def _destination(state: StateReader, author: bytes, compartment: bytes, epoch: i
 
 
 def _note_further(body: AnchorRecord, patient: bytes, author: bytes, context: OperationContext) -> None:
-    """The other compartments are the same patient's, ascending, and not the one that the record is sealed to.
-
-    Who keeps the record is noted in each: it is erased with any of them.
+    """Validate a record's additional compartments, and record its replica holders in each, because erasing any one
+    erases it.
     """
     context.charge(weights.FURTHER_CLASS * len(body.also))
     if body.also != sorted({*body.also} - {body.compartment}):
-        raise Refused("records.bad_classes", "further compartments ascend, and are others")
+        raise Refused(
+            "records.bad_classes",
+            "a record's additional compartments must be sorted, unique and different from its main "
+            "compartment",
+        )
     epoch = EPOCHS.get(context.state, body.compartment, epoch_bytes(body.epoch))
     keeping = [author, *(epoch.custodians if epoch is not None else [])]
     for identifier in body.also:
@@ -445,7 +467,10 @@ def _note_further(body: AnchorRecord, patient: bytes, author: bytes, context: Op
 
 
 def _with_position(body: AnchorRecord, patient: bytes, author: bytes, context: OperationContext) -> Bundle:
-    """The bundle with one position more. Raises Refused where the position, count or patient does not fit it."""
+    """Return the bundle with this record's position added.
+
+    Raises Refused if the position, count or patient conflicts.
+    """
     bundle = BUNDLES.get(context.state, author, body.bundle)
     if bundle is None:
         bundle = Bundle(patient, body.count, 0, b"")

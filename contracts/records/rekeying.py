@@ -1,9 +1,8 @@
-"""What the key of a compartment's epoch must be, and who may give a compartment a new one.
+"""The validity rules for a compartment's key, and who may rotate it.
 
-Whoever makes a key knows its secret, and reads what is sealed to it without asking anybody. So where the patient has
-made a compartment's key, nobody who represents the patient puts another in its place. And whoever represents a patient
-begins few epochs: their number is bounded for ever, a take-over takes one of each compartment, and an erasure looks at
-all of them.
+The creator of a key knows its secret and can decrypt without a ledger decision, so a representative cannot replace
+a key that the patient made. Representatives are also rate-limited, because the number of epochs is finite, an
+account claim needs one per compartment, and an erasure scans them all.
 """
 
 from __future__ import annotations
@@ -28,12 +27,12 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OperationContext
 
 EPOCHS_OF_OTHERS_MAX: Final = 8
-"""So many epochs of a compartment within `EPOCHS_OF_OTHERS_MS` are enough for who represents the patient."""
+"""The maximum number of epochs that representatives may start for a compartment within `EPOCHS_OF_OTHERS_MS`."""
 EPOCHS_OF_OTHERS_MS: Final = 30 * DAY_MS
 
 
 class OwnKey(codec.Wire, frozen=True):
-    """That the patient made a compartment's key, and since when (block time)."""
+    """Marks a compartment whose key the patient generated, with the block time of the first such key."""
 
     since_ms: fields.Time
 
@@ -42,7 +41,7 @@ OWN_KEYS: Final = Slot(keys.OWN_KEY, (ID_BYTES,), OwnKey, 16)
 
 
 def note_own_key(compartment: bytes, patient: bytes, context: OperationContext) -> None:
-    """The sender makes the compartment's key: it is noted where that is the patient."""
+    """Mark the compartment's key as patient-generated if the sender is the patient."""
     if context.sender == patient and OWN_KEYS.get(context.state, compartment) is None:
         OWN_KEYS.put(context.state, OwnKey(context.time_ms), compartment)
 
@@ -50,9 +49,10 @@ def note_own_key(compartment: bytes, patient: bytes, context: OperationContext) 
 def require_may_rekey(
     compartment: bytes, patient: bytes, epoch: int, begun_ms: Callable[[int], int], context: OperationContext
 ) -> None:
-    """Whether the sender, who speaks for the patient, may end the compartment's current epoch now.
+    """Check that the sender, who acts for the patient, may rotate the compartment's key now.
 
-    `begun_ms` says when an epoch began. Raises Refused `records.patients_own_key`, `records.too_many_epochs`.
+    `begun_ms` returns an epoch's start time. Raises Refused `records.patients_own_key` or
+    `records.too_many_epochs`.
     """
     if context.sender == patient:
         return
@@ -67,17 +67,20 @@ def require_may_rekey(
 def require_sharing(
     commitments: Sequence[bytes], custodians: Sequence[bytes], general: bool, context: OperationContext
 ) -> None:
-    """k of n with 1 <= k <= n, by different institutions that are custodians; commitments are points of the group.
+    """Validate a k-of-n key sharing: 1 <= k <= n, distinct institutions with the custodian role, and valid
+    commitments.
 
-    For a sensitive class k is what the network demands at least: nobody opens it alone. Raises Refused `records.*`,
-    `identity.*`.
+    For a sensitive category, k must reach the network's minimum. Raises Refused `records.*` or `identity.*`.
     """
     if len(commitments) > len(custodians) or len({*custodians}) != len(custodians):
         raise Refused("records.bad_sharing", f"{len(commitments)} of {len(custodians)}")
     if not all(is_group_point(commitment) for commitment in commitments):
-        raise Refused("records.bad_sharing", "a commitment is no point of the group")
+        raise Refused("records.bad_sharing", "a commitment is not a valid group point")
     least = 1 if general else settings.current(context.state).sensitive_threshold_min
     if len(commitments) < least:
-        raise Refused("records.too_few_custodians", f"{len(commitments)}, and the network demands {least}")
+        raise Refused(
+            "records.too_few_custodians",
+            f"the threshold is {len(commitments)}, but the network requires at least {least}",
+        )
     for custodian in custodians:
         identity.require_role(context.state, custodian, identity.CUSTODIAN)

@@ -1,14 +1,14 @@
-"""Takeover: the patient, of age or out of hospital, takes over the account, in one transaction.
+"""Account claim (takeover): a patient takes sole control of their account in one transaction, for example on coming of
+age.
 
-All old signing keys end, and with them whatever was signed with them and not yet included. The manager, delegates and
-guardians go, and what they granted is void; so is what was permitted with the patient's own old key, which the manager
-may have made, while denials stay until they are revoked. Every compartment begins an epoch under a key that the patient
-made, and has its class hidden anew by what follows from the new wallet's root, so that its words and the chain find it.
-What stays: shares and plaintext that others have kept cannot be taken back, only made useless for what is written from
-now on.
+All old signing keys are revoked, which also invalidates pending transactions. The manager, delegates and guardians
+are removed and their grants become void. So do permits signed with the patient's old key, which the manager may
+have created; denials remain until revoked. Every compartment starts an epoch with a key that the patient made, and
+gets a category commitment from the new wallet, so that its recovery phrase suffices. Shares and plaintext that
+others already have cannot be recalled, but are useless for new records.
 
-The patient signs, and nobody else: a manager could otherwise become the patient with a key of its own making. Whoever
-lost all keys, or never had them, needs an application by which others vouch for a new one.
+Only the patient can sign this, because otherwise a manager could become the patient with a key of its own. A
+patient without any key needs a recovery application in which others vouch for a new one.
 """
 
 from __future__ import annotations
@@ -41,10 +41,12 @@ _TAG: Final = Tag("consilium/take-over/1")
 
 
 class TakeOver(codec.Wire, frozen=True):
-    """`takeover.complete`: by the patient. `proof` is the new key's signature over `takeover_digest`. `epochs` has the
-    body of a `records.begin_epoch` for each of the patient's compartments, in the order of their ids. So has
-    `class_commitments` a new commitment for each; it is empty if the patient does not know which is of which class, and
-    then they stay as they are."""
+    """`takeover.complete`: the patient claims their account.
+
+    `proof` is the new key's signature over `takeover_digest`. `epochs` has a `records.begin_epoch` body for each
+    compartment, sorted by id. `class_commitments` has a new commitment for each in the same order, or is empty to
+    keep the old ones if the patient does not know the categories.
+    """
 
     patient: fields.Patient
     key: fields.SigningKey
@@ -67,14 +69,20 @@ COMPLETED: Final = EventKind("takeover.completed", TakenOver)
 def takeover_digest(
     *, chain_id: bytes, patient: bytes, key: bytes, encryption_key: bytes, generation: int
 ) -> Digest:
-    """What the new key signs (32 bytes). `generation` is the account's as it is now, so that a proof serves once."""
+    """Return the digest that a patient's new key signs.
+
+    `generation` is the account's current one, which prevents replay.
+    """
     return _TAG.digest(codec.encode((chain_id, patient, key, encryption_key, generation)))
 
 
 def check_new_key(
     patient: bytes, key: bytes, encryption_key: bytes, proof: bytes, context: OperationContext
 ) -> identity.Identity:
-    """The patient, whose the new key could become. Raises Refused `identity.bad_proof`, `.key_taken`."""
+    """Verify a new key's proof for a patient and return the patient.
+
+    Raises Refused `identity.bad_proof` or `.key_taken`.
+    """
     state = context.state
     known = representation.require_patient(state, patient)
     digest = takeover_digest(
@@ -94,7 +102,10 @@ def check_new_key(
 def replace_keys(
     patient: bytes, key: bytes, encryption_key: bytes, proof: bytes, context: OperationContext
 ) -> identity.Identity:
-    """End every key of the patient, and let the new one speak. Raises Refused `identity.bad_proof`, `.key_taken`."""
+    """Revoke all of a patient's keys and authorise the new one.
+
+    Raises Refused `identity.bad_proof` or `.key_taken`.
+    """
     state = context.state
     known = check_new_key(patient, key, encryption_key, proof, context)
     for old in known.keys:
@@ -112,17 +123,23 @@ def replace_keys(
 def _take_over(body: TakeOver, context: OperationContext) -> None:
     state = context.state
     capacity = representation.capacity_of(state, context.sender, body.patient, context.time_ms)
-    # Not the manager: with a key of its own making it would become the patient, and nobody could tell.
+    # The manager is excluded, because it could undetectably become the patient with a key of its own.
     if capacity != representation.PATIENT:
         raise Refused("records.not_yours", body.patient.hex())
     known = replace_keys(body.patient, body.key, body.encryption_key, body.proof, context)
     opened = records.PATIENTS.get(state, body.patient)
     compartments = opened.compartments if opened is not None else []
     if [epoch.compartment for epoch in body.epochs] != compartments:
-        raise Refused("takeover.epochs_incomplete", f"{len(compartments)} compartments, in the order of ids")
+        raise Refused(
+            "takeover.epochs_incomplete",
+            f"expected a new epoch for each of the {len(compartments)} compartments, sorted by id",
+        )
     hidden = body.class_commitments
     if hidden and not len(hidden) == len({*hidden}) == len(compartments):
-        raise Refused("takeover.classes_incomplete", f"{len(compartments)} compartments, each with its own")
+        raise Refused(
+            "takeover.classes_incomplete",
+            f"expected a distinct commitment for each of the {len(compartments)} compartments",
+        )
     for epoch in body.epochs:
         records.begin_epoch(epoch, context)
     for compartment, commitment in zip(compartments if hidden else [], hidden, strict=True):

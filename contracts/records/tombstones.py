@@ -1,8 +1,8 @@
-"""What is erased, as state keeps it: asked wherever records are shown, opened, anchored or kept.
+"""Tombstones: the state that marks data as erased, checked whenever records are listed, released, anchored or stored.
 
-An erased *record* has its commitments blanked in state. An erased *compartment* or *patient* has tombstones: each ends
-what was there until then, and spares the authors whom a retention hold made keep what they wrote. A tombstone is never
-taken back. The erasures themselves are `erasure`'s.
+An erased *record* has its commitments blanked. An erased *compartment* or *patient* has permanent tombstones. Each
+covers the data that existed until then, except records whose authors have a retention hold. The `erasure` contract
+creates them.
 """
 
 from __future__ import annotations
@@ -23,14 +23,17 @@ EPOCH_MAX: Final = 65_535
 TOMBSTONES_MAX: Final = 16
 SPARED_MAX: Final = 64
 BLANK: Final = bytes(32)
-"""In place of the commitments of an erased record."""
+"""The value that replaces an erased record's commitments."""
 
 SparedAuthors = Annotated[list[codec.Bytes16], msgspec.Meta(max_length=SPARED_MAX)]
 
 
 class Tombstone(codec.Wire, frozen=True):
-    """Records of epochs up to `epoch`, and those of its further classes anchored at or before `until_ms` (block time),
-    are erased; not those of the authors `spared`."""
+    """Marks records as erased, except those of the `spared` authors.
+
+    It covers epochs up to `epoch`, and records with this as an additional category that were anchored at or before
+    `until_ms`.
+    """
 
     erasure: fields.Id
     epoch: Annotated[int, msgspec.Meta(ge=0, le=EPOCH_MAX), fields.LAST_EPOCH]
@@ -44,7 +47,7 @@ class Tombstones(codec.Wire, frozen=True):
     stones: Annotated[
         list[Tombstone],
         msgspec.Meta(min_length=1, max_length=TOMBSTONES_MAX),
-        fields.Why("what may not come back, on every node alike"),
+        fields.Why("the erased data that every node must refuse to restore"),
     ]
 
 
@@ -53,23 +56,24 @@ ERASED_PATIENTS: Final = Slot(keys.ERASED_PATIENT, (ID_BYTES,), Tombstones, 24 *
 
 
 def patient_erased(state: StateReader, patient: bytes) -> bool:
-    """Whether the whole patient was erased: nothing is opened any more, and nothing new recorded."""
+    """Return whether the whole patient was erased, after which nothing is released or written."""
     return ERASED_PATIENTS.get(state, patient) is not None
 
 
 def nobody_spared(found: Tombstones | None) -> bool:
-    """Whether one of the tombstones, of a patient or through an epoch, spares nobody."""
+    """Return whether any of these tombstones spares no author."""
     return found is not None and any(not stone.spared for stone in found.stones)
 
 
 def epoch_erased(state: StateReader, compartment: bytes, epoch: int) -> bool:
-    """Whether the epoch is over for good: nothing may be sealed to it, whatever of it is still kept."""
+    """Return whether an epoch was erased, so that it accepts no new records even if some are retained."""
     found = ERASED_COMPARTMENTS.get(state, compartment)
     return found is not None and any(epoch <= stone.epoch for stone in found.stones)
 
 
 def shares_erased(state: StateReader, patient: bytes, compartment: bytes, epoch: int) -> bool:
-    """Whether nobody is spared in that epoch: then its custodians destroy their shares."""
+    """Return whether an epoch was erased with no author spared, so that its custodians must destroy their key
+    shares."""
     if nobody_spared(ERASED_PATIENTS.get(state, patient)):
         return True
     found = ERASED_COMPARTMENTS.get(state, compartment)
@@ -77,14 +81,14 @@ def shares_erased(state: StateReader, patient: bytes, compartment: bytes, epoch:
 
 
 def first_unerased(state: StateReader, compartment: bytes) -> int:
-    """The first epoch of a compartment that was not erased for everybody."""
+    """Return a compartment's first epoch that has not been erased for all authors."""
     found = ERASED_COMPARTMENTS.get(state, compartment)
     whole = [one.epoch for one in (found.stones if found is not None else []) if not one.spared]
     return max(whole) + 1 if whole else 0
 
 
 class Recorded(Protocol):
-    """What is asked of a record: `records.Record` has it."""
+    """The fields of `records.Record` that tombstone checks need."""
 
     @property
     def compartment(self) -> bytes: ...
@@ -99,10 +103,7 @@ class Recorded(Protocol):
 
 
 def covered(state: StateReader, patient: bytes, record: Recorded) -> bool:
-    """Whether a tombstone of the patient, or of one of its compartments, covers the record.
-
-    A record of several classes is gone with any of them.
-    """
+    """Return whether a tombstone of the patient, or of any of the record's compartments, covers the record."""
     author = record.author
     whole = ERASED_PATIENTS.get(state, patient)
     if whole is not None and any(author not in stone.spared for stone in whole.stones):

@@ -1,1 +1,1 @@
-"""Why somebody writes into a patient's chart: reasons, orders, and what becomes of entries without a reason. Pure."""
+"""The contracts for writing to a chart: bases for writing, orders, corrections and unconfirmed entries."""

@@ -1,6 +1,6 @@
-"""Amended operations: what three of version 1 do besides from version 3 on, so that reasons to write are found.
+"""Amended operations: three version 1 operations that, from protocol version 3, also track the bases for writing.
 
-Handlers of version 1 are called as they are. Blocks that it executed are executed by it again.
+The new handlers wrap the version 1 handlers, which stay unchanged so that old blocks replay identically.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from consilium.ledger.state import StateReader
 
 
 def _anchor(body: records.AnchorRecord, context: OperationContext) -> None:
-    """A practitioner records for the employer. The reason is found when the bundle is complete."""
+    """Anchor a record, for the employer if a practitioner sends it, and store the basis once the bundle is complete."""
     author = context.state.recall(_author_for, context.sender)
     bundle = records.anchor(body, author, context)
     if bundle.complete:
@@ -34,7 +34,7 @@ def _author_for(state: StateReader, sender: bytes) -> bytes:
 
 
 def _end_treatment(body: treatment.EndTreatment, context: OperationContext) -> None:
-    """A relationship that is ended leaves the list of those that stand."""
+    """End a treatment relationship and remember it as a basis for writing, because it leaves the active index."""
     treatment.end_treatment(body, context)
     ended = treatment.RELATIONSHIPS.get(context.state, body.relationship)
     if ended is None:
@@ -45,7 +45,7 @@ def _end_treatment(body: treatment.EndTreatment, context: OperationContext) -> N
 
 
 def _declare(body: emergency.Declare, context: OperationContext) -> None:
-    """Emergencies are found by clinician; records are their institution's."""
+    """Declare an emergency and index it by institution, because emergencies are otherwise indexed only by clinician."""
     emergency.declare(body, context)
     glass = emergency.GLASSES.get(context.state, body.glass)
     if glass is not None:
@@ -53,7 +53,7 @@ def _declare(body: emergency.Declare, context: OperationContext) -> None:
 
 
 def amended(contract: Contract, handlers: Mapping[str, Callable[[Any, OperationContext], Any]]) -> Contract:
-    """The contract with other handlers for these operations."""
+    """Return a copy of a contract with the handlers of these operations replaced."""
     operations = [
         replace(one, handler=handlers[one.name]) if one.name in handlers else one
         for one in contract.operations

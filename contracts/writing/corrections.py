@@ -1,12 +1,12 @@
-"""Corrections: a new version of a record takes the place of the one before, and whoever read that is told.
+"""Corrections: a new version supersedes a record, and the old version's readers are notified.
 
-Both were recorded by one institution, for one patient, and nobody else corrects them. The versions of a record are a
-chain without branches, of VERSIONS_MAX at most. Nothing of it changes who may read what: each is a record like any
-other, and readers choose the newest (`client.operations.charts.charts`).
+Both versions must have the same authoring institution and patient, and only that institution can correct them. A
+record's versions form a linear chain of at most VERSIONS_MAX. Access is unaffected: each version is an ordinary
+record, and readers select the newest (`client.operations.charts.charts`).
 
-Who read the outdated version stands in the access log. The author names these decisions, and the ledger checks that
-each opened it: so nobody is told of a chart that they never saw. An erasure of one version erases all, from version 4
-of the shared rules on, which have corrections.
+The author lists the decisions under which the old version was read, and the ledger verifies each, so no one is
+notified about a chart that they never saw. Erasing one version erases all of them. Corrections are available from
+protocol version 4.
 """
 
 from __future__ import annotations
@@ -43,11 +43,11 @@ from consilium.ledger.state import StateReader
 
 VERSIONS_MAX: Final = 32
 READINGS_MAX: Final = 32
-"""So many decisions one operation names; the same correction may be told again, to others."""
+"""The maximum number of decisions in one operation. Repeat the correction to notify more readers."""
 
 
 class Reading(codec.Wire, frozen=True):
-    """A verdict that opened the outdated record: its place in the decision on an operation of a transaction."""
+    """A reference to a verdict that allowed reading the outdated record: its transaction, operation and index."""
 
     transaction: Annotated[codec.Bytes32, fields.REQUEST]
     operation: Annotated[accounting.OperationIndex, fields.REQUEST]
@@ -55,22 +55,23 @@ class Reading(codec.Wire, frozen=True):
 
 
 class Correct(codec.Wire, frozen=True):
-    """`corrections.correct`: by the author of both records, or its practitioners. `record` takes the place of
-    `outdated`, the newest version until then, and the readers of `readings` are told. The same two may be named again,
-    to tell others."""
+    """`corrections.correct`: the author of both records, or one of its practitioners, supersedes the newest version
+    `outdated` with `record`. The readers in `readings` are notified. Repeating the same pair notifies further readers.
+    """
 
     record: fields.Id
     outdated: fields.Id
     readings: Annotated[
         list[Reading],
         msgspec.Meta(max_length=READINGS_MAX),
-        fields.Why("who read what is outdated, as the access log says already"),
+        fields.Why("the outdated version's readers, which the access log already shows"),
     ]
 
 
 class Corrected(codec.Wire, frozen=True):
-    """The data of `corrections.corrected`, which patient and author are told, and of `corrections.read_before`, which
-    a reader of the outdated version is told, and the reader's institution."""
+    """The data of `corrections.corrected`, for the patient and author, and of `corrections.read_before`, for a past
+    reader and their institution.
+    """
 
     record: fields.Id
     outdated: fields.Id
@@ -78,7 +79,7 @@ class Corrected(codec.Wire, frozen=True):
 
 
 class Version(codec.Wire, frozen=True):
-    """Which records stand before and after one that was corrected, or corrects; `number` counts from 1."""
+    """A record's previous and next versions, and its 1-based version number."""
 
     number: Annotated[int, msgspec.Meta(ge=1, le=VERSIONS_MAX), fields.SEQUENCE]
     earlier: fields.Id | None
@@ -90,11 +91,11 @@ CORRECTED: Final = EventKind("corrections.corrected", Corrected)
 READ_BEFORE: Final = EventKind("corrections.read_before", Corrected)
 
 
-# --- questions others ask -------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def versions_of(state: StateReader, record: bytes) -> list[bytes]:
-    """All versions of a record, the oldest first; the record alone where nobody corrected it."""
+    """Return the ids of all versions of a record, oldest first. An uncorrected record is its only version."""
     found = [record]
     known = VERSIONS.get(state, record)
     while known is not None and known.earlier is not None:
@@ -108,7 +109,7 @@ def versions_of(state: StateReader, record: bytes) -> list[bytes]:
 
 
 def was_read(record: records.Record, identifier: bytes, verdict: access.Verdict) -> bool:
-    """Whether somebody could read a record on a verdict. One that ended before it was recorded opened others."""
+    """Return whether a verdict allowed reading a record. One that expired before the record was anchored did not."""
     return access.opens(verdict, record, identifier) and record.anchored_ms < verdict.valid_until
 
 
@@ -146,7 +147,7 @@ def _told(*who: bytes | None) -> list[bytes]:
 
 
 def _own(identifier: bytes, author: bytes | None, state: StateReader) -> records.Record:
-    """A visible record of this author."""
+    """Return a visible record of this author, or raise Refused."""
     known, erased = records.known_record(state, identifier)
     if erased:
         raise Refused("erasure.erased", identifier.hex())
@@ -158,13 +159,15 @@ def _own(identifier: bytes, author: bytes | None, state: StateReader) -> records
 
 
 def _supersede(body: Correct, before: Version, context: OperationContext) -> None:
-    """Only the newest version is corrected, by a record that stands alone: so there is one newest, and no circle."""
+    """Link a new version. Only the newest version can be corrected, by an unversioned record, which prevents forks and
+    cycles.
+    """
     if before.later is not None:
-        raise Refused("corrections.outdated", f"record {before.later.hex()} took its place")
+        raise Refused("corrections.outdated", f"record {before.later.hex()} has already replaced this record")
     if body.record == body.outdated or VERSIONS.get(context.state, body.record) is not None:
         raise Refused("corrections.has_versions", body.record.hex())
     if before.number >= VERSIONS_MAX:
-        raise Refused("corrections.too_many", f"{VERSIONS_MAX} versions")
+        raise Refused("corrections.too_many", f"a record can have at most {VERSIONS_MAX} versions")
     VERSIONS.put(context.state, msgspec.structs.replace(before, later=body.record), body.outdated)
     VERSIONS.put(context.state, Version(before.number + 1, body.outdated, None), body.record)
 
@@ -173,14 +176,14 @@ def _supersede(body: Correct, before: Version, context: OperationContext) -> Non
 
 
 def _request_erasure(body: RequestErasure, context: OperationContext) -> ErasureVerdict:
-    """Who asks for one version means all of them."""
+    """Request an erasure, extended to all versions of the named records."""
     if body.records is not None:
         body = msgspec.structs.replace(body, records=_with_versions(body.records, context))
     return erasure.request(body, context)
 
 
 def _carry_out_erasure(body: CarryOutErasure, context: OperationContext) -> ErasureVerdict:
-    """What was corrected while the erasure could be contested goes too."""
+    """Execute an erasure, including versions added during the contest period."""
     asked = ERASURES.get(context.state, body.erasure)
     if asked is not None and asked.records is not None and asked.outcome == erasure.PENDING:
         named = _with_versions(asked.records, context)
@@ -189,7 +192,7 @@ def _carry_out_erasure(body: CarryOutErasure, context: OperationContext) -> Eras
 
 
 def _with_versions(named: list[bytes], context: OperationContext) -> list[bytes]:
-    """The records in their order, with those of their versions that are not erased yet behind them."""
+    """Return the named records in order, followed by their other unerased versions."""
     state = context.state
     more: dict[bytes, None] = {}
     for one in named:
@@ -214,4 +217,4 @@ CONTRACT: Final = Contract(
 ERASURE: Final = amended(
     erasure.CONTRACT, {"erasure.request": _request_erasure, "erasure.carry_out": _carry_out_erasure}
 )
-"""The erasure of version 1, which reaches all versions."""
+"""The erasure contract of version 1, extended to cover all versions of a record."""

@@ -1,9 +1,9 @@
-"""For what reason an institution writes into a patient's chart: found in state, in one order, and never by searching.
+"""Determine an institution's basis (reason) for writing to a patient's chart, by key lookups in a fixed order.
 
-What ties an institution to a patient is spread over state, and what is over leaves the short lists there. So one entry
-for each pair remembers what the lists forget: the treatment that ended last, the last emergency, and the orders that
-stand longest. Treatment and emergencies are a reason for REASON_MS after they ended, because results and letters come
-late; an enrolment is one for as long, because a child is enrolled before anybody has attested its treatment.
+Ended relationships leave the active indexes, so one entry per patient and institution remembers the last treatment,
+the last emergency and the longest-lasting orders. Treatments and emergencies remain a basis for REASON_MS, because
+results and letters arrive late. Enrolment is a basis for the same period, because a newborn is enrolled before any
+treatment is attested.
 """
 
 from __future__ import annotations
@@ -27,8 +27,9 @@ NONE: Final = "none"
 
 
 class Reason(NamedTuple):
-    """Why somebody writes, and the id of what says so: an order, a relationship, an emergency, or whom the author
-    represents or enrolled."""
+    """A basis for writing, with the id that supports it: an order, relationship or emergency, or the represented or
+    enrolled patient.
+    """
 
     kind: Kind
     ground: bytes | None
@@ -38,7 +39,10 @@ NO_REASON: Final = Reason("none", None)
 
 
 class Order(codec.Wire, frozen=True):
-    """An order in state. `by_patient` says that the patient, or a representative in person, asked for it."""
+    """An authorisation to write to a chart, in state.
+
+    `by_patient` means that the patient, a guardian or a delegate placed it.
+    """
 
     patient: fields.Patient
     author: fields.Who
@@ -48,8 +52,9 @@ class Order(codec.Wire, frozen=True):
 
 
 class Ties(codec.Wire, frozen=True):
-    """What ties an institution to a patient beside the lists of what stands: the relationship that ended last, the last
-    emergency, and of the patient's orders and of others' the one that stands longest."""
+    """An institution's remembered links to a patient: the last ended relationship, the last emergency, and the
+    longest-lasting orders by the patient (`invitation`) and by others.
+    """
 
     treatment: fields.Id | None = None
     emergency: fields.Id | None = None
@@ -62,7 +67,7 @@ TIES: Final = Slot(keys.TIES, (ID_BYTES, ID_BYTES), Ties, 128)
 
 
 def reason_of(state: StateReader, author: bytes, patient: bytes, time_ms: int) -> Reason:
-    """Why an institution may write into a patient's chart at that block time: the first reason that holds."""
+    """Return the first basis on which an institution may write to a patient's chart at `time_ms`."""
     ties = TIES.get(state, patient, author) or Ties()
     if _stands(state, ties.invitation, time_ms):
         return Reason("patient", ties.invitation)
@@ -83,7 +88,7 @@ def reason_of(state: StateReader, author: bytes, patient: bytes, time_ms: int) -
 
 
 def last_treatment(state: StateReader, patient: bytes, institution: bytes) -> tuple[int, bytes] | None:
-    """When the last treatment relationship of the two ends or ended, and its id."""
+    """Return the end time and id of the latest treatment relationship between a patient and an institution, or None."""
     known = treatment.relationships_between(state, patient, institution)
     ties = TIES.get(state, patient, institution)
     remembered = ties.treatment if ties is not None else None
@@ -94,20 +99,20 @@ def last_treatment(state: StateReader, patient: bytes, institution: bytes) -> tu
 
 
 def end_of(relationship: Relationship) -> int:
-    """When a treatment relationship ends by itself, or was ended before."""
+    """Return when a treatment relationship expires, or when it was ended if that is earlier."""
     if relationship.ended_ms is None:
         return relationship.not_after
     return min(relationship.not_after, relationship.ended_ms)
 
 
 def tie(state: Overlay, patient: bytes, institution: bytes, **what: bytes) -> None:
-    """Remember the id of something that ties the two."""
+    """Store the id of a treatment, emergency or order that links an institution to a patient."""
     known = TIES.get(state, patient, institution) or Ties()
     TIES.put(state, msgspec.structs.replace(known, **what), patient, institution)
 
 
 def order_end(state: StateReader, order: bytes | None) -> int:
-    """Until when an order stands; 0 for none."""
+    """Return an order's expiry time, or 0 if there is no order."""
     known = None if order is None else ORDERS.get(state, order)
     return 0 if known is None else known.not_after
 

@@ -1,16 +1,16 @@
-"""The right to write: reading needs permission, writing needs a reason, and no result is lost for want of one.
+"""The right to write: an author needs a basis to write to a chart, but records without one are kept as unconfirmed.
 
-Any institution with the role `author` may record into any chart. When its bundle is complete, the ledger finds the
-author's reason in state and keeps it with the bundle: the patient asked for it (`patient`); the author manages or
-represents the patient (`representative`); it treats the patient, or did within a year (`treatment`); somebody who has a
-reason ordered it there (`order`); it declared an emergency within a year (`emergency`); or it enrolled the patient
-within a year, as a hospital does with a newborn (`birth`). The first that holds counts. Without any (`none`), the
-bundle is recorded all the same and is *not confirmed*: readers see it apart, and after everything else.
+Any institution with the role `author` may write to any chart. When a bundle is complete, the ledger stores the
+first basis (reason) that applies: the patient requested it (`patient`); the author manages or represents the
+patient (`representative`); it treats the patient, or did within a year (`treatment`); a party with a basis ordered
+it (`order`); it declared an emergency within a year (`emergency`); or it enrolled the patient within a year, as
+with a newborn (`birth`). Without a basis (`none`), the bundle is still recorded but is *not confirmed*, and readers
+see it separately and last.
 
-The patient, or who speaks for the patient, is told, and confirms or hides it. Neither changes who may read it.
+The patient or a representative is notified and can confirm or hide it. Neither changes who may read it.
 
-What an institution writes without a reason is counted, by periods of COUNTED_MS. Institutions that run validators can
-agree to stop that for STOPPED_MS: what has a reason is still recorded.
+Each institution's writes without a basis are counted per period of COUNTED_MS. Institutions that run validators can
+vote to ban such writes for STOPPED_MS; writes with a basis are still accepted.
 """
 
 from __future__ import annotations
@@ -54,9 +54,10 @@ ReasonKind = Annotated[Kind, fields.WRITTEN]
 
 
 class PlaceOrder(codec.Wire, frozen=True):
-    """`writing.order`: by the patient, or by somebody whose institution has a reason to write itself. Until
-    `not_after`, at most ORDER_MS_MAX ahead, the institution `author` has a reason too: a laboratory, or whom the
-    patient is referred to. What is passed on by who has nothing but an order ends with that order."""
+    """`writing.order`: the patient, or a party whose institution has its own basis, authorises the institution
+    `author`, such as a laboratory or referral target, to write until `not_after`, at most ORDER_MS_MAX ahead. An order
+    that rests only on another order cannot outlast it.
+    """
 
     order: fields.Id
     patient: fields.Patient
@@ -65,30 +66,38 @@ class PlaceOrder(codec.Wire, frozen=True):
 
 
 class Confirm(codec.Wire, frozen=True):
-    """`writing.confirm`: by the patient, or who speaks for the patient, of what `author` recorded without a reason.
-    What the patient decided in person, nobody else changes."""
+    """`writing.confirm`: the patient or a representative confirms a bundle that `author` wrote without a basis.
+
+    Only the patient can change the patient's own decision.
+    """
 
     author: fields.Who
     bundle: fields.Id
 
 
 class Hide(codec.Wire, frozen=True):
-    """`writing.hide`: as `writing.confirm`, of what does not belong into the chart. It leaves ordinary listings, is
-    marked wherever it is still shown, and its author is told."""
+    """`writing.hide`: the patient or a representative hides a bundle that was written without a basis.
+
+    It leaves ordinary listings and is marked wherever it still appears, and its author is notified.
+    """
 
     author: fields.Who
     bundle: fields.Id
 
 
 class Stop(codec.Wire, frozen=True):
-    """`writing.stop`: by an institution that runs a validator. With a quorum of the validators within one period of
-    COUNTED_MS, `author` records nothing without a reason for STOPPED_MS from then on."""
+    """`writing.stop`: an institution that runs a validator votes to ban `author` from writing without a basis.
+
+    If a quorum votes within one period of COUNTED_MS, the ban lasts STOPPED_MS.
+    """
 
     author: fields.Who
 
 
 class Written(codec.Wire, frozen=True):
-    """Why a bundle was recorded, by which practitioner if not by the institution, and what was decided on it since."""
+    """A bundle's basis for writing, the practitioner who wrote it (if any), and whether it was later confirmed or
+    hidden.
+    """
 
     reason: ReasonKind
     ground: fields.Id | None
@@ -99,18 +108,20 @@ class Written(codec.Wire, frozen=True):
 
     @property
     def is_confirmed(self) -> bool:
-        """Whether its author had a reason, or the patient confirmed it."""
+        """Whether the author had a basis for writing or the patient confirmed the bundle."""
         return self.reason != reasons.NONE or self.outcome == CONFIRMED
 
     @property
     def is_hidden(self) -> bool:
-        """Whether the patient hid it."""
+        """Whether the patient or a representative hid the bundle."""
         return self.outcome == HIDDEN
 
 
 class Unfounded(codec.Wire, frozen=True):
-    """How many bundles an institution recorded without a reason in a period of COUNTED_MS, and how many of these were
-    confirmed or hidden; who wants to stop it, and until when it is stopped."""
+    """An institution's counts of bundles written without a basis, confirmed and hidden in one period of COUNTED_MS.
+
+    It also holds the votes for a ban and the end of any current ban.
+    """
 
     period: fields.Count
     written: fields.Count
@@ -121,7 +132,9 @@ class Unfounded(codec.Wire, frozen=True):
 
 
 class Recorded(codec.Wire, frozen=True):
-    """The data of `writing.recorded`, and of `writing.unfounded`, which tells the patient what nobody asked for."""
+    """The data of `writing.recorded`, and of `writing.unfounded`, which notifies the patient of a write without a
+    basis.
+    """
 
     bundle: fields.Id
     reason: ReasonKind
@@ -143,7 +156,10 @@ class Stopped(codec.Wire, frozen=True):
 
 
 WRITTEN: Final = Slot(keys.WRITTEN, (ID_BYTES, ID_BYTES), Written, 128)
-"""By author and bundle. Of what was recorded before reasons were kept there is none."""
+"""Each bundle's basis for writing, keyed by author and bundle.
+
+Bundles from before protocol version 3 have no entry.
+"""
 UNFOUNDED: Final = Slot(keys.UNFOUNDED, (ID_BYTES,), Unfounded, 8 * 1024)
 
 ORDERED: Final = EventKind("writing.ordered", PlaceOrder)
@@ -154,19 +170,18 @@ HIDDEN_BY: Final = EventKind("writing.hidden", Decided)
 STOPPED: Final = EventKind("writing.stopped", Stopped)
 
 
-# --- questions others ask -------------------------------------------------------------------------------------------
+# --- queries ----------------------------------------------------------------------------------------------------------
 
 
 def apart(written: Written | None) -> int:
-    """In which part of a chart it stands: 0 what is confirmed, or older than reasons; 1 what is not; 2 what is
-    hidden."""
+    """Return a bundle's confirmation rank: 0 if confirmed or older than write bases, 1 if unconfirmed, 2 if hidden."""
     if written is None or written.is_confirmed:
         return 0
     return 2 if written.is_hidden else 1
 
 
 def unfounded_of(state: StateReader, author: bytes, time_ms: int) -> Unfounded:
-    """What an institution wrote without a reason in the period of that block time."""
+    """Return an institution's counts of writes without a basis in the period that contains `time_ms`."""
     known = UNFOUNDED.get(state, author)
     period = time_ms // COUNTED_MS
     if known is not None and known.period == period:
@@ -175,7 +190,7 @@ def unfounded_of(state: StateReader, author: bytes, time_ms: int) -> Unfounded:
 
 
 def record_reason(bundle: bytes, patient: bytes, author: bytes, context: OperationContext) -> None:
-    """Keep an author's reason with a bundle that has just become complete. Raises Refused `writing.stopped`."""
+    """Store the author's basis for a bundle that has just been completed. Raises Refused `writing.stopped`."""
     state, time_ms = context.state, context.time_ms
     reason = state.recall(reasons.reason_of, author, patient, time_ms)
     practitioner = None if context.sender == author else context.sender
@@ -204,7 +219,9 @@ def _order(body: PlaceOrder, context: OperationContext) -> None:
     if reasons.ORDERS.get(state, body.order) is not None:
         raise Refused("writing.id_taken", body.order.hex())
     if not time_ms < body.not_after <= time_ms + ORDER_MS_MAX:
-        raise Refused("writing.bad_period", f"at most {ORDER_MS_MAX} ms from now")
+        raise Refused(
+            "writing.bad_period", f"an order must end in the future, at most {ORDER_MS_MAX} ms from now"
+        )
     by_patient = _is_in_person(body.patient, context)
     if not by_patient:
         _require_may_order(body, context)
@@ -219,13 +236,15 @@ def _order(body: PlaceOrder, context: OperationContext) -> None:
 
 
 def _is_in_person(patient: bytes, context: OperationContext) -> bool:
-    """Whether the patient asks, or a person who represents the patient."""
+    """Return whether the sender is the patient, a guardian or a delegate."""
     capacity = representation.speaks_as(context, patient)
     return capacity in (representation.PATIENT, representation.GUARDIAN, representation.DELEGATE)
 
 
 def _require_may_order(body: PlaceOrder, context: OperationContext) -> None:
-    """Somebody orders whose institution could write itself; who only has an order passes on no more than that."""
+    """Check that the sender's institution has a basis to write, and that an order based on another does not outlast
+    it.
+    """
     orderer = institution_of(context.state, context.sender)
     reason = reasons.NO_REASON
     if orderer is not None:
@@ -233,7 +252,7 @@ def _require_may_order(body: PlaceOrder, context: OperationContext) -> None:
     if reason.kind == reasons.NONE:
         raise Refused("writing.no_reason", body.patient.hex())
     if reason.kind == "order" and body.not_after > reasons.order_end(context.state, reason.ground):
-        raise Refused("writing.bad_period", "it would stand longer than the order that it comes from")
+        raise Refused("writing.bad_period", "the order would outlast the order on which it is based")
 
 
 def _confirm(body: Confirm, context: OperationContext) -> None:
@@ -249,7 +268,7 @@ def _hide(body: Hide, context: OperationContext) -> None:
 
 
 def _decide(body: Confirm | Hide, outcome: Outcome, context: OperationContext) -> bytes:
-    """Write down what was decided. Returns whose chart it is."""
+    """Store a confirm or hide decision and return the bundle's patient."""
     state = context.state
     written = WRITTEN.get(state, body.author, body.bundle)
     bundle = records.BUNDLES.get(state, body.author, body.bundle)
@@ -299,7 +318,7 @@ def _stop(body: Stop, context: OperationContext) -> None:
 
 def _validators(context: OperationContext) -> ValidatorSet:
     if context.validators is None:
-        raise ValueError("the context knows no validators")
+        raise ValueError("the operation context has no validator set")
     decided = ballot.VALIDATORS.get(context.state)
     return context.validators if decided is None else ValidatorSet(decided.validators)
 
